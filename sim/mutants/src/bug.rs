@@ -150,7 +150,8 @@ mod tests {
         let files: BTreeSet<&str> = bugs.iter().map(|bug| bug.file.as_str()).collect();
         for file in files {
             let original = fs::read_to_string(root().join(file)).unwrap();
-            plant(&original, file, &bugs).unwrap();
+            let planted = plant(&original, file, &bugs).unwrap();
+            assert!(syn::parse_file(&planted).is_ok(), "{file} is not valid Rust with its bugs");
         }
     }
 

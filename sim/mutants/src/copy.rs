@@ -129,6 +129,8 @@ impl SourceCopy {
         command.args(arguments).current_dir(self.source()).env("CARGO_TARGET_DIR", self.target());
         command.env("RUSTFLAGS", "-A warnings");
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", OPT_LEVEL).env("CARGO_PROFILE_DEV_DEBUG", "0");
+        // Unlike `off` in the profile, `false` inlines across the parts of a crate.
+        command.env("CARGO_PROFILE_DEV_LTO", "false");
         // An incremental build pays off only if the copy is built again, which seldom happens.
         command.env("CARGO_INCREMENTAL", "0");
         command

@@ -68,14 +68,14 @@ struct Place {
     line_end: usize,
 }
 
-/// Builds all programs. Removes generated changes that are not valid Rust.
-pub(crate) fn build(copy: &SourceCopy, bugs: &mut Vec<Bug>) -> Result<Vec<Tests>> {
+/// Builds the simulator, and the unit tests if they are wanted. Removes generated changes that are not valid Rust.
+pub(crate) fn build(copy: &SourceCopy, bugs: &mut Vec<Bug>, unit_tests: bool) -> Result<Vec<Tests>> {
     let packages: Vec<&str> = MACHINES.iter().flat_map(|package| ["--package", package]).collect();
     let all = ["build", "--keep-going", "--message-format", "json"];
     let tests = [&all[..], &["--tests", "--features", FEATURES], &packages].concat();
     let simulator = [&all[..], &["--package", "gritmesh-sim", "--example", "simulator"], &packages].concat();
     let built = loop {
-        let reports = cargo(copy, &tests)?;
+        let reports = if unit_tests { cargo(copy, &tests)? } else { Vec::new() };
         let invalid = match drop_invalid(copy, bugs, &reports) {
             // A change that compiles for the tests may still break the build of the simulator.
             None => drop_invalid(copy, bugs, &cargo(copy, &simulator)?),

@@ -62,8 +62,7 @@ impl TestRunner {
     /// Builds the copy, and runs all tests without a bug. If a test fails then, its results for bugs would be
     /// meaningless, so the function returns an error.
     pub(crate) fn open(copy: SourceCopy, bugs: &mut Vec<Bug>, seeds: u64, unit_tests: bool) -> Result<Self> {
-        let tests = programs::build(&copy, bugs)?;
-        let tests = if unit_tests { tests } else { Vec::new() };
+        let tests = programs::build(&copy, bugs, unit_tests)?;
         let mut runner = Self { copy, tests, seeds, sweep_limit: RUN_TIME_MAX };
         for place in 0..runner.tests.len() {
             let before = time_of_ended_programs()?;
