@@ -82,10 +82,12 @@ pub(crate) struct Row {
     pub(crate) runs: usize,
 }
 
+/// The middle sample, or the mean of the two middle ones. NaN if there are none.
 fn median(samples: &[f64]) -> f64 {
     let mut sorted = samples.to_vec();
     sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)
+    let Some(last) = sorted.len().checked_sub(1) else { return f64::NAN };
+    sorted[last / 2].midpoint(sorted[sorted.len() / 2])
 }
 
 pub(crate) fn show(value: f64) -> String {
@@ -109,6 +111,12 @@ pub(crate) fn percentile_us(latencies_ns: &mut [u64], percent: usize) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_median_of_two_runs_is_not_the_higher_one() {
+        assert_eq!([median(&[3.0, 1.0]), median(&[9.0, 1.0, 2.0]), median(&[5.0])], [2.0, 2.0, 5.0]);
+        assert!(median(&[]).is_nan());
+    }
 
     #[test]
     fn a_figure_misses_its_goal_if_it_is_absent_or_not_below() {
