@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking, in the functions they share too")]
 
 mod fixtures;
+mod fuzz;
 mod guest;
 
 use gritmesh_actor::ActorEnvironment;
