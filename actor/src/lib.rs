@@ -86,6 +86,7 @@ pub use call::retry_policy::{Backoff, RetryPolicy};
 pub use call::terminal_error::TerminalError;
 pub use durable::large_blob::LargeBlob;
 pub use durable::migration::{DELETE, MIGRATE};
+pub use durable::older_form::{MigrateBack, OlderForm};
 pub use durable::state_codec::{CollectionVisitor, Migrate, StateCodec, Storable};
 pub use durable::stored_state::StoredState;
 pub use durable::value_codec::MigrateValue;

@@ -253,15 +253,25 @@ impl<'a> Expansion<'a> {
         (!described.is_empty()).then(|| quote! { .parameters(|| ::std::vec![#(#described),*]) })
     }
 
-    /// Generates the codec of the state. If the actor has a `migrate` function, the codec migrates older
-    /// states with it.
+    /// Generates the codec of the state. It uses the actor's functions `migrate` and `migrate_back`, if there are any.
     fn state_codec(&self, lifecycle: &Lifecycle) -> TokenStream {
         let (library, actor) = (self.library, self.actor);
         let declared = quote! { <#actor as #library::__private::Declared>::STATE_CODEC };
-        let Some(migrate) = &lifecycle.migrate else { return declared };
-        quote_spanned! { generated_at(migrate.span()) =>
+        let Some(first) = lifecycle.migrate.as_ref().or(lifecycle.migrate_back.as_ref()) else {
+            return declared;
+        };
+        let mut codec = quote_spanned! { generated_at(first.span()) => codec };
+        if let Some(migrate) = &lifecycle.migrate {
+            codec = quote_spanned! { generated_at(migrate.span()) => #codec.migrating(#actor::#migrate) };
+        }
+        if let Some(back) = &lifecycle.migrate_back {
+            codec = quote_spanned! { generated_at(back.span()) =>
+                #codec.migrating_back(|state| #library::__private::OlderForm::of(#actor::#back, state))
+            };
+        }
+        quote_spanned! { generated_at(first.span()) =>
             match #declared {
-                ::core::option::Option::Some(codec) => ::core::option::Option::Some(codec.migrating(#actor::#migrate)),
+                ::core::option::Option::Some(codec) => ::core::option::Option::Some(#codec),
                 ::core::option::Option::None => ::core::panic!("a volatile actor has no stored state to migrate"),
             }
         }

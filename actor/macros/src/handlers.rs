@@ -74,6 +74,8 @@ pub(crate) struct Lifecycle {
     pub(crate) deactivate: Hook,
     /// The function that migrates states of older versions.
     pub(crate) migrate: Option<Ident>,
+    /// The function that converts a state to the form of an older version.
+    pub(crate) migrate_back: Option<Ident>,
 }
 
 #[derive(Default)]
@@ -99,13 +101,19 @@ impl Found {
     fn sort(&mut self, function: &mut ImplItemFn, actor: &Path) -> Result<()> {
         const ACTIVATE: &str = "`async fn activate(ctx: &mut Context<'_>) -> Result<Self, ActivationError>`";
         const DEACTIVATE: &str = "`async fn deactivate(&mut self, ctx: &mut Context<'_>)`";
+        const MIGRATE: &str = "`fn migrate(from: u32, old: StoredState<'_>) -> Result<Self, StateError>`";
+        const MIGRATE_BACK: &str = "`fn migrate_back(&self) -> Option<OldState>`";
         let query = take_flag(&mut function.attrs, "query")?;
         let name = function.sig.ident.to_string();
         match name.as_str() {
             "activate" => self.lifecycle.activate.read(function, false, ACTIVATE),
             "deactivate" => self.lifecycle.deactivate.read(function, true, DEACTIVATE),
             "migrate" if function.sig.receiver().is_none() => {
-                self.lifecycle.migrate = Some(check_migrate(function)?);
+                self.lifecycle.migrate = Some(check_migration(function, 2, MIGRATE)?);
+                Ok(())
+            }
+            "migrate_back" => {
+                self.lifecycle.migrate_back = Some(check_migration(function, 1, MIGRATE_BACK)?);
                 Ok(())
             }
             _ if function.sig.receiver().is_none() && !query => Ok(()),
@@ -131,17 +139,16 @@ impl Hook {
     }
 }
 
-/// Checks that `migrate` is not `async`, has two parameters and returns a value. The compiler checks the
-/// types.
-fn check_migrate(function: &ImplItemFn) -> Result<Ident> {
-    const MIGRATE: &str = "`fn migrate(from: u32, old: StoredState<'_>) -> Result<Self, StateError>`";
+/// Checks that a migration is not `async`, has this number of parameters and returns a value. The compiler checks
+/// the types.
+fn check_migration(function: &ImplItemFn, parameters: usize, form: &str) -> Result<Ident> {
     let signature = &function.sig;
     let answers = matches!(signature.output, syn::ReturnType::Type(..));
-    match signature.asyncness.is_none() && signature.inputs.len() == 2 && answers {
+    match signature.asyncness.is_none() && signature.inputs.len() == parameters && answers {
         true => Ok(signature.ident.clone()),
         false => {
             let wrong =
-                format!("this is a lifecycle function and not a handler; its signature must be {MIGRATE}");
+                format!("this is a lifecycle function and not a handler; its signature must be {form}");
             Err(Error::new_spanned(&signature.ident, wrong))
         }
     }

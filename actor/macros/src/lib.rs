@@ -105,6 +105,8 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 /// * `async fn activate(ctx: &mut Context<'_>) -> Result<Self, ActivationError>` activates a volatile actor
 ///   (default: `Default::default()`). `async fn deactivate(&mut self, ctx: &mut Context<'_>)` runs before the
 ///   actor leaves memory.
+/// * `fn migrate(from: u32, old: StoredState<'_>) -> Result<Self, StateError>` converts a state of an older version.
+///   `fn migrate_back(&self) -> Option<OldState>` converts the state to the form of the version `readable_from`.
 /// * Functions without `self` and constants stay unchanged. Every method of this block is a handler, so
 ///   private methods belong in another block.
 /// * `#[handlers(crate = path)]`: the path of the actor crate. Default `::gritmesh::actor`.

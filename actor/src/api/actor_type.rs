@@ -60,6 +60,7 @@ impl<A: Actor> TypeEntry<A> {
             schema.version = codec.version().number;
             schema.readable_from = codec.version().readable_from;
             schema.migrates = codec.has_migration();
+            schema.older_form = codec.older_shapes();
             schema.migrated_collections = owned(&codec.migrated_collections());
             schema.state = codec.shapes();
             schema.removed = owned(codec.removed());

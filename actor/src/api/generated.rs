@@ -2,6 +2,7 @@
 
 pub use crate::call::caller::ActorAddress;
 pub use crate::call::codec::unknown_fields::Structs;
+pub use crate::durable::older_form::OlderForm;
 
 use std::marker::PhantomData;
 

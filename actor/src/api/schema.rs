@@ -43,6 +43,10 @@ pub struct TypeSchema {
     pub readable_from: u32,
     /// Whether the type migrates states of older versions.
     pub migrates: bool,
+    /// The plain fields as `migrate_back` writes them for the version `readable_from`. Absent if the type has no such
+    /// function.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub older_form: Option<BTreeMap<String, Shape>>,
     /// The collections whose values are migrated from older versions. Absent in JSON if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub migrated_collections: Vec<String>,

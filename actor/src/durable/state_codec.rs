@@ -11,6 +11,7 @@ use crate::activation::panics::catch_panic;
 use crate::call::codec::unknown_fields::Structs;
 use crate::call::codec::{self, CodecError, Shape, UnknownFields, known_shapes};
 use crate::durable::contents::{CollectionField, Contents};
+use crate::durable::older_form::{self, MigrateBack};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
 use crate::durable::value_codec::{MigrateValue, ValueCodec};
@@ -28,6 +29,7 @@ pub struct StateCodec<A> {
     removed: &'static [&'static str],
     version: Version,
     migrate: Option<Migrate<A>>,
+    migrate_back: Option<MigrateBack<A>>,
     /// The migration of the values in a collection, by its name.
     migrate_value: Option<fn(&str) -> Option<MigrateValue>>,
     shape: fn() -> Shape,
@@ -67,6 +69,7 @@ impl<A> StateCodec<A> {
             removed: &[],
             version: Version::new(0, 0),
             migrate: None,
+            migrate_back: None,
             migrate_value: None,
             shape: Shape::of::<A>,
             fields: known_shapes::<A>,
@@ -91,6 +94,7 @@ impl<A> StateCodec<A> {
             removed: &[],
             version: Version::new(0, 0),
             migrate: None,
+            migrate_back: None,
             migrate_value: None,
             shape: Shape::default,
             fields: |_| BTreeMap::new(),
@@ -127,6 +131,23 @@ impl<A> StateCodec<A> {
     pub const fn migrating(self, migrate: Migrate<A>) -> Self {
         assert!(self.version.number > 0, "`migrate` needs a version: write `#[actor(version = 1)]`");
         Self { migrate: Some(migrate), ..self }
+    }
+
+    /// Stores each state also in the form of the version `readable_from`. Older versions read only this form.
+    ///
+    /// # Panics
+    /// If the type does not declare that version, or cannot migrate its states.
+    #[must_use]
+    pub const fn migrating_back(self, migrate_back: MigrateBack<A>) -> Self {
+        assert!(
+            self.version.readable_from > 0,
+            "`migrate_back` needs the version of its result: write `#[actor(version = 2, readable_from = 1)]`"
+        );
+        assert!(
+            self.migrate.is_some(),
+            "`migrate_back` needs `migrate`, which converts the older form again"
+        );
+        Self { migrate_back: Some(migrate_back), ..self }
     }
 
     /// Migrates values in collections that older versions wrote. `migration_of` gets the name of a collection.
@@ -173,6 +194,12 @@ impl<A> StateCodec<A> {
         shapes
     }
 
+    /// The fields that `migrate_back` writes, with their shapes. `None` if the type has no such function.
+    pub(crate) fn older_shapes(&self) -> Option<BTreeMap<String, Shape>> {
+        let shapes = self.migrate_back?(None).shapes;
+        Some(catch_panic(|| shapes(&Structs::default())).unwrap_or_default())
+    }
+
     /// The names of all collections whose values are migrated from older versions.
     pub(crate) fn migrated_collections(&self) -> Vec<&'static str> {
         let migrates = |field: &CollectionInfo| {
@@ -198,9 +225,20 @@ impl<A> StateCodec<A> {
     /// Encodes the plain fields. `oldest_value` is the oldest version that may have written a value in a
     /// collection.
     pub(crate) fn encode(&self, state: &A, oldest_value: u32) -> Result<Vec<u8>, String> {
-        let encoded = catch_panic(|| (self.encode)(state).map_err(|error| error.to_string()));
+        let encoded = catch_panic(|| (self.encode)(state))?.map_err(|error| error.to_string())?;
         let version = Version { oldest_value, ..self.version };
-        encoded.and_then(|encoded| encoded).map(|encoded| version.put(encoded))
+        let Some(migrate_back) = self.migrate_back else { return Ok(version.put(encoded)) };
+        let encoded = match catch_panic(|| migrate_back(Some(state)).encoded)? {
+            None => encoded,
+            Some(older) => {
+                let older =
+                    Version::new(version.readable_from, 0).put(older.map_err(|error| error.to_string())?);
+                older_form::put(&older, &encoded)
+                    .ok_or("`migrate_back` must return a struct with named fields")?
+            }
+        };
+        // Older versions must not read the new form, even if there is no other.
+        Ok(Version { readable_from: 0, ..version }.put(encoded))
     }
 
     /// Decodes the plain fields. Without stored fields, returns the initial state.
@@ -208,7 +246,7 @@ impl<A> StateCodec<A> {
         let Some(stored) = stored else {
             return catch_panic(self.start).map_err(|panic| mismatch(&panic));
         };
-        let (version, fields) = Version::take(stored);
+        let (version, fields) = self.version.take_readable(stored);
         self.version.check(version)?;
         let decoded = match self.migrates(version) {
             Some(migrate) => catch_panic(|| migrate(version.number, StoredState(&fields)))
@@ -228,7 +266,7 @@ impl<A> StateCodec<A> {
 
     /// The plain fields that this build does not know. A migrated state has none.
     pub(crate) fn unknown(&self, stored: &[u8]) -> UnknownFields {
-        let (version, fields) = Version::take(stored);
+        let (version, fields) = self.version.take_readable(stored);
         if self.migrates(version).is_some() {
             return UnknownFields::default();
         }

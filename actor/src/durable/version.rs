@@ -9,6 +9,7 @@ use gritmesh_runtime::{Failure, FailureCode};
 use serde::Deserialize;
 
 use crate::call::codec;
+use crate::durable::older_form;
 
 /// The field that holds [`Version::number`].
 const NUMBER: &str = "#version";
@@ -61,8 +62,23 @@ impl Version {
 
     /// Splits an encoded state into its version and its fields.
     pub(crate) fn take(state: &[u8]) -> (Self, Cow<'_, [u8]>) {
+        let (version, _, fields) = Self::split(state);
+        (version, fields)
+    }
+
+    /// Like [`Self::take`], for a type of this version: if it cannot read the state but its older form, returns that.
+    pub(crate) fn take_readable(self, state: &[u8]) -> (Self, Cow<'_, [u8]>) {
+        let (version, older, fields) = Self::split(state);
+        let older = older.filter(|_| !self.reads(version)).map(Self::take);
+        older.filter(|(older, _)| self.reads(*older)).unwrap_or((version, fields))
+    }
+
+    /// Splits an encoded state into its version, its older form and its fields.
+    fn split(state: &[u8]) -> (Self, Option<&[u8]>, Cow<'_, [u8]>) {
         let mut version = Self::default();
-        let Some((mut count, mut fields)) = codec::header(state) else { return (version, state.into()) };
+        let Some((mut count, mut fields)) = codec::header(state) else {
+            return (version, None, state.into());
+        };
         let mut oldest_value = u32::MAX;
         for (name, place) in [
             (NUMBER, &mut version.number),
@@ -80,10 +96,18 @@ impl Version {
             }
         }
         version.oldest_value = oldest_value.min(version.number);
-        match codec::start_of(count).filter(|_| version.number > 0) {
-            Some(start) => (version, [&start, fields].concat().into()),
-            None => (version, state.into()),
+        let older = older_form::split(fields).filter(|_| count > 0);
+        if let Some((_, rest)) = older {
+            (count, fields) = (count - 1, rest);
         }
+        match codec::start_of(count).filter(|_| version.number > 0) {
+            Some(start) => (version, older.map(|(older, _)| older), [&start, fields].concat().into()),
+            None => (version, None, state.into()),
+        }
+    }
+
+    const fn reads(self, stored: Self) -> bool {
+        stored.number <= self.number || (stored.readable_from > 0 && stored.readable_from <= self.number)
     }
 
     /// Checks whether a type of this version can read a state of the version `stored`.
@@ -91,8 +115,7 @@ impl Version {
     /// # Errors
     /// If a newer version wrote the state and does not declare it readable by this version.
     pub(crate) fn check(self, stored: Self) -> Result<(), Failure> {
-        let is_readable = stored.readable_from > 0 && stored.readable_from <= self.number;
-        if stored.number <= self.number || is_readable {
+        if self.reads(stored) {
             return Ok(());
         }
         let (theirs, ours) = (stored.number, self.number);
@@ -142,6 +165,19 @@ mod tests {
         for bytes in [&[][..], &[0xc0], &[0x92, 1, 2], &[0xa8], &[0x81], &[0x81, 0xa8, b'#']] {
             assert_eq!(Version::take(bytes), (Version::default(), bytes.into()));
             assert!(VERSION.put(Vec::new()).is_empty());
+        }
+    }
+
+    #[test]
+    fn only_a_version_that_cannot_read_a_state_gets_its_older_form() {
+        let fields = |name: &str| codec::encode(&std::collections::BTreeMap::from([(name, 1)])).unwrap();
+        let (old, new) = (Version::new(2, 0), Version::new(4, 0));
+        let stored = new.put(older_form::put(&old.put(fields("euros")), &fields("cents")).unwrap());
+        let taken = |number| Version::new(number, 0).take_readable(&stored);
+        assert_eq!([taken(4), taken(5), taken(1)], [(); 3].map(|()| (new, fields("cents").into())));
+        assert_eq!([taken(2), taken(3)], [(); 2].map(|()| (old, fields("euros").into())));
+        for cut in 0..stored.len() {
+            old.take_readable(&stored[..cut]);
         }
     }
 

@@ -8,6 +8,7 @@ mod delivery;
 mod fields;
 pub(crate) mod ledger;
 mod letters;
+mod older_forms;
 mod outputs;
 mod queries;
 mod racing;

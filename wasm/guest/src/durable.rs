@@ -5,6 +5,7 @@
 
 pub(crate) mod contents;
 pub(crate) mod large_blob;
+pub(crate) mod older_form;
 pub(crate) mod state_codec;
 #[path = "../../../actor/src/durable/state_error.rs"]
 pub(crate) mod state_error;

@@ -10,6 +10,7 @@ use crate::call::codec::unknown_fields::Structs;
 use crate::call::codec::{self, CodecError, Shape, UnknownFields, known_shapes};
 use crate::call::failure::{Failure, FailureCode};
 use crate::durable::contents::{CollectionField, Contents};
+use crate::durable::older_form::OlderForm;
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
 use crate::durable::value_codec::{MigrateValue, ValueCodec};
@@ -102,6 +103,17 @@ impl<A> StateCodec<A> {
     pub const fn migrating(self, migrate: Migrate<A>) -> Self {
         assert!(self.version > 0, "`migrate` needs a version: write `#[actor(version = 1)]`");
         Self { migrate: Some(migrate), ..self }
+    }
+
+    /// Refuses a type with `migrate_back`.
+    ///
+    /// # Panics
+    /// Always. The codec of a type is a constant, so the compiler reports the panic.
+    #[must_use]
+    pub const fn migrating_back(self, _migrate_back: fn(Option<&A>) -> OlderForm) -> Self {
+        panic!(
+            "a guest cannot have `migrate_back`: keep the old fields beside the new ones, and declare `readable_from`"
+        )
     }
 
     /// Migrates values in collections that older versions wrote, when a handler reads them. `migration_of`

@@ -23,6 +23,12 @@ impl Builds<'_> {
         !self.is_version_newer() || (1..=self.old.version).contains(&self.new.readable_from)
     }
 
+    /// Whether the old build reads a part of the state in the form that the new build uses.
+    fn share_form(self, part: &str) -> bool {
+        let has_older_form = self.is_version_newer() && self.new.older_form.is_some();
+        self.share_states() && (!has_older_form || collection_of(part, &self.old.state).is_some())
+    }
+
     /// Whether the new build migrates a part of the stored state.
     fn migrates(self, part: &str) -> bool {
         let migrates = match collection_of(part, &self.old.state) {
@@ -43,6 +49,16 @@ impl Findings<'_> {
             return self.add(Impact::Breaks, "", detail);
         }
         self.of_newer_version(builds);
+        if old.older_form.is_some()
+            && new.older_form.is_none()
+            && (1..=old.readable_from).contains(&new.readable_from)
+        {
+            let detail = format!(
+                "`migrate_back` is gone, so version {} would read the new form as its own: remove `readable_from`, too",
+                new.readable_from
+            );
+            self.add(Impact::Breaks, "", detail);
+        }
         for (name, was) in old.state.iter().filter(|(name, _)| !builds.migrates(name)) {
             if parent_of(name, &old.state).is_some_and(|parent| !lists_fields_of(parent, &new.state)) {
                 // The new build lacks the struct or lists it as one field, so only the struct is reported.
@@ -81,6 +97,8 @@ impl Findings<'_> {
                 old => format!("{waits}. If version {old} can read them, declare `readable_from = {old}`"),
             };
             self.add(Impact::Waits, "", detail);
+        } else if let Some(older_form) = new.older_form.as_ref().filter(|_| builds.is_version_newer()) {
+            self.of_older_form(builds, older_form);
         } else if builds.is_version_newer() && new.migrates {
             let detail = format!(
                 "after each step of the old build, `migrate` runs again, and the fields of version {} that it does not copy \
@@ -88,6 +106,37 @@ impl Findings<'_> {
                 new.version
             );
             self.add(Impact::Note, "", detail);
+        }
+    }
+
+    /// Compares the result of `migrate_back` with the plain fields of the old build.
+    fn of_older_form(&mut self, Builds { old, new }: Builds<'_>, older_form: &BTreeMap<String, Shape>) {
+        for name in new.migrated_collections.iter().filter(|name| old.state.contains_key(*name)) {
+            let detail = "`migrate_back` does not convert the values of a collection, so the old build would read their new \
+                          form as its own: copy the entries to a new collection, or remove `readable_from`";
+            self.add(Impact::Breaks, name, detail);
+        }
+        // A version between the two migrates the older form first, so it may have other fields.
+        if old.version > new.readable_from && old.migrates {
+            return;
+        }
+        let is_plain =
+            |name: &str| parent_of(name, &old.state).is_none() && collection_of(name, &old.state).is_none();
+        for (name, was) in old.state.iter().filter(|(name, _)| is_plain(name)) {
+            let Some(is) = older_form.get(name) else {
+                let detail = "the result of `migrate_back` lacks the field, so the old build loses its value";
+                self.add(Impact::Breaks, name, detail);
+                continue;
+            };
+            if let Some(reason) = incompatibility(is, was) {
+                let detail =
+                    format!("for the old build, {reason}: it cannot load the result of `migrate_back`");
+                self.add(Impact::Waits, name, detail);
+            } else if let Some(field) = lost_field(is, was).filter(|_| !lists_fields_of(name, &old.state)) {
+                let detail =
+                    format!("steps of the old build delete `{field}` from the result of `migrate_back`");
+                self.add(Impact::Breaks, name, detail);
+            }
         }
     }
 
@@ -112,7 +161,7 @@ impl Findings<'_> {
             };
             return self.add(Impact::Breaks, name, format!("{reason}: {remedy}"));
         }
-        if builds.share_states() {
+        if builds.share_form(name) {
             if let Some(reason) = incompatibility(&is, &was) {
                 let detail = format!(
                     "for the old build, {reason}: it cannot load states of the new build with such a value"
@@ -151,7 +200,7 @@ impl Findings<'_> {
             format!(". If it was renamed to `{other}`, add `#[serde(rename = \"{stored}\")]` to that field")
         });
         let (impact, needed) = match was {
-            Shape::Required(_) if builds.share_states() => {
+            Shape::Required(_) if builds.share_form(name) => {
                 (Impact::Waits, ", and the old build cannot load new data without it")
             }
             _ => (Impact::Note, ""),
