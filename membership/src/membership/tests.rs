@@ -394,6 +394,9 @@ fn a_process_on_an_old_data_directory_stops_if_most_peers_know_a_later_incarnati
     assert_eq!(bench.receive(3, &verdict), [Effect::Fatal(fatal.clone())]);
     let mut bench = Bench::member(1);
     assert_eq!(bench.receive(2, &verdict), [Effect::Fatal(fatal)], "it is the only peer");
+    let mut bench = Bench::member(1);
+    bench.receive(2, &Message::Observation { members: vec![SwimMember::alive(Identity::new(info(3)))] });
+    assert_eq!(bench.receive(2, &verdict), [], "another member is up, although it is not connected");
     let mut bench = Bench::member(2);
     bench.advance(Duration::from_secs(31));
     let is_fatal = |effects: Vec<Effect>| effects.iter().any(|effect| matches!(effect, Effect::Fatal(_)));

@@ -140,7 +140,9 @@ impl Verifications {
             now - *reported_at <= STALE_REPORT_VALIDITY && is_connected(peer)
         });
         let (reporters, peers) = (self.stale.len(), peers());
-        if reporters * 2 > peers && (reporters > 1 || peers == 1) {
+        // One report is enough only if no other member could confirm it. Another member may just not be connected.
+        let is_only_member = peers == 1 && context.swim.active_others() <= 1;
+        if reporters * 2 > peers && (reporters > 1 || is_only_member) {
             let seen = self.stale.values().map(|(seen, _)| *seen).min().unwrap_or(theirs.incarnation);
             context.out.push(Effect::Fatal(Fatal::StaleIncarnation { ours: ours.incarnation, seen }));
         }
