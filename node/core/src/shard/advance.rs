@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Instant, NodeId};
 use gritmesh_shard::{Command, Commands, Outcome, PairName, StateError};
-use gritmesh_sharding::{Committed, Descriptor, MemberRole, Progress, Role, SnapshotMeta, Version};
+use gritmesh_sharding::{Committed, Descriptor, Progress, Role, SnapshotMeta, Version};
 
 use super::commits::{Proposed, Proposing, notify, result_of};
 use super::outputs::Outputs;
@@ -129,6 +129,7 @@ impl Shard {
         let known = self.commits.take_commands((index, term));
         let applied = self.tables.apply(index, &command, known, &*context.shared.options.disk)?;
         context.shared.write_applied(applied.changes, own);
+        self.serving.handle_applied(index);
         let proposed = if own { self.commits.next_proposed(context.out) } else { Vec::new() };
         let mut proposed = proposed.into_iter();
         let (mut opened, mut refused, mut damage) = (Vec::new(), Vec::new(), None);
@@ -263,8 +264,8 @@ impl Shard {
             return;
         }
         let (shard, until, epoch) = (self.id, self.serving.lease(), self.config.epoch);
-        let voters = self.config.members.iter().filter(|member| member.role == MemberRole::Voter);
-        let mut replicas: Vec<NodeId> = voters.map(|member| member.node).collect();
+        // Voters that enter a joint configuration count, or placement might remove them again.
+        let mut replicas: Vec<NodeId> = self.config.voters().map(|voter| voter.node).collect();
         replicas.sort_unstable();
         let version = Version { term: self.replica.status().term, epoch };
         let leader = Some(context.shared.options.me);
@@ -276,8 +277,7 @@ impl Shard {
         let until = self.replica.lease().filter(|_| self.serving.leads()).unwrap_or(Instant::ZERO);
         let until = context.shared.options.sabotage.lease(until, context.now);
         if self.serving.renew_lease(until) {
-            let (shard, epoch) = (self.id, self.config.epoch);
-            context.out.push(Effect::Lease { shard, until, epoch });
+            context.out.push(Effect::Lease { shard: self.id, until, epoch: self.config.epoch });
         }
     }
 

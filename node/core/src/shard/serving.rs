@@ -139,6 +139,14 @@ impl Serving {
         self.phase = Phase::Activating;
     }
 
+    /// Records an applied log entry. After a failed transfer, steps from before may be committed while the shard is
+    /// about to be served again. Their messages and reminders are read from the disk, so they must be there first.
+    pub(super) fn handle_applied(&mut self, index: u64) {
+        if self.phase == Phase::Activating {
+            self.readable_from = index;
+        }
+    }
+
     /// Whether calls can be delivered now, with the state on the disk up to `persisted_to`.
     pub(super) fn can_activate(&self, persisted_to: u64) -> ActivationCheck {
         let may = self.leads && self.phase == Phase::Activating && !self.eviction.is_under_way();

@@ -5,7 +5,7 @@ use gritmesh_runtime::{ActorAddress, Change, Table, UnixTime};
 use gritmesh_shard::{ActorKey, Command, OutboxRow, ReminderRow, keys};
 use gritmesh_store::{Content, Message, Object, ObjectId, ObjectKind};
 
-use super::world::{ActorWriter, Seen, World, ZERO};
+use super::world::{ActorWriter, OTHER, Seen, World, ZERO};
 use crate::engine::Event;
 use crate::shard::{Commit, Shard, ShardEvent};
 
@@ -160,4 +160,20 @@ fn pruned_messages_are_not_sent_although_their_rows_are_still_on_the_disk() {
     read_all(&mut world);
     assert_eq!(world.sites[0].disk.rows_of(Table::Outbox), FEWER_PAIRS + 3);
     assert_eq!(world.sites[0].engine.messages_pending(), FEWER_PAIRS as u64 + 1);
+}
+
+#[test]
+fn a_step_that_is_committed_after_a_failed_transfer_sends_its_messages() {
+    let mut world = World::three();
+    world.advance_ms(1_000);
+    (world.writes, world.evicts) = (false, false);
+    let mut writer = world.writer(0, "sender");
+    send(&mut world, &mut writer);
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER }), Event::PeerDown(OTHER)]);
+    // The step is committed while the actors leave memory. Its rows are written later.
+    world.writes = true;
+    world.settle();
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
+    world.advance_ms(1_000);
+    assert_eq!(sent_numbers(&mut world).first(), Some(&1));
 }
