@@ -63,6 +63,9 @@ pub enum Event<'a> {
     ClusterPersisted,
     /// Changes this node's weight, which decides how many shards the node gets. Zero drains the node.
     SetWeight(u16),
+    /// Announces that this node is about to stop and keeps its data: see
+    /// [`Member::weight_before_stop`](crate::Member::weight_before_stop). Its weight becomes 0.
+    AnnounceStop,
     /// Changes the actor types that this node hosts.
     SetTypes {
         /// The names of all actor types that this node hosts from now on.

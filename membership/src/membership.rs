@@ -72,7 +72,7 @@ impl Membership {
         options.validate()?;
         start.validate()?;
         let Start { mut info, types, cluster, seeds, own_addresses } = start;
-        let types = announced(types, &options);
+        let types = announced(types, &options, None);
         info.types = digest_of(&types).expect("the list is sorted and has no duplicates");
         let mut bytes = [0; 32];
         rng.fill(&mut bytes);
@@ -175,6 +175,7 @@ impl Membership {
                 }
             }
             Event::SetWeight(weight) => context.handle_weight(weight),
+            Event::AnnounceStop => self.members.handle_own_stop(context),
             Event::SetTypes { types, build, decision } => {
                 self.members.handle_own_types(types, build, decision, context);
             }

@@ -40,6 +40,9 @@ pub struct Member {
     /// The number of the last decision about deployments that the member knows. 0 if it knows none, and until
     /// its actor types are known.
     pub decision: u64,
+    /// The weight that the member had before it announced a stop. Such a member keeps its data, and probably
+    /// returns soon. `None` for all other members, including those that drain.
+    pub weight_before_stop: Option<u16>,
     /// Since when the member is in this state.
     pub since: Instant,
 }

@@ -30,6 +30,10 @@
 //! available. Deaths never shrink a set of voters, because fewer voters tolerate fewer failures. Nodes that drain
 //! or have left are removed.
 //!
+//! **When a node stops on purpose**, it usually restarts. So it hands over only its leaderships, and stays a voter
+//! for the same time as a dead node. If a shard has no majority without its stopping voters, they are removed at
+//! once, as in a drain.
+//!
 //! **During a rolling update**, a shard may need a node that the ring does not propose, because only that node's
 //! build can run some of the shard's work. The node becomes an additional voter for a while. It replaces no other
 //! voter, so the shard returns to the proposal without another copy of its data.
@@ -60,7 +64,7 @@ use crate::table::{Shard, ShardTable};
 use anti_entropy::{AntiEntropy, Comparison};
 pub use event::{Candidate, Effect, Event, Missing, Move};
 pub use limits::PlacementLimits;
-use members::Members;
+use members::{Members, Stops};
 use moves::{LedShard, Moves};
 pub use options::{Options, REPLICATION_DEFAULT};
 use reports::Reports;
@@ -242,8 +246,8 @@ impl Placement {
         if self.moves.begin_review(now) {
             self.review(now, out);
         }
-        let holds_none = self.held.is_empty() && !self.reports.has_any_leader();
-        if self.members.finish_drain(holds_none) {
+        let is_needed = self.members.has_unfinished_drain() && self.is_needed();
+        if self.members.finish_drain(is_needed) {
             out.push(Effect::Drained);
         }
         let (members, reports) = (&self.members, &self.reports);
@@ -256,6 +260,22 @@ impl Placement {
         if changes.table {
             out.push(Effect::TableChanged);
         }
+    }
+
+    /// Whether a shard would lose its leader or a replica that it needs if this node stopped now.
+    fn is_needed(&self) -> bool {
+        let awaits_me = |shard: &Shard| {
+            // Calls that wait here for a shard need its next leader.
+            let has_moved = shard.leader != Some(self.me);
+            has_moved
+                && shard.replicas.contains(&self.me)
+                && self.members.stops_among(&shard.replicas) == Stops::Awaited
+        };
+        let may_stay = |shard: &ShardId| {
+            self.members.stops(&self.me)
+                && self.table().and_then(|it| it.shard(*shard)).is_some_and(awaits_me)
+        };
+        self.reports.has_any_leader() || !self.held.iter().all(may_stay)
     }
 
     /// Compares the shard table with the desired placement, and requests the missing moves from the local

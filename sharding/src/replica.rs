@@ -302,9 +302,9 @@ impl Replica {
         self.consensus.leads() && !self.consensus.members().quarantined().is_empty()
     }
 
-    /// Whether another voter answers this leader. If not, a transfer to it would fail and leave the shard
-    /// without a leader for a while. This call wakes a hibernating voter, which may then answer soon.
-    pub fn is_answered_by(&mut self, now: Instant, node: NodeId) -> bool {
+    /// Whether another voter answers this leader and has caught up. If not, a transfer to it would fail and leave
+    /// the shard without a leader for a while. This call wakes a hibernating voter, which may then answer soon.
+    pub fn can_transfer_to(&mut self, now: Instant, node: NodeId) -> bool {
         self.observe_time(now);
         let voter = possible_transferees(&self.consensus).find(|it| it.node == node).map(|it| it.replica);
         let Some(replica) = voter.filter(|_| self.consensus.leads()) else { return false };
@@ -312,7 +312,7 @@ impl Replica {
             self.wake(now);
             return false;
         }
-        true
+        self.consensus.has_caught_up(replica)
     }
 
     /// Reports a snapshot for followers. The caller takes it after [`Progress::snapshot_wanted`].

@@ -155,6 +155,8 @@ pub enum Violation {
     Deletion,
     /// An actor answers although its type is paused.
     Paused,
+    /// A node has stopped as planned, and a shard has lost its majority, or a replica that it could have kept.
+    Restart,
 }
 
 /// A durable actor's report to the simulator that it has executed an operation. The actor sends the report as

@@ -26,6 +26,7 @@ mod growth;
 mod idle_crash;
 mod large_objects;
 mod late_repeats;
+mod leaks;
 mod lies;
 mod limits;
 mod load;

@@ -57,8 +57,16 @@ impl Members {
         let lists = TypeLists::new(info.types, types);
         let (types, build) = lists.get(info.types);
         let (format_level, decision) = (lists.format_level(info.types), lists.decision(info.types));
-        let own =
-            Member { state: MemberState::Alive, types, build, format_level, decision, since: now, info };
+        let own = Member {
+            state: MemberState::Alive,
+            types,
+            build,
+            format_level,
+            decision,
+            weight_before_stop: None,
+            since: now,
+            info,
+        };
         let view = View { version: 0, members: BTreeMap::from([(own.info.node_id, own)]) };
         Self { view, gone: BTreeMap::new(), types: lists }
     }
@@ -154,7 +162,9 @@ impl Members {
             None => kept.unwrap_or_default(),
         };
         let decision = self.types.decision(info.types);
-        self.view.members.insert(node, Member { info, state, types, build, format_level, decision, since });
+        let weight_before_stop = self.types.weight_before_stop(info.types);
+        let member = Member { info, state, types, build, format_level, decision, weight_before_stop, since };
+        self.view.members.insert(node, member);
     }
 
     /// Removes a member that foca has forgotten.
@@ -223,8 +233,10 @@ impl Members {
         let info = identity.info().clone();
         context.swim.resume();
         let ((types, build), decision) = (self.types.get(info.types), self.types.decision(info.types));
+        let weight_before_stop = self.types.weight_before_stop(info.types);
         let member = self.own(context);
         let changed = member.info != info;
+        member.weight_before_stop = weight_before_stop;
         (member.types, member.build, member.decision) = (types, build, decision);
         member.info = info;
         changed

@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 use gritmesh_membership as membership;
 use gritmesh_membership::{ClusterEvent, Membership};
-use gritmesh_runtime::{ClusterId, Instant, NodeId, Rng, ShardId};
+use gritmesh_runtime::{ClusterId, Instant, NodeId, Rng};
 use gritmesh_sharding as sharding;
-use gritmesh_sharding::{Candidate, Descriptor, Placement, Routing, Shard, ShardTable, Version};
+use gritmesh_sharding::{Candidate, Descriptor, Placement, Routing, Shard, ShardTable};
 
 pub(crate) use event::{Destination, Effect, Effects, Event, Persist, Persisting, Start};
 use format_levels::FormatLevels;
@@ -291,12 +291,23 @@ impl Control {
         }
     }
 
-    /// Stores the leader that a redirect has named. Gossip reports the other replicas.
-    fn learn(&mut self, now: Instant, shard: ShardId, version: Version, leader: Option<NodeId>) {
-        if let Some(leader) = leader {
-            let descriptor = Descriptor::led_by(shard, version, leader);
-            self.tell_placement(now, sharding::Event::Descriptor(descriptor));
+    fn drain(&mut self, now: Instant, announcement: membership::Event<'_>, out: &mut Effects) {
+        self.tell_membership(now, announcement);
+        // Placement learns from the view whether this node keeps its replicas.
+        self.exchange_effects(now, out);
+        self.tell_placement(now, sharding::Event::Drain);
+    }
+
+    fn handle_start(&mut self, now: Instant, out: &mut Effects) {
+        self.view_changed(now, out);
+        if let Some(cluster) = self.membership.cluster() {
+            self.become_member(now, cluster, out);
+            match self.founding {
+                0 => self.restore_table(now),
+                _ => self.found(now, out),
+            }
         }
+        self.handle_tick(now);
     }
 
     fn handle_tick(&mut self, now: Instant) {
@@ -316,17 +327,7 @@ impl Machine for Control {
 
     fn handle(&mut self, now: Instant, event: Event, out: &mut Effects) {
         match event {
-            Event::Start => {
-                self.view_changed(now, out);
-                if let Some(cluster) = self.membership.cluster() {
-                    self.become_member(now, cluster, out);
-                    match self.founding {
-                        0 => self.restore_table(now),
-                        _ => self.found(now, out),
-                    }
-                }
-                self.handle_tick(now);
-            }
+            Event::Start => self.handle_start(now, out),
             Event::Tick => self.handle_tick(now),
             Event::Connected(hello) => self.tell_membership(now, membership::Event::Connected(&hello)),
             Event::Received { from, body } => self.handle_received(now, from, &body, out),
@@ -352,9 +353,11 @@ impl Machine for Control {
             Event::Persisted { result: Err(error), .. } => {
                 out.push(Effect::Fatal(format!("the node's own records cannot be written: {error}")));
             }
-            Event::Report(Report::Learn { shard, version, leader }) => {
-                self.learn(now, shard, version, leader)
+            Event::Report(Report::Learn { shard, version, leader: Some(leader) }) => {
+                let descriptor = Descriptor::led_by(shard, version, leader);
+                self.tell_placement(now, sharding::Event::Descriptor(descriptor));
             }
+            Event::Report(Report::Learn { leader: None, .. }) => {}
             Event::Report(Report::Own(shard)) => self.tell_placement(now, sharding::Event::OwnReport(shard)),
             Event::Report(Report::LostLeadership(id)) => {
                 self.tell_placement(now, sharding::Event::LostLeadership(id))
@@ -366,10 +369,8 @@ impl Machine for Control {
             }
             Event::Report(Report::Founded) => self.founded(out),
             Event::Report(Report::Level(level)) => self.format_level_found(now, level, out),
-            Event::Drain => {
-                self.tell_membership(now, membership::Event::SetWeight(0));
-                self.tell_placement(now, sharding::Event::Drain);
-            }
+            Event::Drain => self.drain(now, membership::Event::SetWeight(0), out),
+            Event::Stop => self.drain(now, membership::Event::AnnounceStop, out),
             Event::Undrain { weight } => {
                 self.tell_membership(now, membership::Event::SetWeight(weight));
                 self.tell_placement(now, sharding::Event::Undrain);
@@ -379,7 +380,11 @@ impl Machine for Control {
                 let event = membership::Event::SetTypes { types: &types, build: &build, decision };
                 self.tell_membership(now, event);
             }
-            Event::Leave => self.tell_membership(now, membership::Event::Leave),
+            Event::Leave => {
+                // A node that had no time for a handover keeps its replicas, too.
+                self.tell_membership(now, membership::Event::AnnounceStop);
+                self.tell_membership(now, membership::Event::Leave);
+            }
         }
         self.exchange_effects(now, out);
     }

@@ -26,8 +26,7 @@
 //! `receivers` fetches snapshots for lagging replicas, `quarantine` holds replicas with damaged records,
 //! `replicas` creates and removes replicas, and `event` and `effect` define the engine's events and effects.
 //!
-//! **Deliberately absent.** Membership and placement, which belong to [`Control`](crate::control). The
-//! meaning of commands, which belongs to [`gritmesh_shard`].
+//! **Deliberately absent.** Membership and placement (see [`crate::control`]), and what commands mean ([`gritmesh_shard`]).
 
 mod agenda;
 pub(crate) mod context;
@@ -129,7 +128,7 @@ impl Machine for Engine {
             Event::Redirect { slot, location } => router.handle_redirect(slot, &location, context),
             Event::NotSent { slot, failure } => router.handle_not_sent(slot, failure, context),
             Event::Lost { peer, unsent } => router.handle_lost(peer, &unsent, context),
-            Event::Draining(draining) => router.handle_draining(draining),
+            Event::Draining(draining) => context.shared.is_stopping = draining,
             Event::Routes(routes) => self.handle_routes(now, routes, out),
             Event::PeerDown(peer) => {
                 router.handle_lost(peer, &[], context);
@@ -198,6 +197,7 @@ impl Engine {
             let Some(shard) = self.shards.get_mut(&id) else { continue };
             let mut context = Context { now, shared: &mut self.shared, out };
             let advanced = shard.advance(&mut frames, &mut self.receivers, &mut context);
+            self.receivers.forget_if_overtaken(id, || shard.replica().status().applied);
             self.handle_error(now, id, advanced, out);
             if let Some(shard) = self.shards.get(&id) {
                 let deadlines = [shard.next_deadline(), self.receivers.deadline_of(id)];

@@ -205,7 +205,7 @@ impl Shard {
     /// Sets the target placement, if this node leads the shard.
     pub(crate) fn set_target(&mut self, voters: Vec<NodeId>, leader: NodeId, context: &mut Context<'_>) {
         if self.serving.leads() {
-            self.rebalancer.set(context.now, TargetPlacement { voters, leader });
+            self.rebalancer.set(context.now, TargetPlacement::new(voters, leader, context));
             context.shared.agenda.advance(self.id);
             self.rebalance(context);
         }

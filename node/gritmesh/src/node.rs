@@ -239,9 +239,12 @@ impl Node {
     }
 
     /// Stops the node gracefully. It reports that it is not ready and still serves requests for a while
-    /// (`timeouts.lame_duck`). Then it finishes its HTTP requests, moves its shards to other nodes, announces that
+    /// (`timeouts.lame_duck`). Then it finishes its HTTP requests, hands over the shards it leads, announces that
     /// it leaves, and closes its connections. The whole shutdown takes at most `timeouts.shutdown` (60 s). After
     /// that, the node aborts the remaining work.
+    ///
+    /// The node keeps its replicas, so a restart copies only what it has missed. Call [`Self::drain`] first if the
+    /// node will not return.
     pub async fn shutdown(&self) {
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {
@@ -262,7 +265,7 @@ impl Node {
         }
         let drained = (Instant::now() + self.inner.timeouts.drain).min(end);
         let hands_over = !self.inner.timeouts.drain.is_zero() && self.has_other_members();
-        if hands_over && timeout_at(drained, self.drain()).await.is_err() {
+        if hands_over && timeout_at(drained, self.inner.core.prepare_stop()).await.is_err() {
             tracing::warn!(
                 "not all shards were handed over in time; other nodes will take them over as if this node had died"
             );

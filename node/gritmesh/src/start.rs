@@ -150,6 +150,7 @@ fn make_core(
         build_loader: Some(Arc::new(BundleLoader::new(&settings.limits, &settings.data))),
         ..NodeOptions::default()
     };
+    options.sharding.replace_after = settings.timeouts.replace_after;
     options.membership.found_after = settings.timeouts.found_after;
     options.membership.expect = settings.expect;
     options.membership.cluster_name.clone_from(&settings.cluster);

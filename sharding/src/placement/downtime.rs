@@ -47,8 +47,9 @@ impl Downtimes {
         before: &BTreeMap<NodeId, Candidate>,
         after: &BTreeMap<NodeId, Candidate>,
     ) {
-        // Only living members can leave. If a dead member disappears, the view has only forgotten it.
-        let left = before.values().filter(|last| last.alive && !after.contains_key(&last.node));
+        // A member that has failed has not left. If it disappears, the view has only forgotten it.
+        let left =
+            before.values().filter(|last| (last.alive || last.stops) && !after.contains_key(&last.node));
         self.left.extend(left.map(|last| (last.node, now)));
         self.left.retain(|node, _| !after.contains_key(node));
         while self.left.len() > self.left_max {

@@ -18,6 +18,9 @@ pub struct Candidate {
     pub zone: String,
     /// Whether the node is considered alive. A suspected member counts as alive.
     pub alive: bool,
+    /// Whether the node stops or has stopped on purpose, and keeps its data. `weight` is the weight that it had
+    /// before.
+    pub stops: bool,
 }
 
 /// An input of the machine.
@@ -69,7 +72,8 @@ pub enum Event {
         /// The node that the shard needs.
         node: NodeId,
     },
-    /// This node is about to leave and must give all its shards away.
+    /// This node must give all its shards away. If it [`stops`](Candidate::stops), it gives only the leadership of
+    /// those shards away that can do without it.
     Drain,
     /// The drain is cancelled: this node stays.
     Undrain,
@@ -121,7 +125,7 @@ pub enum Effect {
     /// The shard table has changed since the previous event, so routing must be rebuilt. Always the last
     /// effect of an event.
     TableChanged,
-    /// After [`Event::Drain`]: this node no longer holds any shard, or no other node can take them. Emitted once.
+    /// After [`Event::Drain`]: no shard needs this node any longer, or no other node can take the shards. Emitted once.
     Drained,
 }
 

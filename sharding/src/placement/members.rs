@@ -13,13 +13,22 @@ use crate::ring::RingMember;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NodeState {
     Alive,
-    /// The node died recently and may return soon.
+    /// The node died recently or stops on purpose, and may return soon.
     GracePeriod,
     /// The node has been dead for so long that another node should replace it.
     Replaceable,
     /// The node is alive and gives its shards away.
     Draining,
     Left,
+}
+
+/// How a shard treats the nodes that stop on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stops {
+    /// They stay voters during their grace period, so a restart copies no data.
+    Awaited,
+    /// They are removed like nodes that drain.
+    Drained,
 }
 
 /// The progress of this node's drain.
@@ -72,7 +81,27 @@ impl Members {
 
     /// Whether a node is alive and takes shards.
     pub(super) fn takes_shards(&self, node: &NodeId) -> bool {
-        self.candidates.get(node).is_some_and(|candidate| candidate.alive && candidate.weight > 0)
+        self.candidates
+            .get(node)
+            .is_some_and(|candidate| candidate.alive && !candidate.stops && candidate.weight > 0)
+    }
+
+    /// Whether a node stops or has stopped on purpose.
+    pub(super) fn stops(&self, node: &NodeId) -> bool {
+        self.candidates.get(node).is_some_and(|candidate| candidate.stops)
+    }
+
+    /// Whether any node stops or has stopped on purpose.
+    pub(super) fn has_stops(&self) -> bool {
+        self.candidates.values().any(|candidate| candidate.stops)
+    }
+
+    /// How a shard with these voters treats the nodes that stop. It can wait for them only if the other voters
+    /// are a majority.
+    pub(super) fn stops_among(&self, voters: &[NodeId]) -> Stops {
+        let staying = voters.iter().filter(|voter| self.takes_shards(voter)).count();
+        let needs_one = staying <= voters.len() / 2 && voters.iter().any(|voter| self.stops(voter));
+        if needs_one { Stops::Drained } else { Stops::Awaited }
     }
 
     pub(super) fn alive_peers(&self) -> impl Iterator<Item = NodeId> + '_ {
@@ -80,12 +109,16 @@ impl Members {
         alive.map(|candidate| candidate.node).filter(|node| *node != self.me)
     }
 
-    pub(super) fn state(&self, at: Instant, node: &NodeId) -> NodeState {
+    pub(super) fn state(&self, at: Instant, node: &NodeId, stops: Stops) -> NodeState {
         match self.candidates.get(node).filter(|candidate| candidate.alive) {
+            Some(candidate) if candidate.stops && stops == Stops::Awaited => NodeState::GracePeriod,
+            Some(candidate) if candidate.stops => NodeState::Draining,
             Some(_) if *node == self.me && self.is_draining() => NodeState::Draining,
             Some(candidate) if candidate.weight == 0 => NodeState::Draining,
             Some(_) => NodeState::Alive,
             None => match self.downtimes.of(at, node) {
+                DownState::GracePeriod if stops == Stops::Awaited => NodeState::GracePeriod,
+                _ if self.stops(node) => NodeState::Left,
                 DownState::GracePeriod => NodeState::GracePeriod,
                 DownState::Replaceable => NodeState::Replaceable,
                 DownState::Left => NodeState::Left,
@@ -96,19 +129,17 @@ impl Members {
     /// The members for which the ring makes its proposal: living nodes, and nodes in their grace period that
     /// hold a shard. Other dead nodes are ignored, because a peer may have invented them. Nodes that have not
     /// heard of an invented node would compute another proposal.
-    pub(super) fn for_ring(&self, now: Instant, holders: &BTreeSet<NodeId>) -> Vec<RingMember> {
-        let counts = |candidate: &&Candidate| match self.state(now, &candidate.node) {
+    pub(super) fn for_ring(&self, now: Instant, holders: &BTreeSet<NodeId>, stops: Stops) -> Vec<RingMember> {
+        let state = |candidate: &Candidate| self.state(now, &candidate.node, stops);
+        let counts = |candidate: &&Candidate| match state(candidate) {
             NodeState::Alive | NodeState::Draining => true,
             NodeState::GracePeriod => holders.contains(&candidate.node),
             NodeState::Replaceable | NodeState::Left => false,
         };
-        let member = |candidate: &Candidate| {
-            let gives_all_away = candidate.node == self.me && self.is_draining();
-            RingMember {
-                node: candidate.node,
-                weight: if gives_all_away { 0 } else { candidate.weight },
-                zone: candidate.zone.clone(),
-            }
+        let member = |candidate: &Candidate| RingMember {
+            node: candidate.node,
+            weight: if state(candidate) == NodeState::Draining { 0 } else { candidate.weight },
+            zone: candidate.zone.clone(),
         };
         self.candidates.values().filter(counts).map(member).collect()
     }
@@ -142,11 +173,16 @@ impl Members {
         std::mem::replace(&mut self.drain, Drain::No) != Drain::No
     }
 
-    /// Ends the drain if this node holds no shard any more, or if no other node takes shards. Returns whether
+    /// Whether a drain has begun and has not ended.
+    pub(super) fn has_unfinished_drain(&self) -> bool {
+        self.drain == Drain::Draining
+    }
+
+    /// Ends the drain if no shard needs this node any more, or if no other node takes shards. Returns whether
     /// the drain has ended now.
-    pub(super) fn finish_drain(&mut self, holds_none: bool) -> bool {
+    pub(super) fn finish_drain(&mut self, is_needed: bool) -> bool {
         let is_taken = || self.candidates.keys().any(|node| *node != self.me && self.takes_shards(node));
-        let ends = self.drain == Drain::Draining && (holds_none || !is_taken());
+        let ends = self.has_unfinished_drain() && !(is_needed && is_taken());
         if ends {
             self.drain = Drain::Drained;
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gritmesh_runtime::{Instant, NodeId, ShardId};
 
 use super::limits::PlacementLimits;
-use super::members::{Members, NodeState};
+use super::members::{Members, NodeState, Stops};
 use super::needs::Needs;
 use super::options::Options;
 use crate::proposal::propose_replicas;
@@ -26,6 +26,8 @@ pub(super) struct Targets {
 struct Proposal {
     at: Instant,
     voters: BTreeMap<ShardId, Vec<NodeId>>,
+    /// The proposal for the shards that cannot wait for stopping nodes. `None` if no node stops.
+    without_stopping: Option<BTreeMap<ShardId, Vec<NodeId>>>,
 }
 
 /// The nodes that should hold and lead a shard.
@@ -56,11 +58,14 @@ impl Targets {
     pub(super) fn refresh(&mut self, now: Instant, table: &ShardTable, members: &Members) {
         // When a node's grace period ends, it no longer counts as a member, and the proposal is outdated.
         let current = |proposal: &Proposal| members.next_due(proposal.at).is_none_or(|due| due > now);
-        if !self.proposal.as_ref().is_some_and(current) {
+        let propose = |stops| {
             let shards = table.shards().iter().map(|shard| (shard.id, shard.start));
-            let voters = propose_replicas(shards, members.for_ring(now, &table.holders()), self.replication);
-            self.proposal = Some(Proposal { at: now, voters });
-        }
+            propose_replicas(shards, members.for_ring(now, &table.holders(), stops), self.replication)
+        };
+        self.proposal = self.proposal.take().filter(current).or_else(|| {
+            let without_stopping = members.has_stops().then(|| propose(Stops::Drained));
+            Some(Proposal { at: now, voters: propose(Stops::Awaited), without_stopping })
+        });
     }
 
     /// Records that a shard needs a node from now on. Returns whether this is new.
@@ -84,14 +89,19 @@ impl Targets {
     /// the shard's leader is on this node.
     pub(super) fn of(&self, shard: &Shard, leads: bool, members: &Members) -> Option<Target> {
         let proposal = self.proposal.as_ref()?;
-        let mut order: &[NodeId] = proposal.voters.get(&shard.id).map_or(&[], Vec::as_slice);
-        if order.iter().all(|node| members.state(proposal.at, node) == NodeState::Draining) {
+        let stops = members.stops_among(&shard.replicas);
+        let proposed = proposal.without_stopping.as_ref().filter(|_| stops == Stops::Drained);
+        let mut order: &[NodeId] =
+            proposed.unwrap_or(&proposal.voters).get(&shard.id).map_or(&[], Vec::as_slice);
+        let state = |node: &NodeId| members.state(proposal.at, node, stops);
+        if order.iter().all(|node| state(node) == NodeState::Draining) {
             // All proposed nodes are draining, so no node can take the shard. Its voters stay.
             order = &[];
         }
-        let mut voters = self.voters(proposal.at, shard, order, leads, members);
+        let mut voters = self.voters(shard, order, leads, state);
         let votes = |node: &NodeId| shard.replicas.contains(node);
-        let alive = |node: &NodeId| members.is_alive(node);
+        // A stopping node that stays a voter is about to be dead.
+        let alive = |node: &NodeId| members.is_alive(node) && state(node) != NodeState::GracePeriod;
         // Without a living majority among the new voters, the change could not be completed, and the shard
         // would lose its leader. So the current voters stay.
         if voters.iter().filter(|node| alive(node)).count() <= voters.len() / 2 {
@@ -109,13 +119,11 @@ impl Targets {
     /// The voters that the shard should have, best first.
     fn voters(
         &self,
-        at: Instant,
         shard: &Shard,
         order: &[NodeId],
         leads: bool,
-        members: &Members,
+        state: impl Fn(&NodeId) -> NodeState,
     ) -> Vec<NodeId> {
-        let state = |node: &NodeId| members.state(at, node);
         if order.is_empty() {
             return shard.replicas.clone();
         }

@@ -21,7 +21,7 @@ fn nodes(bytes: &[u8]) -> Vec<NodeId> {
 }
 
 fn candidate(byte: u8) -> Candidate {
-    Candidate { node: node(byte), weight: 1, zone: String::new(), alive: true }
+    Candidate { node: node(byte), weight: 1, zone: String::new(), alive: true, stops: false }
 }
 
 fn dead(byte: u8) -> Candidate {
@@ -30,6 +30,14 @@ fn dead(byte: u8) -> Candidate {
 
 fn draining(byte: u8) -> Candidate {
     Candidate { weight: 0, ..candidate(byte) }
+}
+
+fn stopping(byte: u8) -> Candidate {
+    Candidate { stops: true, ..candidate(byte) }
+}
+
+fn stopped(byte: u8) -> Candidate {
+    Candidate { stops: true, ..dead(byte) }
 }
 
 fn view(bytes: &[u8]) -> Event {
@@ -369,6 +377,65 @@ fn a_drain_gives_all_shards_away_and_ends_when_the_node_holds_none() {
         assert_eq!(effects.contains(&Effect::Drained), shard == SHARDS - 1);
     }
     assert_eq!(fixture.handle(Event::Drain), []);
+}
+
+/// The node `me`, which leads only the shards that the ring proposes for it. All shards are on the nodes 1, 2 and 3.
+fn settled(me: u8) -> Fixture {
+    let mut fixture = Fixture::new(me);
+    fixture.handle(Event::Table(ShardTable::initial(SHARDS).unwrap()));
+    fixture.handle(view(&[1, 2, 3]));
+    for (shard, order) in (0..).zip(proposed(&[1, 2, 3])) {
+        fixture.handle(Event::Holds { shard: ShardId(shard), holds: true });
+        let descriptor = described(shard, 1, 1, byte(order[0]), &[1, 2, 3]);
+        let is_own = order[0] == node(me);
+        fixture.handle(if is_own { Event::OwnReport(descriptor) } else { Event::Descriptor(descriptor) });
+    }
+    assert_eq!(fixture.after(10_000), []);
+    fixture
+}
+
+#[test]
+fn a_stopping_node_hands_over_its_leaderships_and_keeps_its_replicas() {
+    let mut fixture = settled(1);
+    fixture.handle(Event::Candidates(vec![stopping(1), candidate(2), candidate(3)]));
+    let targets = wants(fixture.handle(Event::Drain));
+    assert!(!targets.is_empty());
+    assert!(targets.values().all(|(voters, leader)| voters == &[1, 2, 3] && *leader != 1), "{targets:?}");
+    for shard in targets.keys() {
+        assert!(!fixture.handle(Event::LostLeadership(ShardId(*shard))).contains(&Effect::Drained));
+    }
+    let learn = |shard: &u32| fixture.handle(Event::Descriptor(described(*shard, 2, 1, 2, &[1, 2, 3])));
+    let ends: Vec<bool> = targets.keys().map(learn).map(|out| out.contains(&Effect::Drained)).collect();
+    assert_eq!(ends.iter().position(|ends| *ends), Some(targets.len() - 1));
+}
+
+#[test]
+fn a_stopped_node_stays_a_voter_for_the_grace_period_or_until_it_is_forgotten() {
+    for is_forgotten in [false, true] {
+        let mut fixture = settled(1);
+        fixture.handle(Event::Candidates(vec![candidate(1), candidate(2), stopped(3)]));
+        assert_eq!(fixture.after(20_000), []);
+        if is_forgotten {
+            fixture.handle(view(&[1, 2]));
+        }
+        let targets = wants(fixture.after(if is_forgotten { 500 } else { 10_500 }));
+        assert!(!targets.is_empty() && targets.values().all(|(voters, _)| voters == &[1, 2]), "{targets:?}");
+    }
+}
+
+#[test]
+fn a_shard_without_a_majority_of_staying_voters_removes_those_that_stop() {
+    let mut fixture = settled(1);
+    fixture.handle(Event::Candidates(vec![stopping(1), candidate(2), stopped(3)]));
+    let targets = wants(fixture.handle(Event::Drain));
+    assert!(!targets.is_empty() && targets.values().all(|target| *target == (vec![2], 2)), "{targets:?}");
+    for shard in targets.keys() {
+        assert!(!fixture.handle(Event::LostLeadership(ShardId(*shard))).contains(&Effect::Drained));
+    }
+    for shard in 0..SHARDS {
+        let effects = fixture.handle(Event::Holds { shard: ShardId(shard), holds: false });
+        assert_eq!(effects.contains(&Effect::Drained), shard == SHARDS - 1);
+    }
 }
 
 #[test]

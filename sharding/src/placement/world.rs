@@ -170,7 +170,7 @@ impl World {
             }
             let alive = process.is_some() && self.sides[number] == self.sides[viewer];
             let weight = process.map_or(1, |process| process.weight);
-            Some(Candidate { node: id(number), weight, zone: String::new(), alive })
+            Some(Candidate { node: id(number), weight, zone: String::new(), alive, stops: false })
         };
         (0..self.nodes.len()).filter_map(candidate).collect()
     }

@@ -24,6 +24,7 @@ const fn code(violation: Violation) -> &'static str {
         Violation::Forgotten => "answers_kept",
         Violation::Clock => "clocks_steady",
         Violation::Deletion => "deleted_stay_deleted",
+        Violation::Restart => "restarts_in_place",
         Violation::Paused => "paused_types_wait",
     }
 }

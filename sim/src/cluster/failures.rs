@@ -35,6 +35,7 @@ impl Sim {
                 self.crash(node.0);
                 self.world.replace_disk(*node);
             }
+            Intervention::Leave(node) if node.0.is_multiple_of(2) => self.drain_and_leave(node.0),
             Intervention::Leave(node) => self.leave(node.0),
             Intervention::Update { node, build } => {
                 self.choose_build(node.0, *build);

@@ -14,10 +14,19 @@ use crate::world::NodeIndex;
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
 impl Sim {
-    /// Makes a node leave: it hands over its shards, announces its departure and ends. This takes virtual
-    /// time, and has finished when [`node`](Self::node) returns `None`. Does nothing if the node does not
+    /// Makes a node leave: it hands over the shards that it leads, announces its departure and ends. This takes
+    /// virtual time, and has finished when [`node`](Self::node) returns `None`. Does nothing if the node does not
     /// run.
     pub fn leave(&mut self, node: u16) {
+        self.begin_departure(node, false);
+    }
+
+    /// Like [`leave`](Self::leave), but the node first moves its replicas to other nodes.
+    pub fn drain_and_leave(&mut self, node: u16) {
+        self.begin_departure(node, true);
+    }
+
+    fn begin_departure(&mut self, node: u16, drains: bool) {
         let member = &mut self.members[usize::from(node)];
         let Some(running) = member.node.clone().filter(|_| member.leaving.is_none()) else { return };
         let gone = Arc::new(AtomicBool::new(false));
@@ -25,7 +34,9 @@ impl Sim {
         let environment = self.world.environment(NodeIndex(node));
         let limit = environment.spawn.sleep_until(environment.clock.now() + DRAIN_LIMIT);
         environment.spawn.spawn(Box::pin(async move {
-            match select(Box::pin(running.drain()), limit).await {
+            let handover =
+                async { if drains { running.drain().await } else { running.prepare_stop().await } };
+            match select(Box::pin(handover), limit).await {
                 Either::Left(_) | Either::Right(_) => running.leave().await,
             }
             gone.store(true, Ordering::Relaxed);

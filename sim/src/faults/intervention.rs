@@ -42,6 +42,7 @@ pub enum Intervention {
     /// Restarts a process, if one runs.
     Reboot(NodeIndex),
     /// Tells a process to shut down in an orderly way: it hands over its shards and announces its departure.
+    /// Nodes with even numbers drain first, and the others keep their replicas. So runs have both kinds of departure.
     Leave(NodeIndex),
     /// Restarts a process that has shut down or is still shutting down.
     Return(NodeIndex),

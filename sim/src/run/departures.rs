@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use gritmesh_runtime::Seed;
 
-use super::load;
 use super::phases::Phases;
+use super::{load, partitions};
 use crate::cluster::Sim;
 use crate::faults::{Intervention, Plan};
-use crate::history::Departure;
+use crate::history::{Departure, Violation};
 use crate::workload::NEW_BUILD;
 use crate::world::NodeIndex;
 
 /// Share of the runs with departures in which all nodes leave in turn for a new build.
 const ROLLING_SHARE: f64 = 0.3;
+
+/// Share of the departures of a single node in which the node drains before it stops.
+const DRAIN_SHARE: f64 = 0.5;
 
 /// How long faults that have ended still have effects, because delayed data is retransmitted.
 const AFTERMATH: Duration = Duration::from_secs(5);
@@ -57,19 +60,32 @@ impl Phases<'_> {
         if leavers == nodes {
             (0..nodes).for_each(|node| self.sim.choose_build(node, NEW_BUILD));
         }
+        let drains = leavers == 1 && rng.chance(DRAIN_SHARE);
         for turn in 0..leavers {
             if !self.sim.run_until(WHOLE_LIMIT, Sim::is_ready) {
                 return;
             }
-            self.leave_and_return(NodeIndex((first + turn) % nodes));
+            self.leave_and_return(NodeIndex((first + turn) % nodes), drains);
         }
     }
 
-    fn leave_and_return(&mut self, leaver: NodeIndex) {
+    fn leave_and_return(&mut self, leaver: NodeIndex, drains: bool) {
         let (from, mut calls) = (self.sim.now(), Vec::new());
-        self.sim.inject_failure(&Intervention::Leave(leaver));
+        // In a larger cluster, replicas may still be moving for other reasons. With small limits, the other nodes may
+        // learn of the stop too late.
+        let keeps_replicas = !drains
+            && self.sim.len() == 3
+            && !self.history.lock().limits_are_small
+            && partitions::have_three_voters(self.sim, partitions::shards(self.sim));
+        match drains {
+            true => self.sim.drain_and_leave(leaver.0),
+            false => self.sim.leave(leaver.0),
+        }
         self.call_others(leaver, GONE_LIMIT, &mut calls, |sim| !sim.world().is_running(leaver));
         let took = self.sim.now() - from;
+        if took < IN_TIME {
+            self.check_voters(leaver, keeps_replicas);
+        }
         self.call_others(leaver, AWAY, &mut calls, |_| false);
         self.sim.inject_failure(&Intervention::Return(leaver));
         self.call_others(leaver, WHOLE_LIMIT, &mut calls, Sim::is_ready);
@@ -78,6 +94,25 @@ impl Phases<'_> {
         let history = self.history.clone();
         let ended = |number: &u64| !history.lock().calls[*number as usize].ends.is_empty();
         self.sim.run_until(2 * TIMEOUT, |_| calls.iter().all(ended));
+    }
+
+    /// Checks that every shard has a majority without the node that has just left, and that the node is still a voter
+    /// if it should be.
+    fn check_voters(&self, leaver: NodeIndex, keeps_replicas: bool) {
+        let id = self.sim.world().node_id(leaver);
+        let replicas: Vec<_> = self.sim.running().flat_map(|(_, node)| node.replicas()).collect();
+        for shard in partitions::shards(self.sim) {
+            let configs = replicas.iter().filter(|it| it.shard.0 == shard).map(|it| &it.status.config);
+            let Some(config) = configs.max_by_key(|config| config.epoch) else { continue };
+            let votes = config.voters().any(|voter| voter.node == id);
+            let wrong = match votes {
+                true if !config.joint && config.voters().count() <= 2 => "has no majority without",
+                false if keeps_replicas => "has removed the replica of",
+                _ => continue,
+            };
+            let wrong = format!("shard {shard} {wrong} {leaver}, which has stopped as planned");
+            self.history.lock().violations.push((self.sim.now(), Violation::Restart, wrong));
+        }
     }
 
     /// Calls one actor after another through all nodes but one, until `is_enough` returns true or `limit` has passed.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_core::Node;
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed};
 use parking_lot::Mutex;
 
@@ -17,7 +16,7 @@ use super::storms::Storms;
 use crate::cluster::Sim;
 use crate::cluster::describe::describe;
 use crate::faults::{Intervention, Plan};
-use crate::history::{History, Violation};
+use crate::history::History;
 use crate::workload::Probe;
 use crate::world::NodeIndex;
 
@@ -41,18 +40,15 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 /// long may have to rejoin first.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
+/// Additional time for the recovery if a snapshot is on its way and limits are small. A shard has up to 2 MB, and
+/// two chunks of 1,000 bytes for each round trip carry some 30 KB a second.
+const SLOW_SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
+
 /// Time limit for the last calls to end: longer than any client waits.
 const LAST_CALLS: Duration = Duration::from_secs(6);
 
 /// Timeout of each call in the liveness phase.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum number of background tasks of an idle node.
-const OWN_TASKS_MAX: usize = 9;
-
-/// How long a node may continue work for clients after the last of them has gone. The longest timeout is
-/// shorter.
-const LEAK_LIMIT: Duration = Duration::from_secs(120);
 
 /// The members and the shard table that all nodes agree on.
 type Agreement = (BTreeMap<NodeIndex, BTreeSet<NodeId>>, Vec<(u32, u64, Option<String>)>);
@@ -249,6 +245,12 @@ impl<'a> Phases<'a> {
         if self.sim.run_until(RECOVERY_LIMIT, is_whole) {
             return true;
         }
+        // Small chunks over slow links make a snapshot slow, not stuck.
+        let fetches = self.sim.running().any(|(_, node)| node.replicas().iter().any(|it| it.pull.is_some()));
+        let is_slow = fetches && self.history.lock().limits_are_small;
+        if is_slow && self.sim.run_until(SLOW_SNAPSHOT_LIMIT, is_whole) {
+            return true;
+        }
         self.not_recovered("after the last fault");
         false
     }
@@ -281,23 +283,6 @@ impl<'a> Phases<'a> {
         self.quiesce(self.sim.now() - begin);
         self.check();
         self.check_leaks();
-    }
-
-    /// Checks that nodes finish all work after the last client has gone. Remaining tasks or calls would accumulate.
-    fn check_leaks(&mut self) {
-        let leaks = |sim: &Sim| {
-            let of_node = |(number, node): (NodeIndex, &Arc<Node>)| {
-                let (tasks, calls) = (sim.world().tasks(number), node.calls_under_way());
-                let leaks = tasks > OWN_TASKS_MAX || calls > 0;
-                leaks.then(|| format!("{number} has {tasks} tasks and {calls} calls under way"))
-            };
-            sim.running().filter_map(of_node).collect::<Vec<_>>()
-        };
-        if !self.sim.run_until(LEAK_LIMIT, |sim| leaks(sim).is_empty()) {
-            let (now, leaks) = (self.sim.now(), leaks(self.sim));
-            let leaks = leaks.into_iter().map(|leak| (now, Violation::Leak, leak));
-            self.history.lock().violations.extend(leaks);
-        }
     }
 
     fn must_answer(&mut self, through: u16, actor: &str) {

@@ -17,6 +17,7 @@ mod queries;
 mod refusals;
 mod renamed;
 mod requests;
+mod restarts;
 mod scrubber;
 mod type_hosts;
 mod upgrades;

@@ -146,7 +146,7 @@ fn pieces_follow_their_shards() {
     let mut cluster = Cluster::start(12, 5, NodeOptions::default());
     let id = cluster.store(0, 1);
     cluster.settles(PIECES);
-    cluster.0.leave(1);
+    cluster.0.drain_and_leave(1);
     assert!(cluster.0.run_until(Duration::from_secs(60), |sim| sim.node(1).is_none()));
     cluster.settles(PIECES);
     assert!(cluster.read(2, id).unwrap() == content(1));

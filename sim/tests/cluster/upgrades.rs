@@ -143,7 +143,7 @@ fn after_the_upgrade_a_node_that_leaves_and_goes_back_gets_no_shards() {
     let mut cluster = Cluster::start(33);
     cluster.upgrade();
     cluster.sim.set_release(2, OLD);
-    cluster.sim.leave(2);
+    cluster.sim.drain_and_leave(2);
     assert!(cluster.sim.run_until(READY, |sim| sim.node(2).is_none()));
     cluster.sim.come_back(2);
     cluster.serves_without(2);

@@ -1,8 +1,8 @@
 //! The lists of the actor types that members host.
 //!
-//! The build, the supported format level and the last known decision about deployments are additional entries
-//! of a list, with names that no type can have. A node that does not know such entries treats them as actor
-//! types, which nobody calls.
+//! The build, the supported format level, the last known decision about deployments and the announcement of a
+//! stop are additional entries of a list, with names that no type can have. A node that does not know such entries
+//! treats them as actor types, which nobody calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +25,9 @@ const LEVEL: &str = "level:";
 /// The start of the entry with the number of the last decision about deployments that the member knows.
 const DECISION: &str = "decision:";
 
+/// The start of the entry of a member that stops and keeps its data. The entry has the weight before the stop.
+const STOP: &str = "stop:";
+
 /// The format level of members that do not announce one.
 const FIRST_LEVEL: u8 = 1;
 
@@ -43,17 +46,20 @@ pub(super) struct Hosted {
     build: Option<Arc<str>>,
     format_level: u8,
     decision: u64,
+    weight_before_stop: Option<u16>,
 }
 
 impl Hosted {
     pub(super) fn read(list: &[String]) -> Self {
         let entry = |start: &str| list.iter().find_map(|name| name.strip_prefix(start));
-        let is_type = |name: &&String| ![BUILD, LEVEL, DECISION].iter().any(|start| name.starts_with(start));
+        let is_type =
+            |name: &&String| ![BUILD, LEVEL, DECISION, STOP].iter().any(|start| name.starts_with(start));
         Self {
             types: list.iter().filter(is_type).cloned().collect(),
             build: entry(BUILD).map(Arc::from),
             format_level: entry(LEVEL).and_then(|level| level.parse().ok()).unwrap_or(FIRST_LEVEL),
             decision: entry(DECISION).and_then(|decision| decision.parse().ok()).unwrap_or_default(),
+            weight_before_stop: entry(STOP).and_then(|weight| weight.parse().ok()),
         }
     }
 }
@@ -85,17 +91,27 @@ impl TypeLists {
     pub(super) fn decision(&self, digest: TypesDigest) -> u64 {
         self.lists.get(&digest).map_or(0, |hosted| hosted.decision)
     }
+
+    /// The weight that the members with this digest had, if they have announced that they stop.
+    pub(super) fn weight_before_stop(&self, digest: TypesDigest) -> Option<u16> {
+        self.lists.get(&digest).and_then(|hosted| hosted.weight_before_stop)
+    }
 }
 
 /// The list that a node with these types and options announces.
-pub(in crate::membership) fn announced(mut types: Vec<String>, options: &Options) -> Vec<String> {
+pub(in crate::membership) fn announced(
+    mut types: Vec<String>,
+    options: &Options,
+    weight_before_stop: Option<u16>,
+) -> Vec<String> {
     let Options { build, format_level, decision, .. } = options;
     let level = (*format_level > FIRST_LEVEL).then(|| format!("{LEVEL}{format_level}"));
     let build = (!build.is_empty()).then(|| format!("{BUILD}{build}"));
     let decision = (*decision > 0).then(|| format!("{DECISION}{decision}"));
+    let stop = weight_before_stop.map(|weight| format!("{STOP}{weight}"));
     // If the list is full, it omits these entries, because other nodes would refuse a longer list.
     let room = TYPES_MAX.saturating_sub(types.len());
-    types.extend(level.into_iter().chain(build).chain(decision).take(room));
+    types.extend(level.into_iter().chain(build).chain(decision).chain(stop).take(room));
     types.sort_unstable();
     types.dedup();
     types

@@ -12,7 +12,7 @@ use super::type_lists::{Hosted, RETRY, announced};
 use crate::event::Effect;
 use crate::membership::alarm::Alarm;
 use crate::membership::context::Context;
-use crate::message::{Message, TYPES_MAX, digest_of};
+use crate::message::{Member as SwimMember, Message, TYPES_MAX, digest_of};
 use crate::view::Member;
 
 /// Maximum number of stored lists of actor types. The members of a cluster run only a few different
@@ -34,12 +34,36 @@ impl Members {
         context: &mut Context,
     ) {
         (context.options.build, context.options.decision) = (build.to_owned(), decision);
-        let types = announced(types.iter().take(TYPES_MAX).cloned().collect(), &context.options);
+        let weight_before_stop = self.types.weight_before_stop(self.types.own);
+        let types = types.iter().take(TYPES_MAX).cloned().collect();
+        let types = announced(types, &context.options, weight_before_stop);
+        self.announce(types, context.swim.own().info().weight, context);
+    }
+
+    /// Announces that this node stops and keeps its data. Its weight becomes 0, so a member that does not know
+    /// the announcement treats the stop as a drain. A node that takes no shards has nothing to announce.
+    pub(in crate::membership) fn handle_own_stop(&mut self, context: &mut Context) {
+        let weight = context.swim.own().info().weight;
+        if weight == 0 {
+            return;
+        }
+        let (types, _) = self.types.get(self.types.own);
+        let types = announced(types.unwrap_or_default().to_vec(), &context.options, Some(weight));
+        self.announce(types.clone(), 0, context);
+        // Leaders must get the list together with the weight. Otherwise they would begin to replace this node.
+        self.broadcast_observation(SwimMember::alive(context.swim.own().clone()), context);
+        let list = Message::Types(types);
+        for member in self.other_active(context.options.limits.told, context) {
+            context.send(member, &list);
+        }
+    }
+
+    fn announce(&mut self, types: Vec<String>, weight: u16, context: &mut Context) {
         let digest = digest_of(&types).expect("the list is sorted and has no duplicates");
         self.types.set_own(digest, &types);
         context.own_types = types.into();
         self.assign_types(digest, context);
-        let info = NodeInfo { types: digest, ..context.swim.own().info().clone() };
+        let info = NodeInfo { types: digest, weight, ..context.swim.own().info().clone() };
         context.change_own(info);
     }
 
@@ -75,6 +99,7 @@ impl Members {
             (member.types, member.build) = self.types.get(digest);
             member.format_level = self.types.format_level(digest);
             member.decision = self.types.decision(digest);
+            member.weight_before_stop = self.types.weight_before_stop(digest);
             filled = true;
         }
         if filled {

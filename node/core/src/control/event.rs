@@ -64,7 +64,10 @@ pub(crate) enum Event {
     /// A shard needs the given node as a voter, because the shard has work that only some builds can run, and
     /// the build of that node is one of them.
     Needed(ShardId, NodeId),
+    /// This node gives all of its shards away.
     Drain,
+    /// This node is about to stop. It hands over its leaderships, and keeps its replicas where it can.
+    Stop,
     /// The drain is cancelled. The node takes shards again, in proportion to `weight`.
     Undrain {
         weight: u16,

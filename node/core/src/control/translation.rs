@@ -82,13 +82,15 @@ fn host(member: &membership::Member) -> sharding::RoutingMember {
     }
 }
 
-/// Converts a member to a candidate for shards. A member that left is not a candidate. A member that is down
-/// remains a candidate, because it may return. A member whose release does not support the shards' format
+/// Converts a member to a candidate for shards. A member that is down or has stopped with its data remains a
+/// candidate, because it may return. Any other member that left is none. A member whose release does not support the shards' format
 /// level is a candidate that counts as dead until it is upgraded.
 pub(super) fn candidate(member: &membership::Member, format_level: u8) -> Option<Candidate> {
-    (member.state != MemberState::Left).then(|| Candidate {
+    let stops = member.weight_before_stop.is_some();
+    (stops || member.state != MemberState::Left).then(|| Candidate {
         node: member.info.node_id,
-        weight: member.info.weight,
+        stops,
+        weight: member.weight_before_stop.unwrap_or(member.info.weight),
         zone: member.info.zone.clone(),
         alive: member.state.is_active() && !is_older(member, format_level),
     })

@@ -232,6 +232,14 @@ impl SnapshotReceivers {
         self.shards.remove(&shard);
     }
 
+    /// Ends a transfer whose replica has applied further log entries. The snapshot no longer fits the replica's state,
+    /// and its objects could bring back steps that these entries have cut.
+    pub(super) fn forget_if_overtaken(&mut self, shard: ShardId, applied: impl FnOnce() -> u64) {
+        if self.shards.get(&shard).is_some_and(|receiver| receiver.applied() < applied()) {
+            self.forget(shard);
+        }
+    }
+
     /// Retries requests that timed out, and cancels transfers after too many attempts.
     pub(super) fn handle_tick(&mut self, context: &mut Context<'_>) {
         self.shards.retain(|_, receiver| receiver.handle_tick(context));

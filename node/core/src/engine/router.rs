@@ -48,18 +48,11 @@ pub(super) struct Router {
     parked: Parked,
     /// The number of calls sent to each peer so far. Peers use the numbers to detect duplicates.
     numbers: BTreeMap<NodeId, u64>,
-    /// Whether the node is shutting down. If it is, calls that cannot be routed now fail instead of waiting.
-    draining: bool,
 }
 
 impl Router {
     pub(super) const fn new(engine: u8) -> Self {
-        Self {
-            pending: Pending::new(engine),
-            parked: Parked::new(),
-            numbers: BTreeMap::new(),
-            draining: false,
-        }
+        Self { pending: Pending::new(engine), parked: Parked::new(), numbers: BTreeMap::new() }
     }
 
     pub(super) fn route(&mut self, call: RoutedCall, shards: &mut Shards, context: &mut Context<'_>) {
@@ -127,7 +120,7 @@ impl Router {
 
     fn park(&mut self, call: RoutedCall, reason: Reason, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits;
-        if self.draining && matches!(reason, Reason::NoLeader(_) | Reason::NoCluster) {
+        if context.shared.is_stopping && matches!(reason, Reason::NoLeader(_) | Reason::NoCluster) {
             return refuse(call, FailureCode::NotDelivered, "the node is shutting down", context.out);
         }
         if let Some(detail) = self.parked.why_full(&limits.calls) {
@@ -265,10 +258,6 @@ impl Router {
         for call in self.parked.take_all() {
             refuse(call, FailureCode::NotDelivered, why, out);
         }
-    }
-
-    pub(super) const fn handle_draining(&mut self, draining: bool) {
-        self.draining = draining;
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

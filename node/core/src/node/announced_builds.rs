@@ -100,7 +100,19 @@ mod tests {
         let info = NodeInfo { name, ..NodeInfo::new(node(number), address) };
         let build = (!build.is_empty()).then(|| build.into());
         let (state, since) = (MemberState::Alive, Instant::ZERO);
-        (node(number), Member { info, state, types: None, build, format_level: None, decision: 0, since })
+        (
+            node(number),
+            Member {
+                info,
+                state,
+                types: None,
+                build,
+                format_level: None,
+                decision: 0,
+                weight_before_stop: None,
+                since,
+            },
+        )
     }
 
     /// A view of members with the numbers from 1 and these builds.

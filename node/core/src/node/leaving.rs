@@ -1,15 +1,16 @@
-//! The shutdown of a node: it drains, announces that it leaves the cluster, and stops.
+//! The shutdown of a node: it hands over its shards, announces that it leaves the cluster, and stops.
+//!
+//! A node that stops usually restarts, so it hands over only its leaderships and keeps its replicas. A drain also
+//! moves the replicas to other nodes. It prepares the removal of a node.
 //!
 //! The last node that can serve shards drains only if the drain is forced. Without this rule, calls would
 //! still work, but no node would be ready. If two nodes start to drain at the same moment, each expects the
 //! other node to take its shards. The node that then finds no other node for its shards cancels its own
 //! drain.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
-use crate::latch::Latch;
 use crate::{control, engine};
 
 /// How often a stopping node checks whether its pending calls are answered.
@@ -23,13 +24,24 @@ const QUIET_TIME: Duration = Duration::from_millis(300);
 /// for others.
 const RELAYED_LIMIT: Duration = Duration::from_secs(5);
 
-/// Hands over all shards because the node is about to stop. Returns when the drain is complete or cancelled.
+/// Moves all shards to other nodes. Returns when the drain is complete or cancelled.
 pub(super) async fn drain(node: &Node) {
+    hand_over(node, control::Event::Drain).await;
+}
+
+/// Hands over the leaderships because the node is about to stop. Returns when no shard needs the node any longer.
+pub(super) async fn prepare_stop(node: &Node) {
+    node.lifecycle.announce_stop();
+    hand_over(node, control::Event::Stop).await;
+}
+
+async fn hand_over(node: &Node, how: control::Event) {
     if node.options.sabotage.leaves_at_once() {
         return;
     }
     node.machines.tell_engines(|| engine::Event::Draining(true));
-    let ended = begin_drain(node, true).wait();
+    let ended = node.lifecycle.begin_drain(true).wait();
+    node.machines.tell_control(how);
     ended.await;
     // Wait for the answers to calls that this node has sent to other nodes before now. Some of these calls waited
     // here for an actor that was handed over, and their callers get the answer from this node. Later calls do not
@@ -39,10 +51,9 @@ pub(super) async fn drain(node: &Node) {
 }
 
 /// Starts to hand over all shards. Calls are routed as before.
-pub(super) fn begin_drain(node: &Node, forced: bool) -> Arc<Latch<()>> {
-    let ended = node.lifecycle.begin_drain(forced);
+pub(super) fn begin_drain(node: &Node, forced: bool) {
+    node.lifecycle.begin_drain(forced);
     node.machines.tell_control(control::Event::Drain);
-    ended
 }
 
 /// Cancels a drain. The node accepts shards again.

@@ -353,11 +353,15 @@ impl Node {
         all_nodes::finalize_upgrade(self, dry_run, timeout).await
     }
 
-    /// Hands over all shards because this node is about to stop. Calls are still routed. Returns when no
-    /// shard is left, no other node can take one, or an operator cancels the drain. A transfer may hang, so set a
-    /// timeout.
+    /// Moves all shards to other nodes. Calls are still routed. Returns when no shard is left, no other node can
+    /// take one, or an operator cancels the drain. A transfer may hang, so set a timeout.
     pub async fn drain(&self) {
         leaving::drain(self).await;
+    }
+
+    /// Like [`Self::drain`], but the node keeps its replicas of the shards that have a majority without it.
+    pub async fn prepare_stop(&self) {
+        leaving::prepare_stop(self).await;
     }
 
     /// Whether callers should prefer another node, because this one drains or is about to stop.

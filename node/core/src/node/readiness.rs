@@ -184,15 +184,25 @@ fn has_settled(node: &Node) -> bool {
     // its work.
     let now = node.environment.clock.now();
     let is_kept = |it: &Move| it.missing == Missing::Handover && node.builds.is_kept_elsewhere(now, it.shard);
-    node.lifecycle
-        .has_settled(|| node.machines.peek_control(|control| control.placement().is_settled(is_kept)))
+    node.lifecycle.has_settled(|| {
+        node.machines.peek_control(|control| control.placement().is_settled(is_kept))
+            && lagging_replicas(node) == 0
+    })
+}
+
+/// The number of replicas that fetch a snapshot. They acknowledge no step until they have it, so the next node of a
+/// rolling restart must not stop yet.
+fn lagging_replicas(node: &Node) -> usize {
+    node.machines.replicas().iter().filter(|replica| replica.pull.is_some()).count()
 }
 
 /// Describes which shards must still move, and what the first of them is waiting for.
 fn awaited_share(node: &Node) -> String {
+    let lagging = lagging_replicas(node);
     node.machines.peek_control(|control| {
         let mut moves = control.placement().awaited();
         match moves.next() {
+            None if lagging > 0 => format!("its share of the shards: {lagging} replicas are catching up"),
             None => "its share of the shards".to_owned(),
             Some(Move { shard, missing, .. }) => {
                 let more = moves.count();

@@ -62,14 +62,16 @@ pub(super) fn unfinalized_note(node: &Node) -> Option<String> {
 }
 
 /// The highest format level that all members support. Members that are down count too, because they may return.
+/// So do stopped members that still have replicas.
 pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
     let view = node.cluster.members();
-    let known = view.members.values().filter(|member| member.state != MemberState::Left);
+    let routes = node.cluster.routes();
+    let voters: BTreeSet<&NodeId> = shards(&routes).iter().flat_map(|shard| &shard.replicas).collect();
+    let known =
+        view.members.values().filter(|it| it.state != MemberState::Left || voters.contains(&it.info.node_id));
     // This node does not know members that died before it started. Those that hold a replica may return, so
     // they count as members with the first release.
-    let routes = node.cluster.routes();
-    let voters = shards(&routes).iter().flat_map(|shard| &shard.replicas);
-    let unknown = voters.filter(|voter| !view.members.contains_key(*voter));
+    let unknown = voters.iter().copied().filter(|voter| !view.members.contains_key(*voter));
     let unknown: BTreeSet<String> = unknown.map(NodeId::short).collect();
     // A member whose level is not known yet counts as a member with the first release.
     let known = known.map(|member| (member.format_level.unwrap_or(FIRST_LEVEL), member.info.name.as_str()));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Instant, NodeId};
 use gritmesh_sharding::{Config, MemberRole, Reconfigured, Replica};
 
+use crate::engine::context::Context;
 use crate::watcher::Mark;
 
 /// The leader drops a target placement that Control has not repeated for this time. Control repeats it every
@@ -75,8 +76,10 @@ impl Rebalancer {
 #[derive(Clone, Debug)]
 pub(super) struct TargetPlacement {
     /// The nodes that should vote, sorted.
-    pub(super) voters: Vec<NodeId>,
-    pub(super) leader: NodeId,
+    voters: Vec<NodeId>,
+    leader: NodeId,
+    /// Whether this node must give up the leadership, because it stops or leaves the shard.
+    is_urgent: bool,
 }
 
 /// A step towards the target placement.
@@ -93,6 +96,11 @@ pub(super) enum Step {
 }
 
 impl TargetPlacement {
+    pub(super) fn new(voters: Vec<NodeId>, leader: NodeId, context: &Context<'_>) -> Self {
+        let is_urgent = context.shared.is_stopping || !voters.contains(&context.shared.options.me);
+        Self { voters, leader, is_urgent }
+    }
+
     /// Whether the target's voters are exactly the members, and all of them vote.
     fn has_voters_of(&self, config: &Config) -> bool {
         let mut members: Vec<NodeId> = config.members.iter().map(|member| member.node).collect();
@@ -108,12 +116,12 @@ impl TargetPlacement {
     }
 
     /// The node that can take over the leadership now: the target's leader, if it answers. If this node must
-    /// leave the shard, any other voter of the target is accepted. An unreachable node is never accepted,
+    /// give up the shard, any other voter of the target is accepted. An unreachable or lagging node is never accepted,
     /// because the shard would not be served until the transfer timed out.
     fn successor(&self, now: Instant, me: NodeId, replica: &mut Replica) -> Option<NodeId> {
-        let others = self.voters.iter().filter(|node| **node != me && !self.voters.contains(&me));
+        let others = self.voters.iter().filter(|node| **node != me && self.is_urgent);
         let successors = std::iter::once(&self.leader).chain(others).copied();
-        successors.into_iter().find(|node| replica.is_answered_by(now, *node))
+        successors.into_iter().find(|node| replica.can_transfer_to(now, *node))
     }
 
     /// Takes the next step, if one is possible now. Each step is an entry in the shard's own log. The next one
@@ -231,7 +239,9 @@ mod tests {
     #[test]
     fn a_target_that_is_not_repeated_expires_and_its_learner_is_removed() {
         let mut bench = Bench::new();
-        bench.rebalancer.set(bench.now, TargetPlacement { voters: vec![ME, OTHER], leader: ME });
+        bench
+            .rebalancer
+            .set(bench.now, TargetPlacement { voters: vec![ME, OTHER], leader: ME, is_urgent: false });
         let mut roles = bench.after(Duration::ZERO);
         roles.sort_by_key(|role| *role != MemberRole::Voter);
         assert_eq!(roles, [MemberRole::Voter, MemberRole::Learner]);

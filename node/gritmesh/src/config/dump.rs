@@ -141,6 +141,7 @@ impl Settings {
              # How long a stopping node still accepts requests, unless no connection is open.\nlame_duck = {}\n\
              # Timeout for moving the shards away from a stopping node. \"0s\": it does not try.\ndrain = {}\n\
              # Timeout of the whole shutdown.\nshutdown = {}\n\
+             # How long a node may be stopped or down before other nodes replace its replicas.\nreplace_after = {}\n\
              # How long the node that may found a cluster waits for all other seed nodes. Then a majority is enough.\nfound_after = {}\n\
              # How long an HTTP connection may be idle between two requests, at least a second.\nkeep_alive = {}\n\
              # How long answers under an idempotency key are kept, at least a minute.\nanswers_kept = {}\n\
@@ -150,6 +151,7 @@ impl Settings {
             text(times.lame_duck),
             text(times.drain),
             text(times.shutdown),
+            text(times.replace_after),
             text(times.found_after),
             text(times.keep_alive),
             text(times.answers_kept),

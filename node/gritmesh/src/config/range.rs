@@ -94,6 +94,7 @@ impl Settings {
         for (key, value, least, most) in [
             ("timeouts.call", times.call, MILLISECOND, DAY),
             ("timeouts.drain", times.drain, ZERO, DAY),
+            ("timeouts.replace_after", times.replace_after, SECOND, DAY),
             ("timeouts.lame_duck", times.lame_duck, ZERO, HOUR),
             ("timeouts.shutdown", times.shutdown, MILLISECOND, DAY),
             ("timeouts.found_after", times.found_after, ZERO, HOUR),

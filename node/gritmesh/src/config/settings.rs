@@ -105,6 +105,9 @@ pub struct Timeouts {
     /// Timeout of the whole shutdown.
     #[serde(deserialize_with = "units::duration")]
     pub shutdown: Duration,
+    /// How long a node may be stopped or down before other nodes replace its replicas.
+    #[serde(deserialize_with = "units::duration")]
+    pub replace_after: Duration,
     /// How long the node that may found a cluster waits for all other seed nodes. After that, a majority is
     /// enough.
     #[serde(deserialize_with = "units::duration")]
@@ -187,6 +190,7 @@ impl Default for Timeouts {
             call: Duration::from_secs(30),
             lame_duck: Duration::from_secs(5),
             drain: Duration::from_secs(10),
+            replace_after: Duration::from_secs(30),
             shutdown: Duration::from_secs(60),
             found_after: Duration::from_secs(3),
             keep_alive: Duration::from_secs(75),

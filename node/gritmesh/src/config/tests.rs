@@ -165,6 +165,7 @@ fn printed_settings_can_be_read_back() {
             call: Duration::from_millis(1500),
             letters_kept: Some(Duration::from_secs(86_400)),
             prune_every: Duration::from_secs(7),
+            replace_after: Duration::from_secs(300),
             ..Timeouts::default()
         },
         limits: Limits {

@@ -299,6 +299,11 @@ impl SnapshotReceiver {
         self.pull
     }
 
+    /// The last log entry applied when the transfer started.
+    pub(super) const fn applied(&self) -> u64 {
+        self.applied
+    }
+
     pub(super) const fn from(&self) -> NodeId {
         self.from
     }

@@ -36,6 +36,42 @@ fn steps_are_on_all_replicas() {
 }
 
 #[test]
+fn a_leader_reports_the_old_voters_or_the_new_ones_and_never_only_those_that_stay() {
+    let mut world = World::three();
+    world.want(&[ME, OTHER], ME);
+    world.reported_voters.clear();
+    world.want(&[ME, THIRD], ME);
+    world.reported_voters.dedup();
+    assert_eq!(world.reported_voters, [[ME, OTHER], [ME, THIRD]]);
+}
+
+#[test]
+fn a_replica_that_lags_gets_no_leadership() {
+    let mut world = World::three();
+    let mut writer = world.writer(0, "alice");
+    // The second node answers heartbeats, but its disk completes no writes.
+    world.writes = false;
+    for step in 0..=ReplicaLimits::default().caught_up_entries {
+        world.commit(0, &mut writer, &step.to_le_bytes());
+        for site in [0, 2, 0] {
+            while !world.sites[site].writes.is_empty() {
+                world.finish(site);
+            }
+        }
+    }
+    world.take(0);
+    let target = ShardEvent::SetTarget { voters: vec![ME, OTHER, THIRD], leader: OTHER };
+    world.feed(0, [Event::Shard(ZERO, target)]);
+    assert!(
+        !world.take(0).contains(&Seen::Evict(ZERO, true)),
+        "the shard has stopped for a transfer that must fail"
+    );
+    world.writes = true;
+    world.settle();
+    world.want(&[ME, OTHER, THIRD], OTHER);
+}
+
+#[test]
 fn shards_share_one_frame_for_each_peer() {
     let mut world = World::new(3, 4);
     world.found();

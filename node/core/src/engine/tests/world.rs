@@ -190,6 +190,8 @@ pub(super) struct World {
     pub(super) argument_bytes: usize,
     /// Whether all engines learn of a new leader at once.
     pub(super) gossips: bool,
+    /// The voters in all reports of leaders, in order.
+    pub(super) reported_voters: Vec<Vec<NodeId>>,
     /// Pairs of sites that cannot reach each other.
     cut: BTreeSet<(usize, usize)>,
     /// Nodes that the first site cannot reach, and the nodes that can reach them.
@@ -249,6 +251,7 @@ impl World {
             evicts: true,
             argument_bytes: 0,
             gossips: true,
+            reported_voters: Vec::new(),
             cut: BTreeSet::new(),
             detours: BTreeMap::new(),
             bulk: None,
@@ -389,6 +392,7 @@ impl World {
         for effect in effects.take_others() {
             match effect {
                 Effect::Report(Report::Own(descriptor)) => {
+                    self.reported_voters.push(descriptor.replicas.clone());
                     self.table.update(descriptor);
                     moved = true;
                 }

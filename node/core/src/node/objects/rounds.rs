@@ -156,8 +156,8 @@ async fn run(weak: &Weak<Node>, is_settled: bool) -> bool {
     }
 }
 
-/// Whether the node may be removed permanently, because an operator drains it. A node that only stops also
-/// transfers its shards to others, but usually gets them back after its restart.
+/// Whether the node may be removed permanently, because an operator drains it. A node that only stops keeps its
+/// pieces, because it usually returns.
 fn is_given_up(node: &Node) -> bool {
     node.lifecycle.is_draining() && !node.lifecycle.is_stop_announced()
 }
