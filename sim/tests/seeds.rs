@@ -1,9 +1,13 @@
 //! Whole runs: some seeds that must be clean, and injected bugs that show that every checker can fail.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use gritmesh_core::{Mark, Sabotage};
-use gritmesh_sim::{Classes, LimitChoice, Plan, RunOptions, Verdict, parse_seed, run};
+use gritmesh_sim::{
+    Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions, Verdict,
+    parse_seed, run,
+};
 
 /// Checks that the runs of these seeds have no findings. Every test run covers 250 seeds, in two parts so
 /// that two cores share them. `./run verify` covers a thousand.
@@ -103,7 +107,17 @@ fn shards_that_are_not_served_are_caught() {
 
 #[test]
 fn an_answer_to_another_call_is_caught() {
-    caught_by(Sabotage::BelieveOldAnswers, "answered_once");
+    // A node restarts again and again, faster than slow disks let the others answer its calls.
+    caught_in(Sabotage::BelieveOldAnswers, "answered_once", |options| {
+        let options = with_limits(RunOptions { nodes: 3, load_percent: 300, ..options }, &[]);
+        let options = with_classes(options, Classes { slow_disks: true, ..Classes::NONE });
+        let reboot = |number: u64| PlannedIntervention {
+            at_micros: number * 500_000,
+            intervention: Intervention::Reboot(NodeIndex(0)),
+        };
+        let plan = options.plan.clone().map(|plan| Plan { schedule: (1..40).map(reboot).collect(), ..plan });
+        RunOptions { plan, ..options }
+    });
 }
 
 #[test]
@@ -131,7 +145,9 @@ fn a_pair_that_is_cut_and_helped_by_nobody_is_caught() {
 
 #[test]
 fn a_lie_that_nobody_contradicts_is_caught() {
-    caught_by(Sabotage::NeverContradict, "lies_forgotten");
+    caught_in(Sabotage::NeverContradict, "lies_forgotten", |options| {
+        with_classes(options, Classes { lies: true, ..Classes::NONE })
+    });
 }
 
 #[test]
@@ -146,7 +162,12 @@ fn a_lease_that_lasts_too_long_is_caught() {
 
 #[test]
 fn a_node_that_leaves_without_handing_over_is_caught() {
-    caught_by(Sabotage::LeaveAtOnce, "leaves_quietly");
+    // Over slow links, calls are still on their way when the node ends.
+    caught_in(Sabotage::LeaveAtOnce, "leaves_quietly", |options| {
+        let options = RunOptions { nodes: 3, shards: 1, duration: Duration::from_secs(2), ..options };
+        let classes = Classes { leaves: true, wide_area: true, jitter: true, ..Classes::NONE };
+        with_limits(with_classes(options, classes), &[])
+    });
 }
 
 #[test]
