@@ -174,7 +174,7 @@ impl Membership {
                     self.lists.pull_soon(context);
                 }
             }
-            Event::SetWeight(weight) => context.handle_weight(weight),
+            Event::SetWeight(weight) => self.members.handle_own_weight(weight, context),
             Event::AnnounceStop => self.members.handle_own_stop(context),
             Event::SetTypes { types, build, decision } => {
                 self.members.handle_own_types(types, build, decision, context);

@@ -47,6 +47,22 @@ pub struct Member {
     pub since: Instant,
 }
 
+impl Member {
+    /// A member whose list of actor types is not known yet.
+    pub(crate) const fn without_types(info: NodeInfo, state: MemberState, since: Instant) -> Self {
+        Self {
+            info,
+            state,
+            types: None,
+            build: None,
+            format_level: None,
+            decision: 0,
+            weight_before_stop: None,
+            since,
+        }
+    }
+}
+
 /// The state of a member, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {

@@ -114,11 +114,6 @@ impl Context {
         }
     }
 
-    /// Changes this node's weight.
-    pub(super) fn handle_weight(&mut self, weight: u16) {
-        self.change_own(NodeInfo { weight, ..self.swim.own().info().clone() });
-    }
-
     /// Announces another description of this node.
     pub(super) fn change_own(&mut self, info: NodeInfo) {
         let own = self.swim.own();

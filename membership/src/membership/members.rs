@@ -55,18 +55,8 @@ impl Members {
     /// Creates the view of a node that knows no other member. `types` is the node's list of actor types.
     pub(super) fn new(now: Instant, info: NodeInfo, types: &[String]) -> Self {
         let lists = TypeLists::new(info.types, types);
-        let (types, build) = lists.get(info.types);
-        let (format_level, decision) = (lists.format_level(info.types), lists.decision(info.types));
-        let own = Member {
-            state: MemberState::Alive,
-            types,
-            build,
-            format_level,
-            decision,
-            weight_before_stop: None,
-            since: now,
-            info,
-        };
+        let mut own = Member::without_types(info, MemberState::Alive, now);
+        lists.fill(&mut own);
         let view = View { version: 0, members: BTreeMap::from([(own.info.node_id, own)]) };
         Self { view, gone: BTreeMap::new(), types: lists }
     }
@@ -151,19 +141,13 @@ impl Members {
         refreshed.view_changed = true;
         // A running member that announces another list still hosts most of its types. So the old list counts
         // until the new one is known.
-        let kept = old.filter(|old| old.info.incarnation == info.incarnation);
-        let kept = kept.map(|old| (old.types.clone(), old.build.clone(), old.format_level));
-        let (types, build) = self.types.get(info.types);
-        if types.is_none() && state.is_active() {
+        let mut member = match old.filter(|old| old.info.incarnation == info.incarnation) {
+            Some(old) => Member { info, state, since, ..old.clone() },
+            None => Member::without_types(info, state, since),
+        };
+        if !self.types.fill(&mut member) && state.is_active() {
             self.ask_for_types_soon(context);
         }
-        let (types, build, format_level) = match types {
-            Some(_) => (types, build, self.types.format_level(info.types)),
-            None => kept.unwrap_or_default(),
-        };
-        let decision = self.types.decision(info.types);
-        let weight_before_stop = self.types.weight_before_stop(info.types);
-        let member = Member { info, state, types, build, format_level, decision, weight_before_stop, since };
         self.view.members.insert(node, member);
     }
 
@@ -232,13 +216,11 @@ impl Members {
         }
         let info = identity.info().clone();
         context.swim.resume();
-        let ((types, build), decision) = (self.types.get(info.types), self.types.decision(info.types));
-        let weight_before_stop = self.types.weight_before_stop(info.types);
-        let member = self.own(context);
+        let mut member = self.own(context).clone();
         let changed = member.info != info;
-        member.weight_before_stop = weight_before_stop;
-        (member.types, member.build, member.decision) = (types, build, decision);
         member.info = info;
+        self.types.fill(&mut member);
+        *self.own(context) = member;
         changed
     }
 
@@ -255,9 +237,15 @@ impl Members {
     /// Sends what this node has observed about a member directly to other members, instead of waiting for
     /// gossip.
     pub(super) fn broadcast_observation(&self, member: SwimMember, context: &mut Context) {
-        let body = Message::Observation { members: vec![member] }.encode();
+        self.broadcast(&[Message::Observation { members: vec![member] }], context);
+    }
+
+    /// Sends messages directly to other members. Each receiver gets all of them.
+    fn broadcast(&self, messages: &[Message<'_>], context: &mut Context) {
         let targets = self.other_active(context.options.limits.told, context);
-        context.out.extend(targets.into_iter().map(|to| Effect::Send { to, body: body.clone() }));
+        for body in messages.iter().map(Message::encode) {
+            context.out.extend(targets.iter().map(|to| Effect::Send { to: *to, body: body.clone() }));
+        }
     }
 
     /// Other active members. If there are more than `limit`, a random selection.

@@ -134,14 +134,14 @@ fn all_nodes_know_that_a_member_left_on_purpose() {
 }
 
 #[test]
-fn a_changed_weight_reaches_all_without_a_death() {
+fn a_changed_weight_reaches_all_at_once_and_without_a_death() {
     let mut world = World::settled(7, 5);
     for weight in [0, 1, 0] {
         world.handle(World::id(2), Event::SetWeight(weight));
         let known = |world: &World| {
             world.nodes.values().all(|node| node.machine.view().members[&World::id(2)].info.weight == weight)
         };
-        world.expect_within(Duration::from_secs(1), known);
+        world.expect_within(millis(10), known);
         world.advance(Duration::from_secs(5));
         assert!(world.agree(5) && known(&world));
     }

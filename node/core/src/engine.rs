@@ -26,7 +26,7 @@
 //! `receivers` fetches snapshots for lagging replicas, `quarantine` holds replicas with damaged records,
 //! `replicas` creates and removes replicas, and `event` and `effect` define the engine's events and effects.
 //!
-//! **Deliberately absent.** Membership and placement (see [`crate::control`]), and what commands mean ([`gritmesh_shard`]).
+//! **Deliberately absent.** Membership and placement ([`crate::control`]), and commands ([`gritmesh_shard`]).
 
 mod agenda;
 pub(crate) mod context;
@@ -128,7 +128,7 @@ impl Machine for Engine {
             Event::Redirect { slot, location } => router.handle_redirect(slot, &location, context),
             Event::NotSent { slot, failure } => router.handle_not_sent(slot, failure, context),
             Event::Lost { peer, unsent } => router.handle_lost(peer, &unsent, context),
-            Event::Draining(draining) => context.shared.is_stopping = draining,
+            Event::Draining(draining) => context.shared.is_draining = draining,
             Event::Routes(routes) => self.handle_routes(now, routes, out),
             Event::PeerDown(peer) => {
                 router.handle_lost(peer, &[], context);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{NodeOptions, NodeRefusal, NodeRequestError};
+use gritmesh_core::{NodeRefusal, NodeRequestError};
 use gritmesh_runtime::NodeId;
 use gritmesh_sim::Sim;
 
@@ -66,9 +66,7 @@ fn who_waits_for_a_drain_stops_waiting_when_an_operator_cancels_it() {
 #[test]
 fn of_nodes_that_are_told_to_drain_at_the_same_moment_some_stay() {
     for seed in 20..26 {
-        // The nodes pass each shard back and forth until they know of each other's drain, which takes some seconds.
-        let options = NodeOptions { shards: 8, ..NodeOptions::default() };
-        let mut sim = Sim::new(seed).nodes(3).node_options(options).register::<Counter>().start();
+        let mut sim = Sim::new(seed).nodes(3).register::<Counter>().start();
         for node in 0..3 {
             let (told, itself) = (sim.node(node).unwrap().clone(), id(&sim, node));
             sim.block_on(async { told.drain_node(itself, false, TIMEOUT).await }).unwrap().unwrap();
@@ -76,7 +74,7 @@ fn of_nodes_that_are_told_to_drain_at_the_same_moment_some_stay() {
         sim.advance(Duration::from_secs(20));
         let reports: Vec<_> = (0..3).map(|node| sim.node(node).unwrap().report()).collect();
         assert!(reports.iter().any(|report| !report.draining && report.readiness.ready), "{reports:?}");
-        assert_eq!(reports.iter().map(|report| report.shards_led).sum::<u32>(), 8, "{reports:?}");
+        assert_eq!(reports.iter().map(|report| report.shards_led).sum::<u32>(), 64, "{reports:?}");
     }
 }
 

@@ -12,6 +12,7 @@ use gritmesh_runtime::TypesDigest;
 
 use crate::message::TYPES_MAX;
 use crate::options::Options;
+use crate::view::Member;
 
 /// The first and the longest pause before a missing list of actor types is requested again.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
@@ -62,6 +63,15 @@ impl Hosted {
             weight_before_stop: entry(STOP).and_then(|weight| weight.parse().ok()),
         }
     }
+
+    pub(super) fn types(&self) -> &[String] {
+        &self.types
+    }
+
+    /// The weight that the member had, if it has announced that it stops.
+    pub(super) const fn weight_before_stop(&self) -> Option<u16> {
+        self.weight_before_stop
+    }
 }
 
 impl TypeLists {
@@ -76,25 +86,21 @@ impl TypeLists {
         self.own = digest;
     }
 
-    /// The types and the build of the members with this digest, as far as they are known.
-    pub(super) fn get(&self, digest: TypesDigest) -> (Option<Arc<[String]>>, Option<Arc<str>>) {
-        let known = self.lists.get(&digest);
-        (known.map(|hosted| hosted.types.clone()), known.and_then(|hosted| hosted.build.clone()))
+    /// This node's list.
+    pub(super) fn own(&self) -> Option<&Hosted> {
+        self.lists.get(&self.own)
     }
 
-    /// The format level that the members with this digest support, if it is known.
-    pub(super) fn format_level(&self, digest: TypesDigest) -> Option<u8> {
-        self.lists.get(&digest).map(|hosted| hosted.format_level)
-    }
-
-    /// The last decision about deployments that the members with this digest know; 0 if there is none.
-    pub(super) fn decision(&self, digest: TypesDigest) -> u64 {
-        self.lists.get(&digest).map_or(0, |hosted| hosted.decision)
-    }
-
-    /// The weight that the members with this digest had, if they have announced that they stop.
-    pub(super) fn weight_before_stop(&self, digest: TypesDigest) -> Option<u16> {
-        self.lists.get(&digest).and_then(|hosted| hosted.weight_before_stop)
+    /// Copies the content of a member's list into the member. Returns false if the list is not known yet. Then the
+    /// member keeps its types, its build and its format level.
+    pub(super) fn fill(&self, member: &mut Member) -> bool {
+        let hosted = self.lists.get(&member.info.types);
+        member.decision = hosted.map_or(0, |hosted| hosted.decision);
+        member.weight_before_stop = hosted.and_then(Hosted::weight_before_stop);
+        let Some(hosted) = hosted else { return false };
+        (member.types, member.build) = (Some(hosted.types.clone()), hosted.build.clone());
+        member.format_level = Some(hosted.format_level);
+        true
     }
 }
 

@@ -34,7 +34,7 @@ impl Members {
         context: &mut Context,
     ) {
         (context.options.build, context.options.decision) = (build.to_owned(), decision);
-        let weight_before_stop = self.types.weight_before_stop(self.types.own);
+        let weight_before_stop = self.types.own().and_then(Hosted::weight_before_stop);
         let types = types.iter().take(TYPES_MAX).cloned().collect();
         let types = announced(types, &context.options, weight_before_stop);
         self.announce(types, context.swim.own().info().weight, context);
@@ -47,14 +47,20 @@ impl Members {
         if weight == 0 {
             return;
         }
-        let (types, _) = self.types.get(self.types.own);
-        let types = announced(types.unwrap_or_default().to_vec(), &context.options, Some(weight));
+        let types = self.types.own().map(Hosted::types).unwrap_or_default().to_vec();
+        let types = announced(types, &context.options, Some(weight));
         self.announce(types.clone(), 0, context);
         // Leaders must get the list together with the weight. Otherwise they would begin to replace this node.
-        self.broadcast_observation(SwimMember::alive(context.swim.own().clone()), context);
-        let list = Message::Types(types);
-        for member in self.other_active(context.options.limits.told, context) {
-            context.send(member, &list);
+        self.broadcast(&[own_identity(context), Message::Types(types)], context);
+    }
+
+    /// Announces another weight of this node. Gossip alone is too slow for that: nodes that drain at the same time
+    /// would pass their shards to each other until it arrives.
+    pub(in crate::membership) fn handle_own_weight(&self, weight: u16, context: &mut Context) {
+        let info = context.swim.own().info();
+        if info.weight != weight {
+            context.change_own(NodeInfo { weight, ..info.clone() });
+            self.broadcast(&[own_identity(context)], context);
         }
     }
 
@@ -96,10 +102,7 @@ impl Members {
     fn assign_types(&mut self, digest: TypesDigest, context: &mut Context) {
         let mut filled = false;
         for member in self.view.members.values_mut().filter(|member| member.info.types == digest) {
-            (member.types, member.build) = self.types.get(digest);
-            member.format_level = self.types.format_level(digest);
-            member.decision = self.types.decision(digest);
-            member.weight_before_stop = self.types.weight_before_stop(digest);
+            self.types.fill(member);
             filled = true;
         }
         if filled {
@@ -148,4 +151,9 @@ impl Members {
             self.types.pause = RETRY.0;
         }
     }
+}
+
+/// The message that tells a member the current identity of this node.
+fn own_identity(context: &Context) -> Message<'static> {
+    Message::Observation { members: vec![SwimMember::alive(context.swim.own().clone())] }
 }

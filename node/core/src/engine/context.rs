@@ -32,9 +32,9 @@ pub(crate) struct Shared {
     /// Pending effects of the shards' deliveries and reminders.
     pub(crate) deliveries: Vec<DeliveryEffect>,
     pub(crate) reminders: Vec<ReminderEffect>,
-    /// Whether the node is shutting down. Then calls that cannot be routed fail instead of waiting, and any voter may
+    /// Whether the node drains or stops. Then calls that cannot be routed fail instead of waiting, and any voter may
     /// take over a shard.
-    pub(crate) is_stopping: bool,
+    pub(crate) is_draining: bool,
     /// The number of snapshot streams that this engine has sent.
     streams: u64,
 }
@@ -59,7 +59,7 @@ impl Shared {
             clock: None,
             deliveries: Vec::new(),
             reminders: Vec::new(),
-            is_stopping: false,
+            is_draining: false,
             streams: 0,
             options,
         }

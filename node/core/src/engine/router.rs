@@ -120,7 +120,7 @@ impl Router {
 
     fn park(&mut self, call: RoutedCall, reason: Reason, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits;
-        if context.shared.is_stopping && matches!(reason, Reason::NoLeader(_) | Reason::NoCluster) {
+        if context.shared.is_draining && matches!(reason, Reason::NoLeader(_) | Reason::NoCluster) {
             return refuse(call, FailureCode::NotDelivered, "the node is shutting down", context.out);
         }
         if let Some(detail) = self.parked.why_full(&limits.calls) {

@@ -14,7 +14,7 @@ pub enum NodeRequestError {
         node: NodeId,
     },
     /// The member is down, or has left.
-    #[error("node {name} is {state} and cannot be asked")]
+    #[error("node {name} cannot be asked: its state is `{state}`")]
     Down {
         /// The name of the member that cannot be asked.
         name: String,

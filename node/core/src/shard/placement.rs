@@ -97,7 +97,7 @@ pub(super) enum Step {
 
 impl TargetPlacement {
     pub(super) fn new(voters: Vec<NodeId>, leader: NodeId, context: &Context<'_>) -> Self {
-        let is_urgent = context.shared.is_stopping || !voters.contains(&context.shared.options.me);
+        let is_urgent = context.shared.is_draining || !voters.contains(&context.shared.options.me);
         Self { voters, leader, is_urgent }
     }
 
