@@ -40,9 +40,9 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 /// long may have to rejoin first.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-/// Additional time for the recovery if a snapshot is on its way and limits are small. A shard has up to 2 MB, and
-/// two chunks of 1,000 bytes for each round trip carry some 30 KB a second.
-const SLOW_SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
+/// Small limits make a snapshot slow, for example two chunks of 1,000 bytes for each round trip. So the recovery
+/// of such a run gets this many extensions of this length, each one only if chunks have arrived in the one before.
+const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (12, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.
 const LAST_CALLS: Duration = Duration::from_secs(6);
@@ -245,11 +245,17 @@ impl<'a> Phases<'a> {
         if self.sim.run_until(RECOVERY_LIMIT, is_whole) {
             return true;
         }
-        // Small chunks over slow links make a snapshot slow, not stuck.
-        let fetches = self.sim.running().any(|(_, node)| node.replicas().iter().any(|it| it.pull.is_some()));
-        let is_slow = fetches && self.history.lock().limits_are_small;
-        if is_slow && self.sim.run_until(SLOW_SNAPSHOT_LIMIT, is_whole) {
-            return true;
+        let (extensions, extension) = SLOW_SNAPSHOT_EXTENSIONS;
+        let extensions = if self.history.lock().limits_are_small { extensions } else { 0 };
+        let mut before = Vec::new();
+        for _ in 0..extensions {
+            let chunks = snapshot_chunks(self.sim);
+            if chunks == std::mem::replace(&mut before, chunks.clone()) {
+                break;
+            }
+            if self.sim.run_until(extension, is_whole) {
+                return true;
+            }
         }
         self.not_recovered("after the last fault");
         false
@@ -381,4 +387,10 @@ fn agreement(sim: &Sim) -> Option<Agreement> {
         }
     }
     Some((views, table?))
+}
+
+/// The number of chunks that each running snapshot transfer has received.
+fn snapshot_chunks(sim: &Sim) -> Vec<u64> {
+    let replicas = sim.running().flat_map(|(_, node)| node.replicas());
+    replicas.filter_map(|replica| replica.pull).map(|pull| pull.chunks).collect()
 }

@@ -34,6 +34,8 @@ pub struct SnapshotFetch {
     pub from: NodeId,
     /// The last log entry that the snapshot includes.
     pub index: u64,
+    /// The number of chunks that have arrived since the transfer started.
+    pub chunks: u64,
     /// What the transfer is waiting for, as text.
     pub waits_for: &'static str,
     /// The number of requests that the sender has not answered.

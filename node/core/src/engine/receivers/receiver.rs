@@ -52,6 +52,8 @@ pub(super) struct SnapshotReceiver {
     /// The largest number of requests after which a chunk has arrived. A busy leader sends chunks slowly. Without
     /// this number, each of them would need as many requests as the first one.
     patience: u32,
+    /// The number of accepted chunks, in all streams.
+    chunks: u64,
 }
 
 /// The last requested stream of chunks.
@@ -101,6 +103,7 @@ impl SnapshotReceiver {
             ask_at,
             asked: 0,
             patience: 0,
+            chunks: 0,
         }
     }
 
@@ -161,6 +164,7 @@ impl SnapshotReceiver {
         }
         stream.arrived += 1;
         stream.waiting.push_back(chunk);
+        self.chunks += 1;
         self.patience = self.patience.max(self.asked);
         self.asked = 0;
         true
@@ -322,6 +326,7 @@ impl SnapshotReceiver {
         SnapshotFetch {
             from: self.from,
             index: self.meta.index,
+            chunks: self.chunks,
             waits_for,
             asked: self.asked,
             asks_at: self.ask_at,
