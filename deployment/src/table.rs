@@ -108,15 +108,22 @@ impl BuildTable {
         ramping.filter(|build| build.is_in_ramp(id)).or(current)
     }
 
-    /// The build to which a rollback returns. `None` if it only ends an activation or a ramp.
+    /// The build to which a rollback returns, and the build whose actors it takes over. `None` if no actors change
+    /// their build, or if no build takes them over.
     ///
     /// # Errors
     /// If there is no earlier build.
-    pub fn before_current(&self, name: &str) -> Result<Option<&DeployedBuild>, DeploymentError> {
-        if self.unfinished(name).is_some() {
-            return Ok(None);
-        }
-        Ok(Some(&self.builds[self.earlier(name)?]))
+    pub fn rolled_back(
+        &self,
+        name: &str,
+    ) -> Result<Option<(&DeployedBuild, &DeployedBuild)>, DeploymentError> {
+        let current = self.builds().find(|it| it.build.name == name && it.build.state == BuildState::Current);
+        Ok(match self.unfinished(name).map(|at| &self.builds[at]) {
+            Some(unfinished) => {
+                current.zip(Some(unfinished).filter(|it| it.build.state == BuildState::Ramping))
+            }
+            None => Some(&self.builds[self.earlier(name)?]).zip(current),
+        })
     }
 
     /// Why a build cannot be pruned, as far as the table knows. If the result is empty, only running or

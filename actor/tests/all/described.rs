@@ -6,8 +6,8 @@ use std::sync::Arc;
 use gritmesh_actor::schema::{MethodSchema, Parameter, Schema, Shape, TypeSchema};
 use gritmesh_actor::testing::UntypedTestActor;
 use gritmesh_actor::{
-    ActorOptions, ActorType, DescriptionError, GuestAccess, GuestCall, GuestProgram, GuestProgress,
-    GuestRefusal, GuestReply, Registry, TypeDescription, actor, codec, handlers,
+    ActorOptions, ActorType, DescriptionError, GuestAccess, GuestCall, GuestMessage, GuestOperation,
+    GuestProgram, GuestProgress, GuestRefusal, GuestReply, Registry, TypeDescription, actor, codec, handlers,
 };
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode};
 use serde::{Deserialize, Serialize};
@@ -161,4 +161,38 @@ fn a_description_is_the_schema_of_its_type() {
     types.add(described(false)).unwrap();
     let expected = Schema { types: BTreeMap::from([("adder".into(), description(false).schema)]) };
     assert_eq!(types.schema(), expected);
+}
+
+/// Calls, and sends to, the type and the method that its argument selects. Answers with the codes of the refusals.
+struct Intruder;
+
+const TARGETS: [(&str, &str); 4] =
+    [("adder", "$delete"), ("adder", ""), ("gritmesh.catalog", "add"), ("adder", "add")];
+
+impl GuestProgram for Intruder {
+    fn start(&self, call: GuestCall, mut access: GuestAccess) -> BoxFuture<GuestProgress> {
+        let (actor_type, method) = TARGETS[codec::decode::<(usize,)>(&call.arguments).unwrap().0];
+        let message = || GuestMessage {
+            actor_type: actor_type.to_owned(),
+            id: "2".to_owned(),
+            method: method.to_owned(),
+            arguments: codec::encode_no_arguments(),
+            is_durable: true,
+        };
+        let call = GuestOperation::Call { message: message(), is_query: false, timeout: None, key: None };
+        let codes =
+            [access.start(call).err(), access.send(message()).err()].map(|it| it.map(|failure| failure.code));
+        let answer = Ok(codec::encode(&codes).unwrap());
+        let reply = GuestReply { answer, fields: None, no_retry: false, deletes: false };
+        Box::pin(std::future::ready(GuestProgress::Ended(Ok(reply), access)))
+    }
+}
+
+#[test]
+fn a_guest_reaches_neither_commands_of_operators_nor_built_in_types() {
+    let mut intruder = UntypedTestActor::new(description(true).into_type(Arc::new(Intruder)).unwrap(), "1");
+    let (method, of_type) = (Some(FailureCode::UnknownMethod), Some(FailureCode::UnknownType));
+    for (index, code) in [method, method, of_type, None].into_iter().enumerate() {
+        assert_eq!(intruder.call("add", &(index,)), Ok([code, code]), "{:?}", TARGETS[index]);
+    }
 }

@@ -168,6 +168,10 @@ impl BuildTable {
     /// build. `unreadable` is the number of actors whose state the earlier build cannot read. Returns the place of
     /// the build that is current then. If there is none, returns that of the build whose activation has ended.
     fn roll_back(&mut self, name: &str, unreadable: u64) -> Result<usize, DeploymentError> {
+        if let Some((earlier, _)) = self.rolled_back(name)?.filter(|_| unreadable > 0) {
+            let build_id = earlier.build.build_id.clone();
+            return Err(DeploymentError::Unreadable { build_id, actors: unreadable });
+        }
         if let Some(at) = self.unfinished(name) {
             match self.builds[at].build.state {
                 BuildState::Ramping => {
@@ -180,10 +184,6 @@ impl BuildTable {
             return Ok(self.builds.iter().position(is_current).unwrap_or(at));
         }
         let at = self.earlier(name)?;
-        if unreadable > 0 {
-            let build_id = self.builds[at].build.build_id.clone();
-            return Err(DeploymentError::Unreadable { build_id, actors: unreadable });
-        }
         self.renew(at);
         let build = &mut self.builds[at];
         build.returning = true;

@@ -14,12 +14,12 @@ use gritmesh_sim::{Classes, Plan, Sim};
 /// Declares a build of the actor type `cart`. Each run returns the highest build that the cart has run on before, and
 /// the number of its present build.
 macro_rules! cart {
-    ($module:ident, $build:literal) => {
+    ($module:ident, $build:literal $(, version = $version:literal)?) => {
         mod $module {
             use gritmesh_actor::{actor, handlers};
             use serde::{Deserialize, Serialize};
 
-            #[actor(name = "cart", crate = gritmesh_actor)]
+            #[actor(name = "cart", $(version = $version,)? crate = gritmesh_actor)]
             #[derive(Default, Serialize, Deserialize)]
             pub(super) struct Cart {
                 newest: u64,
@@ -47,12 +47,14 @@ macro_rules! cart {
 cart!(one, 1);
 cart!(two, 2);
 cart!(three, 3);
+cart!(versioned, 4, version = 1);
 
 fn start(seed: u64) -> Sim {
     let builds = [
         ("one", Registry::new().with::<one::Cart>()),
         ("two", Registry::new().with::<two::Cart>()),
         ("three", Registry::new().with::<three::Cart>()),
+        ("versioned", Registry::new().with::<versioned::Cart>()),
     ];
     Sim::new(seed).nodes(3).deployable(builds).start()
 }
@@ -109,6 +111,8 @@ fn every_node_runs_a_new_build_and_returns_to_the_old_one() {
     let two = deploy(&mut sim, "two").unwrap();
     assert_eq!((two.state, builds_of(&mut sim, "ann")), (BuildState::Current, vec![2, 2, 2]));
 
+    // A build is current as soon as most nodes have it. A rollback through another node must first load it there.
+    sim.advance(Duration::from_secs(2));
     let client = sim.client();
     let roll_back = DeploymentRequest::Rollback { name: "shop".to_owned(), force: false };
     let begun = sim.now();
@@ -118,6 +122,39 @@ fn every_node_runs_a_new_build_and_returns_to_the_old_one() {
     let runs = DynamicCall { method: "runs".to_owned(), ..run("ann") };
     let runs = sim.block_on(async { client.call_dynamic(runs).await }).unwrap().unwrap();
     assert_eq!(codec::decode::<u64>(&runs).unwrap(), 9, "no run was lost");
+}
+
+#[test]
+fn a_rollback_of_a_ramp_or_to_a_pruned_build_is_refused_if_states_would_be_unreadable() {
+    for ramp in [Some(90), None] {
+        let mut sim = start(6);
+        deploy(&mut sim, "one").unwrap();
+        let client = sim.client();
+        let deployed = sim.block_on(async {
+            let request = DeploymentRequest::Activate {
+                name: "shop".to_owned(),
+                version: "versioned".to_owned(),
+                object: client.deployments().store(b"versioned".to_vec()).await?,
+                types: Vec::new(),
+                schema: String::new(),
+                ramp,
+                if_current: None,
+                take_over: false,
+            };
+            client.deployments().decide(request).await
+        });
+        deployed.unwrap().unwrap();
+        assert!(["ann", "bob", "cy"].map(|cart| builds_of(&mut sim, cart)[0]).contains(&4));
+        // Without a ramp, the first build is pruned meanwhile.
+        sim.advance(Duration::from_secs(100));
+        let mut roll_back = |force| {
+            let request = DeploymentRequest::Rollback { name: "shop".to_owned(), force };
+            sim.block_on(async { client.deployments().decide(request).await }).unwrap()
+        };
+        let refused = roll_back(false).unwrap_err();
+        assert!(refused.detail.contains("cannot read"), "{ramp:?}: {refused}");
+        assert_eq!(roll_back(true).map(|build| build.version), Ok("one".to_owned()));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_core::{Catalog, CopyRate, LargeObjectError, LargeObjects, Node, NodeOptions, ObjectId};
 use gritmesh_runtime::Table;
 use gritmesh_sim::{NodeIndex, Sim};
@@ -242,4 +243,36 @@ fn copies_stay_within_their_rate_and_a_node_reports_what_is_left() {
     let took = cluster.0.now() - begun;
     assert!(took > Duration::from_secs(8), "{took:?} for 1.2 MB from two nodes");
     assert_eq!(cluster.pieces_to_copy(), 0);
+}
+
+#[test]
+fn an_upload_that_has_lost_pieces_cannot_be_finished() {
+    let mut cluster = Cluster::start(1, 3, NodeOptions::default());
+    // More pieces than an upload writes at a time, so that the push must wait.
+    let (objects, content) = (cluster.objects(0), (0..6).flat_map(content).collect::<Vec<u8>>());
+    let ended = cluster.0.block_on(async {
+        let mut upload = objects.upload().unwrap();
+        upload.push(b"first").await.unwrap();
+        assert!(upload.push(&content).now_or_never().is_none(), "the push is cancelled while it waits");
+        (upload.push(&content).await, upload.finish(None).await.map(drop))
+    });
+    assert!(
+        matches!(ended, Ok((Err(LargeObjectError::BrokenUpload), Err(LargeObjectError::BrokenUpload)))),
+        "{ended:?}"
+    );
+}
+
+#[test]
+fn a_dropped_upload_counts_as_a_transfer_until_its_pieces_are_written() {
+    let mut options = NodeOptions::default();
+    options.limits.objects.transfers = 1;
+    let mut cluster = Cluster::start(1, 3, options);
+    let objects = cluster.objects(0);
+    let next = cluster.0.block_on(async {
+        objects.upload()?.push(&content(1)).await?;
+        objects.upload().map(drop)
+    });
+    assert!(matches!(next, Ok(Err(LargeObjectError::Busy { .. }))), "{next:?}");
+    cluster.0.advance(Duration::from_secs(1));
+    cluster.store(0, 2);
 }

@@ -1,8 +1,8 @@
 //! The checks of a module before it is compiled. Compiling an unsuitable module could take very long.
 
 use wasmer::sys::wasmparser::{
-    BinaryReaderError, ExternalKind, FunctionBody, Operator, Parser, Payload, TypeRef, Validator,
-    WasmFeatures,
+    BinaryReaderError, DataKind, DataSectionReader, ElementItems, ElementSectionReader, ExternalKind,
+    FunctionBody, Operator, Parser, Payload, TypeRef, Validator, WasmFeatures,
 };
 
 use crate::error::GuestError;
@@ -10,7 +10,11 @@ use crate::imports;
 
 /// Maximum size of a module.
 const MODULE_BYTES_MAX: u64 = 16 << 20;
-/// Maximum number of functions.
+/// Maximum number of imports. A module may import a function several times, and each instance creates all of them.
+const IMPORTS_MAX: u64 = 100;
+/// Maximum size of the passive data segments. Each instance has its own copy, outside of its memory.
+const PASSIVE_BYTES_MAX: u64 = 256 << 10;
+/// Maximum number of functions, and of their types.
 const FUNCTIONS_MAX: u64 = 20_000;
 /// Maximum number of global variables.
 const GLOBALS_MAX: u64 = 1_000;
@@ -23,7 +27,7 @@ const TABLE_ENTRIES_MAX: u64 = 10_000;
 /// Maximum size of a function. The compiler needs some hundred times as much memory, and its time grows
 /// faster than the size.
 const FUNCTION_BYTES_MAX: u64 = 1 << 20;
-/// Maximum number of parameters of a function.
+/// Maximum number of parameters of a function, and of its results.
 const PARAMETERS_MAX: u64 = 100;
 /// Maximum number of local variables of a function.
 const LOCALS_MAX: u64 = 5_000;
@@ -73,12 +77,16 @@ fn check_part<'a>(
     let refused = |error: BinaryReaderError| invalid(&error);
     match part {
         Payload::TypeSection(types) => {
+            limit("types", types.count().into(), FUNCTIONS_MAX)?;
             for of in types.into_iter_err_on_gc_types() {
-                limit("parameters", of.map_err(refused)?.params().len() as u64, PARAMETERS_MAX)?;
+                let of = of.map_err(refused)?;
+                limit("parameters", of.params().len() as u64, PARAMETERS_MAX)?;
+                limit("results", of.results().len() as u64, PARAMETERS_MAX)?;
             }
         }
         Payload::ImportSection(section) => {
-            for import in section.into_imports() {
+            for (count, import) in (1..).zip(section.into_imports()) {
+                limit("imports", count, IMPORTS_MAX)?;
                 let import = import.map_err(refused)?;
                 let is_function = matches!(import.ty, TypeRef::Func(_));
                 if !is_function || !imports::is_known(import.module, import.name) {
@@ -89,8 +97,8 @@ fn check_part<'a>(
         }
         Payload::FunctionSection(section) => limit("functions", section.count().into(), FUNCTIONS_MAX)?,
         Payload::GlobalSection(section) => limit("global variables", section.count().into(), GLOBALS_MAX)?,
-        Payload::ElementSection(section) => limit("element segments", section.count().into(), SEGMENTS_MAX)?,
-        Payload::DataSection(section) => limit("data segments", section.count().into(), SEGMENTS_MAX)?,
+        Payload::ElementSection(section) => check_elements(section)?,
+        Payload::DataSection(section) => check_data(section)?,
         Payload::TableSection(section) => {
             limit("tables", section.count().into(), TABLES_MAX)?;
             for table in section {
@@ -112,6 +120,30 @@ fn check_part<'a>(
         _ => {}
     }
     Ok(())
+}
+
+fn check_elements(section: ElementSectionReader<'_>) -> Result<(), GuestError> {
+    limit("element segments", section.count().into(), SEGMENTS_MAX)?;
+    let mut entries = 0;
+    for segment in section {
+        entries += u64::from(match segment.map_err(|error| invalid(&error))?.items {
+            ElementItems::Functions(functions) => functions.count(),
+            ElementItems::Expressions(_, expressions) => expressions.count(),
+        });
+    }
+    limit("entries in element segments", entries, TABLES_MAX * TABLE_ENTRIES_MAX)
+}
+
+fn check_data(section: DataSectionReader<'_>) -> Result<(), GuestError> {
+    limit("data segments", section.count().into(), SEGMENTS_MAX)?;
+    let mut passive = 0;
+    for segment in section {
+        let segment = segment.map_err(|error| invalid(&error))?;
+        if matches!(segment.kind, DataKind::Passive) {
+            passive += segment.data.len() as u64;
+        }
+    }
+    limit("bytes in passive data segments", passive, PASSIVE_BYTES_MAX)
 }
 
 fn check_function(function: &FunctionBody<'_>) -> Result<(), GuestError> {

@@ -40,7 +40,7 @@ const NAMES: [&str; 17] = [
 /// the time that the node needs.
 const IMPORT_POINTS: u64 = 200;
 /// An import can copy this many bytes for one point.
-const BYTES_PER_POINT: u64 = 4;
+pub(crate) const BYTES_PER_POINT: u64 = 4;
 /// The price of a changed entry of a collection. It covers the time in which the node writes the entry after the handler.
 const CHANGE_POINTS: u64 = 300;
 /// The price of an entry that the node reads from a collection.
@@ -52,6 +52,8 @@ const SKIP_POINTS: u64 = 10;
 const ABORT_BYTES_MAX: u32 = 4 << 10;
 /// Maximum length of all log lines of one run of a handler. Further lines are ignored.
 const LOG_BYTES_MAX: usize = 64 << 10;
+/// A shorter line counts as this long, because the log adds the time and the actor to each.
+const LINE_BYTES_MIN: usize = 128;
 
 /// The data of an instance that its imports use.
 #[derive(Default)]
@@ -174,11 +176,16 @@ fn pay_changes(env: &mut Env<'_>, changes: u64) -> Result<(), Stop> {
 /// Uses up points. Ends the guest if it has too few.
 fn pay(env: &mut Env<'_>, price: u64) -> Result<(), Stop> {
     let (data, mut store) = env.data_and_store_mut();
-    let Some(exports) = &data.exports else { return Ok(()) };
+    let exports = data.exports.as_ref().ok_or_else(too_early)?;
     let Value::I64(points) = exports.points.get(&mut store) else { return Err(Stop::FuelExhausted) };
     let rest = points.cast_unsigned().checked_sub(price).ok_or(Stop::FuelExhausted)?;
     let set = exports.points.set(&mut store, Value::I64(rest.cast_signed()));
     set.map_err(|error| Stop::Misused(error.message()))
+}
+
+/// Ends a `start` function that calls an import. The node could not count the points of that call.
+fn too_early() -> Stop {
+    Stop::Misused("it calls a function too early".to_owned())
 }
 
 /// Copies bytes from the memory of the guest.
@@ -190,8 +197,7 @@ fn read(env: &mut Env<'_>, address: u32, len: u32) -> Result<Vec<u8>, Stop> {
     charge(env, len)?;
     let (data, store) = env.data_and_store_mut();
     data.passed_bytes += len as u64;
-    let exports =
-        data.exports.as_ref().ok_or_else(|| Stop::Misused("it calls a function too early".to_owned()))?;
+    let exports = data.exports.as_ref().ok_or_else(too_early)?;
     let mut bytes = vec![0; len];
     let copied = exports.memory.view(&store).read(u64::from(address), &mut bytes);
     copied
@@ -251,7 +257,7 @@ fn finish_empty(env: &mut Env<'_>, result: Result<(), Failure>) -> Status {
 fn take(mut env: Env<'_>, address: u32) -> Result<(), Stop> {
     let (data, store) = env.data_and_store_mut();
     let result = std::mem::take(&mut data.result);
-    let Some(exports) = &data.exports else { return Ok(()) };
+    let exports = data.exports.as_ref().ok_or_else(too_early)?;
     let copied = exports.memory.view(&store).write(u64::from(address), &result);
     copied.map_err(|_| Stop::Misused(format!("it takes a result to {address}, outside of its memory")))
 }
@@ -369,7 +375,7 @@ fn random(mut env: Env<'_>) -> Result<u64, Stop> {
 fn log(mut env: Env<'_>, level: i32, line: u32, len: u32) -> Result<(), Stop> {
     let line = text(&mut env, line, len)?;
     let data = env.data_mut();
-    data.log_bytes += line.len();
+    data.log_bytes += line.len().max(LINE_BYTES_MIN);
     if data.log_bytes > LOG_BYTES_MAX {
         return Ok(());
     }

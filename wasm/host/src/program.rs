@@ -8,6 +8,7 @@ use gritmesh_actor::{EndedOperation, GuestAccess, GuestCall, GuestProgram, Guest
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode};
 
 use crate::frames;
+use crate::imports::BYTES_PER_POINT;
 use crate::instances::{CountedSandbox, Instances};
 use crate::pace::Pace;
 use crate::sandbox::{Entry, PartEnd};
@@ -69,7 +70,10 @@ struct RunningHandler {
 impl RunningHandler {
     fn compute(mut self, entry: Entry, frame: &[u8], access: GuestAccess) -> GuestProgress {
         self.held = None;
-        let PartEnd { frame, access, points } = self.sandbox.sandbox.run(entry, frame, access, self.points);
+        // The result of an operation costs as much as that of an import.
+        let price = if matches!(entry, Entry::Resume) { frame.len() as u64 / BYTES_PER_POINT } else { 0 };
+        let points = self.points.saturating_sub(price);
+        let PartEnd { frame, access, points } = self.sandbox.sandbox.run(entry, frame, access, points);
         let used = self.points - points.min(self.points);
         access.add_cost(used);
         self.pace.record(used + self.sandbox.sandbox.take_creation_points());

@@ -11,6 +11,7 @@ use crate::api::actor_type::BUILT_IN;
 use crate::api::described::actor_type::SharedType;
 use crate::api::described::definition::{DescribedMethod, DescribedType};
 use crate::api::described::program::GuestProgram;
+use crate::api::described::request::is_method_name;
 use crate::api::described::state;
 use crate::api::registry::ActorType;
 use crate::api::schema::{MethodSchema, Shape, TypeSchema};
@@ -132,12 +133,6 @@ impl TypeDescription {
         }
         Ok(())
     }
-}
-
-/// Whether a text can be the name of a method. Names with `$` belong to Gritmesh.
-fn is_method_name(text: &str) -> bool {
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_part)
 }
 
 fn leaked(name: &str) -> &'static str {

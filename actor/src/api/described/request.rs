@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use gritmesh_runtime::Failure;
+use gritmesh_runtime::{Failure, NAME_BYTES_MAX};
 
 /// A message to an actor of the same tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,4 +66,10 @@ pub struct EndedOperation {
     pub number: u32,
     /// The answer in the form that [`GuestOperation`] describes, or why the operation failed.
     pub result: Result<Vec<u8>, Failure>,
+}
+
+/// Whether a text can be the name of a method. Names with `$` belong to Gritmesh.
+pub(super) fn is_method_name(text: &str) -> bool {
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_part)
 }

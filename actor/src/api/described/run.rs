@@ -4,9 +4,11 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
-use gritmesh_runtime::{Failure, FailureCode, Instant, panic_message};
+use futures::future::{Either, select};
+use gritmesh_runtime::{BoxFuture, Failure, FailureCode, Instant, panic_message};
 
 use crate::activation::Activation;
 use crate::activation::handler_watch::poll_watched;
@@ -14,6 +16,7 @@ use crate::api::described::access::GuestAccess;
 use crate::api::described::definition::DescribedType;
 use crate::api::described::operations::Operations;
 use crate::api::described::program::{GuestCall, GuestProgress, GuestRefusal, GuestReply};
+use crate::api::described::request::EndedOperation;
 use crate::api::described::state::DescribedState;
 use crate::call::chain::Chain;
 use crate::call::codec;
@@ -21,6 +24,10 @@ use crate::call::method_info::MethodInfo;
 use crate::durable::migration::MIGRATE;
 use crate::durable::state::StateCell;
 use crate::durable::turn_context::TurnContext;
+
+/// How long a handler may go on after its first wait. A waiting handler holds its actor and the memory of its instance,
+/// of which all guests of a node share a limited amount.
+const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// A handler that has not started yet.
 pub(super) struct HandlerRun {
@@ -106,21 +113,37 @@ impl HandlerRun {
             sent: 0,
         };
         let mut progress = of.program.start(call, access).await;
+        let mut limit = None;
         loop {
             match progress {
                 GuestProgress::Panicked(message) => return Err(message),
                 GuestProgress::Ended(result, access) => return Ok(finish(result, access, &of, method)),
-                GuestProgress::Waiting(guest, mut access) => match access.next_operation().await {
-                    Some(ended) => progress = guest.resume(ended, access).await,
-                    None => {
-                        let detail = "the handler waits, but has started no operation that could end";
-                        let failure = Failure::new(FailureCode::Trapped, detail);
-                        return Ok(finish(Err(failure), access, &of, method));
-                    }
+                GuestProgress::Waiting(guest, mut access) => match wait(&mut access, &mut limit).await {
+                    Ok(ended) => progress = guest.resume(ended, access).await,
+                    Err(failure) => return Ok(finish(Err(failure), access, &of, method)),
                 },
             }
         }
     }
+}
+
+/// Waits for the next operation of a handler. `limit` is the handler's timer, which its first wait starts.
+async fn wait(
+    access: &mut GuestAccess,
+    limit: &mut Option<BoxFuture<()>>,
+) -> Result<EndedOperation, Failure> {
+    let host = &access.activation.info.host;
+    let limit = limit.get_or_insert_with(|| host.spawn().sleep_until(host.clock().now() + WAIT_MAX));
+    let detail = match select(limit, pin!(access.next_operation())).await {
+        Either::Right((Some(ended), _)) => return Ok(ended),
+        Either::Right((None, _)) => {
+            "the handler waits, but has started no operation that could end".to_owned()
+        }
+        Either::Left(_) => {
+            format!("the handler has waited for {WAIT_MAX:?}: use a reminder for longer times")
+        }
+    };
+    Err(Failure::new(FailureCode::Trapped, detail))
 }
 
 /// Applies the result of a handler to the state and the turn.

@@ -26,7 +26,6 @@ use gritmesh_runtime::{Failure, NodeId};
 use super::{DynamicCall, Node};
 use crate::deployments::{DeploymentActor, decider_of};
 use crate::requests::NodeAnswer;
-use builds_here::Bundle;
 pub(super) use rounds::look;
 
 /// Deploys builds to the cluster of a node. Cheap to clone.
@@ -139,18 +138,15 @@ impl Deployments {
         let (node, mut survey) = (&self.node, DeploymentSurvey::default());
         match &mut request {
             DeploymentRequest::Activate { object, types, schema, .. } => {
-                let loaded = match node.hosting.builds.bundle(object) {
-                    Some(Bundle::Loaded(loaded)) => loaded,
-                    _ => Arc::new(follow::load(node, object).await?),
-                };
+                let loaded = follow::loaded(node, object).await?;
                 (*types, *schema) = (loaded.names(), loaded.schema_hash());
                 let native = node.hosting.types().native();
                 survey.native = types.iter().filter(|name| native.get(name).is_some()).cloned().collect();
             }
             DeploymentRequest::Rollback { name, force: false } => {
                 let table = self.table().await;
-                if let Some(earlier) = table.before_current(name)? {
-                    survey.unreadable = survey::unreadable(node, earlier).await?;
+                if let Some((earlier, newer)) = table.rolled_back(name)? {
+                    survey.unreadable = survey::unreadable(node, earlier, newer).await?;
                 }
             }
             DeploymentRequest::Prune { build: Some(build), .. } => {

@@ -43,6 +43,9 @@ pub enum LargeObjectError {
     /// clock is wrong.
     #[error("the upload has begun too long ago, or in the future: begin a new one")]
     Expired,
+    /// An earlier part of the upload has failed or was cancelled.
+    #[error("an earlier part of the upload was not stored: begin a new upload")]
+    BrokenUpload,
     /// The content has another id than the caller has stated. It was not added to the catalog.
     #[error("the content has the id {found}")]
     OtherContent {
@@ -84,6 +87,7 @@ impl From<LargeObjectError> for Failure {
             LargeObjectError::Busy { .. } => FailureCode::Overloaded,
             LargeObjectError::Unavailable { .. } => FailureCode::NoAnswer,
             LargeObjectError::Expired
+            | LargeObjectError::BrokenUpload
             | LargeObjectError::OtherContent { .. }
             | LargeObjectError::Invalid(_)
             | LargeObjectError::Changed { .. } => FailureCode::BadArguments,

@@ -21,7 +21,7 @@ use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::api::{ActorPath, Refusal, TenantHeader};
-use super::authorization::Operator;
+use super::authorization::{Operator, check_tenant};
 use super::cluster::refuse_unknown_type;
 use super::problem::{HttpCode, Problem, bad_request};
 use super::request::{QueryParameters, address, bad_path, read_command};
@@ -66,6 +66,7 @@ impl FromRequestParts<SharedState> for Receiver {
         let path: Result<Path<(String, String)>, PathRejection> =
             Path::from_request_parts(parts, state).await;
         let Path((actor_type, id)) = path.map_err(bad_path)?;
+        check_tenant(parts, state)?;
         let address = address(&parts.headers, &actor_type, &id)?;
         if state.core.is_volatile(&actor_type) {
             let detail = format!("`{actor_type}` is volatile: it has no history and cannot be paused");

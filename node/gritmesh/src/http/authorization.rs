@@ -6,8 +6,10 @@ use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::header::{AUTHORIZATION, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
+use gritmesh_core::DEPLOYMENT_TENANT;
 
 use super::problem::{HttpCode, Problem};
+use super::request::tenant;
 use super::state::{AppState, SharedState};
 
 /// The address of an operator. Handlers of administrative commands have this argument, so that they run only for
@@ -19,11 +21,26 @@ impl FromRequestParts<SharedState> for Operator {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &SharedState) -> Result<Self, Problem> {
+        Self::of(parts, state)
+    }
+}
+
+impl Operator {
+    fn of(parts: &Parts, state: &AppState) -> Result<Self, Problem> {
         // Without an address, the request counts as one from another machine.
         let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let from = parts.extensions.get::<ConnectInfo<SocketAddr>>().map_or(unknown, |from| from.0);
         authorize(state, from, &parts.headers)?;
         Ok(Self(from))
+    }
+}
+
+/// Refuses a request for the tenant of Gritmesh itself, unless an operator sends it. The objects of this tenant are
+/// the code of deployed actors, and its actors decide which code runs.
+pub(super) fn check_tenant(parts: &Parts, state: &AppState) -> Result<(), Problem> {
+    match tenant(&parts.headers)? == DEPLOYMENT_TENANT {
+        true => Operator::of(parts, state).map(drop),
+        false => Ok(()),
     }
 }
 

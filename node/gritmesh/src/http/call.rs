@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::api::{ActorPath, Refusal, TenantHeader};
+use super::authorization::check_tenant;
 use super::cluster::refuse_unknown_type;
 use super::named_arguments;
 use super::principal;
@@ -207,6 +208,7 @@ impl Invocation {
         let Path(MethodPath { build_id: build, actor_type, id, method }) = path.map_err(bad_path)?;
         let parameters = Query::<Parameters>::try_from_uri(&parts.uri);
         let Query(parameters) = parameters.map_err(|error| bad_request(error.body_text()))?;
+        check_tenant(&parts, state)?;
         let principal = principal::of(state, &parts)?;
         let headers = parts.headers;
         let address = address(&headers, &actor_type, &id)?;

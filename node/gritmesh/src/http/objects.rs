@@ -4,15 +4,13 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path};
 use axum::http::request::Parts;
-use gritmesh_core::{
-    CatalogEntry, DEPLOYMENT_TENANT, LargeObjectError, LargeObjects, ObjectId, StoredObject, VerifiedObject,
-};
+use gritmesh_core::{CatalogEntry, LargeObjectError, LargeObjects, ObjectId, StoredObject, VerifiedObject};
 use gritmesh_runtime::{Failure, FailureCode};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::api::{LargeObjectPath, Refusal, TenantHeader};
-use super::authorization::Operator;
+use super::authorization::check_tenant;
 use super::object_paths::OBJECTS;
 use super::problem::{HttpCode, Problem, bad_request};
 use super::request::{QueryParameters, bad_path, tenant};
@@ -29,10 +27,7 @@ impl FromRequestParts<SharedState> for TenantObjects {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &SharedState) -> Result<Self, Problem> {
-        if tenant(&parts.headers)? == DEPLOYMENT_TENANT {
-            // These objects are the code of deployed actors.
-            Operator::from_request_parts(parts, state).await?;
-        }
+        check_tenant(parts, state)?;
         Ok(Self(state.core.objects(tenant(&parts.headers)?)?))
     }
 }
@@ -69,7 +64,7 @@ impl From<LargeObjectError> for Problem {
             LargeObjectError::Busy { .. } => Self::new(HttpCode::Busy, detail),
             // A download changes nothing, so it can be repeated.
             LargeObjectError::Unavailable { .. } => failure(FailureCode::NoAnswer),
-            LargeObjectError::Expired => bad_request(detail),
+            LargeObjectError::Expired | LargeObjectError::BrokenUpload => bad_request(detail),
             LargeObjectError::OtherContent { found } => {
                 Self::new(HttpCode::OtherContent, detail).with("found", found.to_string())
             }

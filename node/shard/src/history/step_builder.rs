@@ -164,6 +164,11 @@ impl ActorHistory {
             let detail = format!("a step sends at most {SENDS_PER_STEP_MAX} messages");
             return Err(Failure::new(FailureCode::BadArguments, detail));
         }
+        // No replica could read such a message again, so each would consider its records damaged.
+        if sends.iter().any(|sent| !(1..=NAME_BYTES_MAX).contains(&sent.method.len())) {
+            let detail = format!("a message's method has 1 to {NAME_BYTES_MAX} bytes");
+            return Err(Failure::new(FailureCode::BadArguments, detail));
+        }
         let mut changes = Changes::new();
         for sent in sends {
             let peer = sent.to.as_key().as_bytes();

@@ -182,10 +182,7 @@ pub(super) enum ObjectRequest {
 impl ObjectRequest {
     pub(super) fn run(self, access: &GuestAccess) -> Result<Vec<u8>, Failure> {
         Ok(match self {
-            Self::Get(wanted) => {
-                let found = access.objects()?.into_iter().find(|(name, _)| *name == wanted);
-                frames::encode(&found.map(|(_, attachment)| attachment))
-            }
+            Self::Get(name) => frames::encode(&access.object(&name)?),
             Self::Remove(name) => frames::encode(&access.remove_object(&name)?),
             Self::List(()) => frames::encode::<Vec<(String, Attachment)>>(&access.objects()?),
         })

@@ -128,6 +128,22 @@ fn a_handler_waits_without_a_thread_and_continues_with_the_answer() {
 }
 
 #[test]
+fn a_handler_cannot_wait_forever() {
+    let sleep = [&b"\x81\xa5sleep\x81\xa2ms\xcf"[..], &(1_u64 << 40).to_be_bytes()].concat();
+    let mut guest = Guest::new(&format!(
+        "(drop (call $start (i32.const 3072) (i32.const {}))) (i64.const 0)",
+        sleep.len()
+    ));
+    guest.import("start", "(param i32 i32) (result i64)").data(3072, &sleep);
+    guest.resume = Some("unreachable".to_owned());
+    let stopped = actor(settings(), &guest.module()).call::<u64>("run", &()).unwrap_err();
+    assert!(
+        stopped.code == FailureCode::Trapped && stopped.detail.contains("has waited for 300s"),
+        "{stopped}"
+    );
+}
+
+#[test]
 fn collections_are_stored_with_the_step() {
     // Puts an entry under a new key, and answers with the number of entries.
     let mut guest = Guest::new(
@@ -200,6 +216,14 @@ fn unsuitable_modules_are_refused_before_they_run() {
     let foreign = idle().with("(import \"env\" \"now\" (func (result i64)))");
     assert!(matches!(refusal(&foreign), GuestError::UnknownImport { .. }));
     assert!(matches!(refusal(&idle().pages(2_000)), GuestError::LimitExceeded { .. }));
+    let copied_for_each_instance = [
+        idle().with(&"(import \"gritmesh_1.0\" \"random\" (func (result i64)))".repeat(101)),
+        idle().with_function(&format!("(elem func {})", "0 ".repeat(40_001))),
+        idle().with_function(&format!("(data \"{}\")", "x".repeat(300_000))),
+    ];
+    for guest in &copied_for_each_instance {
+        assert!(matches!(refusal(guest), GuestError::LimitExceeded { .. }));
+    }
     let mut other = idle();
     other.marker = "gm_abi_2";
     assert_eq!(refusal(&other), GuestError::MissingExport { export: "gm_abi_1" });

@@ -4,15 +4,16 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use gritmesh_runtime::{ActorAddress, BoxFuture, Failure, FailureCode};
+use gritmesh_runtime::{ActorAddress, BoxFuture, Failure, FailureCode, NAME_BYTES_MAX};
 
 use super::GuestAccess;
 use crate::activation::host::objects::Attachment;
 use crate::activation::host::step::{Outgoing, SENDS_PER_STEP_MAX};
 use crate::activation::reminder_info::ReminderInfo;
+use crate::api::actor_type::BUILT_IN;
 use crate::api::attachments::{AttachmentError, Attachments};
 use crate::api::described::call_operation::CallOperation;
-use crate::api::described::request::{GuestMessage, GuestOperation};
+use crate::api::described::request::{GuestMessage, GuestOperation, is_method_name};
 use crate::api::reminder_error::ReminderError;
 use crate::api::schedule::Schedule;
 use crate::call::codec;
@@ -25,7 +26,7 @@ impl GuestAccess {
     /// Starts an operation, and returns its number. It runs while the handler waits.
     ///
     /// # Errors
-    /// If the address is invalid, or the handler has started too many operations.
+    /// If the address or the method is invalid, or the handler has started too many operations.
     pub fn start(&mut self, operation: GuestOperation) -> Result<u32, Failure> {
         let operation = self.operation(operation)?;
         self.operations.start(operation)
@@ -39,7 +40,7 @@ impl GuestAccess {
     /// Sends a message. A durable actor sends it with its step.
     ///
     /// # Errors
-    /// If the address is invalid, or the handler sends too many messages.
+    /// If the address or the method is invalid, or the handler sends too many messages.
     pub fn send(&mut self, message: GuestMessage) -> Result<(), Failure> {
         let to = self.receiver(&message)?;
         let GuestMessage { method, arguments, is_durable, .. } = message;
@@ -70,6 +71,7 @@ impl GuestAccess {
         method: &str,
         arguments: Vec<u8>,
     ) -> Result<(), Failure> {
+        check_method(method)?;
         self.context().remind_method(name, schedule, method, arguments).map_err(|error| refused(&error))
     }
 
@@ -97,6 +99,14 @@ impl GuestAccess {
         self.context().objects().list().map_err(unavailable)
     }
 
+    /// The large object with this name, if the actor has one.
+    ///
+    /// # Errors
+    /// If the actor is volatile, or its state cannot be read.
+    pub fn object(&self, name: &str) -> Result<Option<Attachment>, Failure> {
+        self.context().objects().get(name).map_err(unavailable)
+    }
+
     /// Removes a large object. Returns whether the actor had it.
     ///
     /// # Errors
@@ -105,7 +115,14 @@ impl GuestAccess {
         self.context().objects().remove(name).map_err(unavailable)
     }
 
+    /// The receiver of a call or message. A guest is not trusted, so it reaches neither the commands of operators nor
+    /// the actors of Gritmesh itself.
     fn receiver(&self, message: &GuestMessage) -> Result<ActorAddress, Failure> {
+        check_method(&message.method)?;
+        if message.actor_type.starts_with(BUILT_IN) {
+            let detail = format!("types whose names begin with `{BUILT_IN}` belong to Gritmesh itself");
+            return Err(Failure::new(FailureCode::UnknownType, detail));
+        }
         let address = ActorAddress::in_tenant(self.address().tenant(), &message.actor_type, &message.id);
         address.map_err(|error| Failure::new(FailureCode::BadAddress, error.to_string()))
     }
@@ -140,6 +157,14 @@ impl GuestAccess {
         };
         Ok(operation)
     }
+}
+
+fn check_method(method: &str) -> Result<(), Failure> {
+    if is_method_name(method) {
+        return Ok(());
+    }
+    let detail = format!("the name of a method has 1 to {NAME_BYTES_MAX} letters, digits and `_`");
+    Err(Failure::new(FailureCode::UnknownMethod, detail))
 }
 
 /// Reads a range of an object. A range that is too long is refused as soon as that is known, because the node must not

@@ -67,11 +67,19 @@ pub(super) fn load_missing(node: &Node) {
     }
 }
 
+/// The actor types of a bundle. If this node does not have them, it loads the bundle only for the caller.
+pub(super) async fn loaded(node: &Arc<Node>, object: &str) -> Result<Arc<LoadedBuild>, Failure> {
+    match node.hosting.builds.bundle(object) {
+        Some(Bundle::Loaded(loaded)) => Ok(loaded),
+        _ => load(node, object).await.map(Arc::new),
+    }
+}
+
 /// Fetches a bundle and turns it into actor types.
 ///
 /// # Errors
 /// `BadArguments` if the bundle is invalid. Another failure if it cannot be fetched now.
-pub(super) async fn load(node: &Arc<Node>, object: &str) -> Result<LoadedBuild, Failure> {
+async fn load(node: &Arc<Node>, object: &str) -> Result<LoadedBuild, Failure> {
     let Some(loader) = node.hosting.builds.loader.clone() else {
         let detail = "this node cannot run deployed code: start it with a loader for bundles";
         return Err(Failure::new(FailureCode::UnknownType, detail));

@@ -8,6 +8,7 @@ use gritmesh_deployment::DeployedBuild;
 use gritmesh_runtime::{Failure, FailureCode, NodeId};
 
 use super::builds_here::Bundle;
+use super::follow::loaded;
 use super::report::{ask_all, members, own};
 use crate::expression::Expression;
 use crate::node::Node;
@@ -74,16 +75,22 @@ fn has_method(of_type: &dyn ActorType, method: &str) -> bool {
     !of_type.check(method, &[]).is_err_and(|failure| failure.code == FailureCode::UnknownMethod)
 }
 
-/// The number of actors whose state an earlier build cannot read, because newer code has written it. 0 if the build is
-/// not loaded: such actors would then wait, and lose nothing.
-pub(super) async fn unreadable(node: &Node, earlier: &DeployedBuild) -> Result<u64, Failure> {
-    let Some(Bundle::Loaded(earlier)) = node.hosting.builds.bundle(&earlier.build.object) else {
+/// The number of actors whose state an earlier build cannot read, because a newer build has written it.
+pub(super) async fn unreadable(
+    node: &Arc<Node>,
+    earlier: &DeployedBuild,
+    newer: &DeployedBuild,
+) -> Result<u64, Failure> {
+    let newer = loaded(node, &newer.build.object).await?;
+    if newer.types.iter().all(|of_type| of_type.schema().version == 0) {
+        // Loading a pruned build takes time.
         return Ok(0);
-    };
+    }
+    let earlier = loaded(node, &earlier.build.object).await?;
     let mut actors = 0;
     for old in &earlier.types {
         let name = old.info().name.to_string();
-        let Some(newer) = node.hosting.actor_type(&name) else { continue };
+        let Some(newer) = newer.types.iter().find(|newer| newer.info().name == name) else { continue };
         let (old, newer) = (old.schema(), newer.schema());
         let is_readable = (1..=old.version).contains(&newer.readable_from);
         if newer.durable && newer.version > old.version && !is_readable {

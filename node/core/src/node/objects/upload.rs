@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
 use futures::channel::oneshot;
+use futures::future::join_all;
 use gritmesh_store::exchange::{Claim, ExchangeError, Operation, Outcome, UploadId};
 use gritmesh_store::{BlobRange, BlobWriter, GritError, Object, ObjectId, ObjectKind, RangePart};
 
@@ -21,18 +22,24 @@ pub struct Upload {
     bytes: u64,
     /// The room of the tenant when the upload began. `None` before the first bytes.
     room: Option<Room>,
+    /// Whether a push has failed or was cancelled. Some of its pieces are then lost, although the index lists them.
+    is_broken: bool,
 }
 
 impl Upload {
     pub(super) const fn new(pieces: PieceUpload) -> Self {
-        Self { pieces, writer: BlobWriter::plain(), bytes: 0, room: None }
+        Self { pieces, writer: BlobWriter::plain(), bytes: 0, room: None, is_broken: false }
     }
 
     /// Appends bytes. Waits while too many pieces are on their way to the nodes that hold them.
     ///
     /// # Errors
-    /// If a piece cannot be stored, the tenant has no room for the object, or the upload takes too long.
+    /// If a piece cannot be stored, the tenant has no room for the object, or the upload takes too long. After an error,
+    /// or if the future is dropped before its end, the upload cannot continue.
     pub async fn push(&mut self, bytes: &[u8]) -> Result<(), LargeObjectError> {
+        if std::mem::replace(&mut self.is_broken, true) {
+            return Err(LargeObjectError::BrokenUpload);
+        }
         self.bytes += bytes.len() as u64;
         let room = match self.room {
             Some(room) => room,
@@ -43,6 +50,7 @@ impl Upload {
         for piece in self.writer.push(bytes).map_err(GritError::Argument)? {
             self.pieces.write(piece).await?;
         }
+        self.is_broken = false;
         Ok(())
     }
 
@@ -53,7 +61,9 @@ impl Upload {
     /// If a piece cannot be stored, the tenant has no room for the object, the upload takes too long, the catalog does
     /// not answer, or the content has another id than `expected`.
     pub async fn finish(self, expected: Option<ObjectId>) -> Result<StoredObject, LargeObjectError> {
-        let Self { mut pieces, writer, bytes, .. } = self;
+        let Self { mut pieces, writer, bytes, is_broken: false, .. } = self else {
+            return Err(LargeObjectError::BrokenUpload);
+        };
         let (id, rest) = writer.finish();
         for piece in rest {
             pieces.write(piece).await?;
@@ -78,12 +88,13 @@ pub struct PieceUpload {
     upload: UploadId,
     /// The pieces that are being written, oldest first.
     running: VecDeque<(ObjectId, oneshot::Receiver<Outcome>)>,
-    _transfer: Transfer,
+    /// `None` only while the upload is dropped.
+    transfer: Option<Transfer>,
 }
 
 impl PieceUpload {
     pub(super) const fn new(objects: LargeObjects, upload: UploadId, transfer: Transfer) -> Self {
-        Self { objects, upload, running: VecDeque::new(), _transfer: transfer }
+        Self { objects, upload, running: VecDeque::new(), transfer: Some(transfer) }
     }
 
     /// Stores a piece. Waits while too many others are on their way to the nodes that hold them.
@@ -122,13 +133,29 @@ impl PieceUpload {
     }
 
     async fn finish_oldest(&mut self) -> Result<(), LargeObjectError> {
-        let Some((id, written)) = self.running.pop_front() else { return Ok(()) };
-        match written.await {
+        let Some((id, written)) = self.running.front_mut() else { return Ok(()) };
+        let (id, outcome) = (*id, written.await);
+        self.running.pop_front();
+        match outcome {
             Ok(Outcome::Written) => Ok(()),
             Ok(Outcome::Failed(error)) => Err(LargeObjectError::of_piece(error, id)),
             // The node is stopping.
             _ => Err(LargeObjectError::of_piece(ExchangeError::Unavailable, id)),
         }
+    }
+}
+
+impl Drop for PieceUpload {
+    /// Keeps the permit until the writes have ended. Only the permits limit the pieces that wait in memory.
+    fn drop(&mut self) {
+        if self.running.is_empty() {
+            return;
+        }
+        let (running, transfer) = (std::mem::take(&mut self.running), self.transfer.take());
+        self.objects.node.environment.spawn.spawn(Box::pin(async move {
+            join_all(running.into_iter().map(|(_, written)| written)).await;
+            drop(transfer);
+        }));
     }
 }
 

@@ -39,6 +39,14 @@ async fn only_an_operator_on_this_machine_may_name_a_file() {
     let bundles = |headers: &[(&str, &str)]| node.request("GET", "/v1/grit/objects", headers, b"");
     assert_eq!(bundles(&[("X-Tenant", "gritmesh")]).problem(), (401, "unauthorized"));
     assert_eq!(bundles(&[("X-Tenant", "gritmesh"), TOKEN]).status, 200);
+    for (method, path) in [
+        ("POST", "/v1/call/counter/a/get"),
+        ("POST", "/v1/send/counter/a/get"),
+        ("GET", "/v1/actors/gritmesh.deployments/builds/log"),
+    ] {
+        let refused = node.request(method, path, &[("X-Tenant", "gritmesh")], b"");
+        assert_eq!(refused.problem(), (401, "unauthorized"), "{path}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

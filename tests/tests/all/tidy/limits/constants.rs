@@ -94,6 +94,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("actor/src/activation/host/step.rs", "SENDS_PER_STEP_MAX"),
             ("actor/src/activation/host/step.rs", "REMINDERS_MAX"),
             ("actor/src/api/described/operations.rs", "AT_ONCE_MAX"),
+            ("actor/src/api/described/run.rs", "WAIT_MAX"),
             ("actor/src/api/described/access/effects.rs", "READ_BYTES_MAX"),
             ("actor/src/activation/host/step.rs", "STATE_BYTES_MAX"),
             ("actor/src/durable/attachments.rs", "ATTACHMENTS_MAX"),
