@@ -30,6 +30,7 @@ pub(crate) mod invocation;
 pub(crate) mod large_blob;
 pub(crate) mod migration;
 mod migration_budget;
+pub(crate) mod migration_trials;
 pub(crate) mod older_form;
 pub(crate) mod pending_reply;
 mod responder;

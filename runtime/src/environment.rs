@@ -34,6 +34,12 @@ pub trait Spawn: Send + Sync {
         work();
     }
 
+    /// Runs a function of the application that should take microseconds, but may never return. If it does not, no task
+    /// is delayed. Without threads, the function runs at once.
+    fn spawn_isolated(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+
     /// A future that completes at `due`, not earlier.
     fn sleep_until(&self, due: Instant) -> BoxFuture<()>;
 

@@ -58,6 +58,10 @@ impl Spawn for TokioSpawn {
         drop(self.handle.spawn_blocking(work));
     }
 
+    fn spawn_isolated(&self, work: Box<dyn FnOnce() + Send>) {
+        self.spawn_blocking(work);
+    }
+
     fn sleep_until(&self, due: Instant) -> BoxFuture<()> {
         let due = self.clock.origin + std::time::Duration::from_nanos(due.as_nanos());
         // Protocol machines also run on threads that tokio does not know, such as those of the disk. There,

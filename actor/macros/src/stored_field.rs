@@ -31,7 +31,7 @@ pub(crate) fn stored_fields(input: &DeriveInput) -> Vec<StoredField> {
     data.fields.iter().zip(data.fields.members()).map(stored).collect()
 }
 
-/// Refuses fields whose stored names depend on conditions that only the compiler knows.
+/// Refuses fields whose stored names only the compiler knows: those that depend on conditions, and flattened ones.
 pub(crate) fn check_names(input: &DeriveInput) -> Result<()> {
     let Data::Struct(data) = &input.data else { return Ok(()) };
     for field in &data.fields {
@@ -46,6 +46,11 @@ pub(crate) fn check_names(input: &DeriveInput) -> Result<()> {
                               time with its own `#[cfg]`";
                 return Err(Error::new_spanned(attribute, reason));
             }
+        }
+        if SerdeArguments::read(&field.attrs).is_flattened {
+            let reason = "a state with `#[serde(flatten)]` accepts any field, so its steps would delete the fields of a \
+                          newer build: give the inner value a field of its own, without `flatten`";
+            return Err(Error::new_spanned(field, reason));
         }
     }
     Ok(())
@@ -86,6 +91,7 @@ struct SerdeArguments {
     is_skipped: bool,
     /// Whether a function of the application writes the field.
     is_custom: bool,
+    is_flattened: bool,
 }
 
 impl SerdeArguments {
@@ -118,6 +124,7 @@ impl SerdeArguments {
             // With `skip_deserializing`, a collection is stored: serde writes the field, and refuses a collection
             // whose entries are not in the store.
             self.is_skipped |= meta.path.is_ident("skip") || meta.path.is_ident("skip_serializing");
+            self.is_flattened |= meta.path.is_ident("flatten");
         }
         Ok(())
     }
@@ -222,9 +229,10 @@ mod tests {
     }
 
     #[test]
-    fn names_that_depend_on_unknown_conditions_are_refused() {
+    fn names_that_the_macro_cannot_know_are_refused() {
         let refused = |item: &str| check_names(&syn::parse_str(item).unwrap()).is_err();
         assert!(refused("struct Hall(#[cfg(test)] u8, u8);"));
+        assert!(refused("struct Hall { #[serde(default, flatten)] venue: Venue }"));
         assert!(refused("struct Hall { #[cfg_attr(test, serde(skip))] seats: u8 }"));
         assert!(!refused("struct Hall { #[cfg(test)] #[cfg_attr(test, doc = \"a\")] seats: u8 }"));
     }

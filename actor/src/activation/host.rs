@@ -96,7 +96,7 @@ pub trait Host: Send + Sync + 'static {
     /// Called when a message has failed. No caller waits for it, so only the node can report the failure.
     fn dead_letter(&self, _letter: DeadLetter<'_>) {}
 
-    /// Called when a durable actor's handler has refused a message or reminder that will be retried.
+    /// Called when a durable actor's handler has refused or panicked on a message or reminder that will be retried.
     fn refused(&self, _address: &ActorAddress, _method: &str, _failure: &Failure) {}
 
     /// Whether an operator has decided to skip a message that a durable actor has received. Its handler then

@@ -22,6 +22,7 @@ use crate::call::chain::Chain;
 use crate::call::envelope::{EncodedCall, Envelope};
 use crate::call::error::ActivationError;
 use crate::durable::migration::{self, DELETE};
+use crate::durable::migration_trials::MigrationTrials;
 use crate::durable::state::StateCell;
 use crate::durable::state_codec::StateCodec;
 use crate::durable::unhandled;
@@ -35,12 +36,13 @@ pub(crate) struct TypeEntry<A: Actor> {
     methods: Vec<Method<A>>,
     /// Determined when it is first needed, because that takes a while.
     schema: OnceLock<TypeSchema>,
+    trials: Arc<MigrationTrials>,
 }
 
 impl<A: Actor> TypeEntry<A> {
     pub(crate) fn new() -> Self {
         let info = TypeInfo { name: A::TYPE, options: A::options(), durable: A::DURABLE };
-        Self { info, methods: A::methods(), schema: OnceLock::new() }
+        Self { info, methods: A::methods(), schema: OnceLock::new(), trials: Arc::default() }
     }
 
     pub(crate) fn methods(&self) -> &[Method<A>] {
@@ -63,6 +65,11 @@ impl<A: Actor> TypeEntry<A> {
             schema.older_form = codec.older_shapes();
             schema.migrated_collections = owned(&codec.migrated_collections());
             schema.state = codec.shapes();
+            for collection in codec.collection_fields() {
+                if let [stored, .., own] = collection.names {
+                    schema.stored_as.insert((*own).to_owned(), (*stored).to_owned());
+                }
+            }
             schema.removed = owned(codec.removed());
         }
         schema
@@ -103,6 +110,9 @@ impl<A: Actor> Behaviour<StateCell<A>> for TypeEntry<A> {
         chain: Chain,
     ) -> BoxFuture<TurnEnd<StateCell<A>>> {
         let activation = Arc::clone(activation);
+        if let Some(codec) = A::STATE_CODEC.filter(StateCodec::has_migration) {
+            return Box::pin(open_after_trial(activation, codec, Arc::clone(&self.trials)));
+        }
         Box::pin(async move {
             match A::STATE_CODEC {
                 Some(codec) => open(&activation, &codec),
@@ -196,13 +206,36 @@ pub(super) fn open<A>(activation: &Activation<StateCell<A>>, codec: &StateCodec<
             info.host.loaded(&info.address);
             TurnEnd::State(Box::new(cell))
         }
-        Err(failure) => {
-            if matches!(failure.code, FailureCode::NewerState | FailureCode::UnfitState) {
-                info.host.cannot_load(&info.address, &failure);
-            }
-            TurnEnd::OpenFailed(failure)
-        }
+        Err(failure) => not_opened(activation, failure),
     }
+}
+
+/// Like [`open`], but first checks that the migration of an older state returns.
+async fn open_after_trial<A: 'static>(
+    activation: Arc<Activation<StateCell<A>>>,
+    codec: StateCodec<A>,
+    trials: Arc<MigrationTrials>,
+) -> TurnEnd<StateCell<A>> {
+    let info = &activation.info;
+    // The actor is opened again afterwards, because this node may lose the shard during the trial.
+    let stored = Arc::clone(&info.host).open(&info.address, info.address.token()).map(|opened| opened.load());
+    let tried = match stored {
+        Ok(Some(stored)) if codec.needs_migration(&stored) => {
+            trials.run(info.host.as_ref(), &info.address, codec, stored).await
+        }
+        other => other.map(drop),
+    };
+    match tried {
+        Ok(()) => open(&activation, &codec),
+        Err(failure) => not_opened(&activation, failure),
+    }
+}
+
+fn not_opened<S>(activation: &Activation<S>, failure: Failure) -> TurnEnd<S> {
+    if matches!(failure.code, FailureCode::NewerState | FailureCode::UnfitState) {
+        activation.info.host.cannot_load(&activation.info.address, &failure);
+    }
+    TurnEnd::OpenFailed(failure)
 }
 
 async fn deactivate<A: Actor>(

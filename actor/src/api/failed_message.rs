@@ -25,7 +25,7 @@ pub struct FailedMessage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consequence {
-    /// The handler has refused the message, and the node will retry it.
+    /// The handler has refused the message or has panicked, and the node will retry the message.
     Retry,
     /// The message has become a dead letter.
     DeadLetter,

@@ -50,7 +50,7 @@ impl Registry {
     /// Adds a type.
     ///
     /// # Errors
-    /// If the type's name is invalid or taken, or if two of its methods share a name or an alias.
+    /// If the type's name is invalid or taken, or if two of its methods or collections share a name or an alias.
     pub fn register<A: Actor>(&mut self) -> Result<(), RegistryError> {
         let name = A::TYPE;
         if ActorAddress::new(name, "x").is_err() {
@@ -65,6 +65,13 @@ impl Registry {
             entry.methods().iter().flat_map(Method::names).find(|method| !known.insert(*method))
         {
             return Err(RegistryError::TwoMethods { name: name.to_owned(), method });
+        }
+        let collections = A::STATE_CODEC.map(|codec| codec.collection_fields()).unwrap_or_default();
+        let mut known = BTreeSet::new();
+        if let Some(collection) =
+            collections.iter().flat_map(|field| field.names).find(|name| !known.insert(*name))
+        {
+            return Err(RegistryError::TwoCollections { name: name.to_owned(), collection });
         }
         self.types.insert(name.to_owned(), Arc::new(RegisteredType(Arc::new(entry))));
         self.crate_version = self.crate_version.or(A::CRATE_VERSION);
@@ -89,7 +96,7 @@ impl Registry {
     /// Adds a type, and returns the registry, so that all types can be listed in one expression.
     ///
     /// # Panics
-    /// If the type's name is invalid or taken, or if two of its methods share a name or an alias.
+    /// If the type's name is invalid or taken, or if two of its methods or collections share a name or an alias.
     #[must_use]
     pub fn with<A: Actor>(mut self) -> Self {
         self.register::<A>().unwrap_or_else(|error| panic!("{error}"));
@@ -264,6 +271,14 @@ pub enum RegistryError {
         name: String,
         /// The name that both methods have.
         method: &'static str,
+    },
+    /// Two collections would share their entries.
+    #[error("type `{name}` stores two collections as `{collection}`: change the name or the alias of one")]
+    TwoCollections {
+        /// The type that has both collections.
+        name: String,
+        /// The name that both collections have.
+        collection: &'static str,
     },
     /// The version of the application is invalid.
     #[error(

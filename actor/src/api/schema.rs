@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use compare::{Finding, Impact};
+pub use compare::findings::{Finding, Impact};
 
 use crate::activation::panics::catch_panic;
 pub use crate::call::codec::Shape;
@@ -54,6 +54,9 @@ pub struct TypeSchema {
     /// `seats.price`. So are the fields of a struct inside the state if it derives `Fields`. If the state is not
     /// a struct with named fields, its shape has an empty name.
     pub state: BTreeMap<String, Shape>,
+    /// The collections whose entries are stored under an alias, with that alias. Absent in JSON if there are none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stored_as: BTreeMap<String, String>,
     /// Fields that the type has declared as removed.
     pub removed: Vec<String>,
     /// The methods by name.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gritmesh_runtime::ActorAddress;
 
 use crate::call::caller::Principal;
+use crate::call::codec::canonical;
 use crate::call::retried_firing::RetriedFiring;
 
 /// Maximum length of a caller's idempotency key. The key is stored with the answer.
@@ -18,11 +19,12 @@ pub type RequestHash = [u8; 16];
 pub(crate) type InvocationId = [u8; 32];
 
 /// The hash of a method and its arguments, to which an idempotency key is bound. `arguments` are the
-/// arguments as the caller sent them, without the defaults of this build. If a trusted proxy has authenticated the
-/// `client`, the key is bound to it, too: a handler may give each client another answer.
+/// arguments as the caller sent them, without the defaults of this build. The order of fields and of the entries of
+/// maps does not count. If a trusted proxy has authenticated the `client`, the key is bound to it, too: a handler may
+/// give each client another answer.
 pub fn request_hash(client: Option<&Principal>, method: &str, arguments: &[u8]) -> RequestHash {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(method.as_bytes()).update(&[0]).update(arguments);
+    hasher.update(method.as_bytes()).update(&[0]).update(&canonical(arguments));
     if let Some(client) = client {
         hasher.update(&[0]).update(client.as_str().as_bytes());
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::marker::PhantomPinned;
 use std::ops::Bound;
 
-use gritmesh_runtime::Failure;
 use gritmesh_runtime::sync::Mutex;
+use gritmesh_runtime::{Failure, FailureCode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -263,6 +263,7 @@ impl Contents {
         } else if !names.contains(&self.name) {
             is_moved = true;
             let replaced = open()?;
+            inner.convert(&self.values, &replaced.values)?;
             inner.note_blobs_again(&replaced.blobs)?;
             (self.name, self.values) = (replaced.name, replaced.values);
         }
@@ -297,20 +298,48 @@ impl StoredCollection {
 }
 
 impl Inner {
+    /// Converts the values that a handler has moved from one collection to another, if either has a migration.
+    fn convert(&mut self, from: &ValueCodec, to: &ValueCodec) -> Result<(), Failure> {
+        let Backing::Stored(stored) = &mut self.backing else { return Ok(()) };
+        if !from.has_older_values() && !to.has_older_values() {
+            return Ok(());
+        }
+        each_entry(stored.as_mut(), |stored, key, value| {
+            let unfit = |error| {
+                Failure::new(FailureCode::UnfitState, format!("a moved value cannot be migrated: {error}"))
+            };
+            if let Some(value) = from.moved(value, to).map_err(unfit)? {
+                self.blobs.put(key, &value);
+                stored.put(key, value);
+            }
+            Ok(())
+        })
+    }
+
     /// Notes the blobs of all entries, because they are now stored under the name of another collection. `replaced` has
     /// watched that collection.
     fn note_blobs_again(&mut self, replaced: &BlobWatch) -> Result<(), Failure> {
-        let Backing::Stored(stored) = &self.backing else { return Ok(()) };
+        let Backing::Stored(stored) = &mut self.backing else { return Ok(()) };
         if !self.blobs.replace(replaced) {
             return Ok(());
         }
-        let mut from = Vec::new();
-        loop {
-            let page = stored.range(&from, None, PAGE)?;
-            page.iter().for_each(|(key, value)| self.blobs.put(key, value));
-            let Some((last, _)) = page.last() else { return Ok(()) };
-            from = [&last[..], &[0]].concat();
-        }
+        each_entry(stored.as_mut(), |_, key, value| {
+            self.blobs.put(key, value);
+            Ok(())
+        })
+    }
+}
+
+fn each_entry(
+    stored: &mut dyn Collection,
+    mut visit: impl FnMut(&mut dyn Collection, &[u8], &[u8]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut from = Vec::new();
+    loop {
+        let page = stored.range(&from, None, PAGE)?;
+        page.iter().try_for_each(|(key, value)| visit(stored, key, value))?;
+        let Some((last, _)) = page.last() else { return Ok(()) };
+        from = [&last[..], &[0]].concat();
     }
 }
 

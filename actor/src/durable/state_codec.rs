@@ -210,7 +210,7 @@ impl<A> StateCodec<A> {
 
     /// The collections of a state. Serde does not report which fields are collections, so the initial state is
     /// visited.
-    fn collection_fields(&self) -> Vec<CollectionInfo> {
+    pub(crate) fn collection_fields(&self) -> Vec<CollectionInfo> {
         let collections = catch_panic(|| {
             let (mut state, mut found) = ((self.start)(), Vec::new());
             let _never_fails = self.visit(&mut state, &mut |collection, _| {
@@ -258,6 +258,11 @@ impl<A> StateCodec<A> {
                 .and_then(|decoded| decoded.map_err(|error| error.to_string())),
         };
         decoded.map_err(|reason| mismatch(&reason))
+    }
+
+    /// Whether [`Self::decode`] calls `migrate` for these plain fields.
+    pub(crate) fn needs_migration(&self, stored: &[u8]) -> bool {
+        self.migrates(self.version.take_readable(stored).0).is_some()
     }
 
     fn migrates(&self, stored: Version) -> Option<Migrate<A>> {

@@ -100,7 +100,7 @@ impl<A: Send + 'static> DurableTurn<A> {
             Ok(cell) => cell,
             Err(panic) => {
                 let _ = catch_panic(|| drop(effects));
-                return self.panicked(&mut *call, panic);
+                return self.panicked(&mut *call, &context.origin, panic);
             }
         };
         let (origin, method) = (&context.origin, self.responder.method);
@@ -144,7 +144,7 @@ impl<A: Send + 'static> DurableTurn<A> {
             }
             TurnOutcome::Panic(panic) => {
                 let _ = catch_panic(|| drop((cell, state)));
-                return self.panicked(&mut *call, panic);
+                return self.panicked(&mut *call, &context.origin, panic);
             }
         };
         if intact {
@@ -212,9 +212,18 @@ impl<A: Send + 'static> DurableTurn<A> {
         }
     }
 
-    fn panicked(&self, call: &mut dyn HandlerReply, message: String) -> TurnEnd<StateCell<A>> {
+    fn panicked(
+        &self,
+        call: &mut dyn HandlerReply,
+        origin: &InvocationSource,
+        message: String,
+    ) -> TurnEnd<StateCell<A>> {
         self.responder.info().panicked(&message);
-        self.responder.fail(call, Failure::new(FailureCode::Panicked, message));
+        let failure = Failure::new(FailureCode::Panicked, message);
+        if origin.is_delivery() {
+            self.responder.info().refused(self.responder.method.name, &failure);
+        }
+        self.responder.fail(call, failure);
         TurnEnd::Panicked
     }
 }

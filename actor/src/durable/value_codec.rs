@@ -41,8 +41,8 @@ impl ValueCodec {
     /// Decodes a value, and migrates it first if an older version wrote it.
     pub(crate) fn decode<T: DeserializeOwned>(&self, stored: &[u8]) -> Result<T, StateError> {
         Ok(match self.migrated(stored)? {
-            Some(migrated) => codec::decode(&migrated)?,
-            None => codec::decode(split(stored).1)?,
+            Some(migrated) => codec::decode_stored(&migrated)?,
+            None => codec::decode_stored(split(stored).1)?,
         })
     }
 
@@ -75,6 +75,19 @@ impl ValueCodec {
     pub(crate) fn migrated(&self, stored: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         let (version, value) = self.split(stored);
         self.migration_from(version).map(|migrate| migrate(version, StoredState(value))).transpose()
+    }
+
+    /// Whether some values may need a migration.
+    pub(crate) const fn has_older_values(&self) -> bool {
+        self.migrate.is_some() && self.oldest < self.version
+    }
+
+    /// The bytes of a value that moves to a collection with the codec `to`. That collection neither knows the migration
+    /// of this one, nor may it apply its own. `None` if the value can stay as it is.
+    pub(crate) fn moved(&self, stored: &[u8], to: &Self) -> Result<Option<Vec<u8>>, StateError> {
+        let (version, value) = to.split(stored);
+        let current = self.migrated(stored)?.or_else(|| to.migration_from(version).map(|_| value.to_vec()));
+        Ok(current.map(|value| to.with_version(value)))
     }
 
     fn split<'a>(&self, stored: &'a [u8]) -> (u32, &'a [u8]) {

@@ -5,6 +5,7 @@ mod collection_names;
 mod collections;
 mod commits;
 mod delivery;
+mod endless_migrations;
 mod fields;
 pub(crate) mod ledger;
 mod letters;

@@ -170,7 +170,11 @@ impl Expression {
             let added = context.add_variable("state", Plain(&state));
             added.map_err(|error| format!("its state cannot be evaluated: {error}"))?;
         }
-        Ok(matches!(self.program.execute(&context), Ok(Value::Bool(true))))
+        match self.program.execute(&context) {
+            Ok(Value::Bool(matches)) => Ok(matches),
+            Ok(_) => Err("the result is neither true nor false: compare it with a value".to_owned()),
+            Err(_) => Ok(false),
+        }
     }
 
     /// The state as JSON, if it can be evaluated at an acceptable cost.
@@ -191,10 +195,11 @@ impl Expression {
     }
 
     /// An upper limit of the bytes that an evaluation reads or copies. Each name in the expression may copy
-    /// the whole state, and does so again in each run of a loop around it. No loop runs more often than the
-    /// state has values, see [`is_made`].
+    /// the whole state, and every second byte of it may be a literal value. Each run of a loop repeats that. No
+    /// loop runs more often than the state has values, see [`is_made`].
     fn cost(&self, bytes: usize, values: usize) -> usize {
         let size = bytes.saturating_add(values.saturating_mul(VALUE_BYTES)).saturating_mul(self.reads);
+        let size = size.saturating_add(self.text.len() / 2 * VALUE_BYTES);
         (0..self.loops).fold(size, |cost, _| cost.saturating_mul(values))
     }
 }
@@ -431,6 +436,16 @@ mod tests {
     }
 
     #[test]
+    fn literals_in_loops_count_for_the_cost() {
+        let text =
+            |literal: &str| format!("size(state.l.map(a, state.l.map(b, state.l.map(c, {literal})))) > 0");
+        let state = json!({ "l": vec![0; 18] });
+        assert_eq!(found(&text("0"), &state), Ok(true));
+        let long = format!("[{}0]", "0,".repeat(450));
+        assert!(found(&text(&long), &state).unwrap_err().contains("too many for the loops"));
+    }
+
+    #[test]
     fn an_actor_without_the_field_does_not_match() {
         let order = json!({ "total": 120 });
         for (text, expected) in [
@@ -440,10 +455,10 @@ mod tests {
             ("!has(state.status) || state.status == 'open'", true),
             ("state.?status.orValue('open') == 'open'", true),
             ("state.total > 'many'", false),
-            ("state.total", false),
         ] {
             assert_eq!(found(text, &order), Ok(expected), "{text}");
         }
+        assert!(found("state.total", &order).unwrap_err().contains("neither true nor false"));
         for (text, expected) in [("state == null", true), ("version < 2", false)] {
             let without_state =
                 Expression::parse(text).unwrap().matches(&"order/a".parse().unwrap(), None, None);

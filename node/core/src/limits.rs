@@ -214,7 +214,7 @@ limits! {
         /// then a second one, because the first may be about to stop.
         asked: usize = 4, small ["1"];
         /// The maximum size of the arguments that a node sends when it asks whether another build can run a
-        /// call. Larger arguments are omitted, and the replica then checks only the method.
+        /// call. Of larger arguments, it sends only the beginning of each long text, list and map.
         argument_bytes: usize = 4 * 1024, small ["0"];
         /// The maximum number of calls that search for another build at the same time. Each holds its
         /// arguments. Further calls fail with `Overloaded`.

@@ -177,7 +177,7 @@ pub struct ShardStatus {
     pub replicas: Vec<String>,
     /// The step that the shard's leader is taking towards the target placement; only the leader knows it.
     pub moving: Option<String>,
-    /// The name of the leading node.
+    /// The name of the leading node. `None` if the last known leader is down.
     pub leader: Option<String>,
     /// The key of the leading node.
     pub leader_id: Option<String>,

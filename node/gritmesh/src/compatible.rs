@@ -1,10 +1,12 @@
 //! Compatibility checks between this build and the build in production.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
 use gritmesh_actor::Registry;
 use gritmesh_actor::schema::{Impact, Schema};
+use serde_json::{Map, Value};
 
 /// Checks that this build can read the data of the build in production, whose schema is in a file. Use it in
 /// a test of the application:
@@ -44,8 +46,13 @@ pub fn assert_compatible(production: impl AsRef<Path>, types: &Registry) {
 pub(crate) fn read(file: &Path) -> Result<Schema, String> {
     let shown = file.display();
     let text = fs::read_to_string(file).map_err(|error| format!("{shown} cannot be read: {error}"))?;
-    serde_json::from_str(&text)
-        .map_err(|error| format!("{shown} is not what `compat schema` prints: {error}"))
+    let wrong = |reason: &dyn Display| format!("{shown} is not what `compat schema` prints: {reason}");
+    // All parts of a type's schema have defaults, so any object of objects would pass.
+    let types: Map<String, Value> = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
+    if let Some((name, _)) = types.iter().find(|(_, of)| of.get("methods").is_none()) {
+        return Err(wrong(&format_args!("`{name}` has no `methods`")));
+    }
+    serde_json::from_value(types.into()).map_err(|error| wrong(&error))
 }
 
 #[cfg(test)]
@@ -112,7 +119,9 @@ mod tests {
     fn an_invalid_file_is_an_error_with_a_reason() {
         assert!(read(Path::new("no/such/file")).unwrap_err().contains("cannot be read"));
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), "{\"types\": 5}").unwrap();
-        assert!(read(file.path()).unwrap_err().contains("is not what `compat schema` prints"));
+        for text in [r#"{"types": 5}"#, r#"{"scripts": {"build": "make"}}"#, "[]"] {
+            fs::write(file.path(), text).unwrap();
+            assert!(read(file.path()).unwrap_err().contains("is not what `compat schema` prints"), "{text}");
+        }
     }
 }

@@ -449,3 +449,44 @@ fn the_higher_version_leads_while_both_builds_are_needed() {
     let answer = self::call(&mut sim, "order", &order, "charge", &());
     assert_eq!(answer.map(drop), Ok(()), "the old build has its turn after a minute");
 }
+
+/// Defines a build in which a mailbox takes letters with these further parameters.
+macro_rules! mailbox {
+    ($module:ident, $($parameters:tt)*) => {
+        mod $module {
+            use gritmesh_actor::{actor, handlers};
+            use serde::{Deserialize, Serialize};
+
+            #[actor(name = "mailbox", crate = gritmesh_actor)]
+            #[derive(Default, Serialize, Deserialize)]
+            pub(super) struct Mailbox {
+                bytes: usize,
+            }
+
+            #[handlers(crate = gritmesh_actor)]
+            impl Mailbox {
+                fn take(&mut self, text: String, $($parameters)*) -> usize {
+                    self.bytes += text.len();
+                    self.bytes
+                }
+            }
+        }
+    };
+}
+
+mailbox!(plain,);
+mailbox!(urgent, #[default] _is_urgent: bool);
+
+#[test]
+fn a_large_call_with_a_new_parameter_finds_the_new_build() {
+    let builds = [Registry::new().with::<plain::Mailbox>(), Registry::new().with::<urgent::Mailbox>()];
+    let mut sim = Sim::new(3).nodes(3).builds(builds).start();
+    sim.roll(0, 1);
+    let text = "x".repeat(100_000);
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        let taken = call(&mut sim, "mailbox", id, "take", &(&text, true));
+        assert_eq!(taken, Ok(codec::encode(&text.len()).unwrap()), "{id}");
+    }
+    let refused = call(&mut sim, "mailbox", "g", "take", &(&text, "no flag"));
+    assert_eq!(refused.unwrap_err().code, FailureCode::BadArguments);
+}

@@ -1,49 +1,13 @@
 //! Compares the schemas of two builds: whether the new build can read the data of the old build and, while
 //! both run, whether the old build can read the data of the new build.
 
+pub(super) mod findings;
+mod methods;
 mod shapes;
 mod state;
 
-use std::fmt;
-
-use serde::Serialize;
-
-use super::{MethodSchema, Schema, TypeSchema};
-use shapes::incompatibility;
-
-/// The effect of a difference between two builds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Impact {
-    /// Data is lost, states do not load, or messages and calls do not run, until another build is deployed.
-    Breaks,
-    /// Messages wait or calls are refused, but only while both builds run.
-    Waits,
-    /// Nothing fails, but stored data is no longer used.
-    Note,
-}
-
-/// A relevant difference between two builds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    /// The effect of the difference.
-    pub impact: Impact,
-    /// The type, with its field or method.
-    pub place: String,
-    /// What happens, and how to avoid it.
-    pub detail: String,
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let impact = match self.impact {
-            Impact::Breaks => "breaks",
-            Impact::Waits => "waits",
-            Impact::Note => "note",
-        };
-        write!(f, "{impact:6} {}: {}", self.place, self.detail)
-    }
-}
+use super::{Schema, TypeSchema};
+use findings::{Finding, Findings, Impact};
 
 impl Schema {
     /// Reports what happens when a build with the schema `next` replaces a build with this schema, node by
@@ -56,7 +20,7 @@ impl Schema {
         for (name, old) in &self.types {
             let mut found = Findings { place: name, findings: &mut findings };
             match next.types.get(name) {
-                Some(new) => found.of_type(old, new),
+                Some(new) => of_type(&mut found, old, new),
                 None if old.durable => found.add(
                     Impact::Breaks,
                     "",
@@ -67,6 +31,10 @@ impl Schema {
                     found.add(Impact::Waits, "", "the type is gone: its calls are refused as `unknown_type`");
                 }
             }
+        }
+        for name in next.types.keys().filter(|name| !self.types.contains_key(*name)) {
+            let detail = "the old build lacks the type: its actors run only on nodes with the new build";
+            Findings { place: name, findings: &mut findings }.add(Impact::Waits, "", detail);
         }
         findings.sort_by_key(|finding| finding.impact);
         findings
@@ -80,9 +48,8 @@ impl Schema {
         if self.types.len() > NAMED {
             names.push("…");
         }
-        let is_durable = self.types.values().any(|of| of.durable);
         Finding {
-            impact: if is_durable { Impact::Breaks } else { Impact::Waits },
+            impact: Impact::Breaks,
             place: names.join(", "),
             detail: "the new build has none of these types. Is one of the schemas that of another application? If \
                      not, stored states remain, but messages and reminders wait forever, and calls are refused"
@@ -91,90 +58,23 @@ impl Schema {
     }
 }
 
-/// The findings of one type.
-struct Findings<'a> {
-    place: &'a str,
-    findings: &'a mut Vec<Finding>,
-}
-
-impl Findings<'_> {
-    fn add(&mut self, impact: Impact, part: &str, detail: impl Into<String>) {
-        let dot = if part.is_empty() { "" } else { "." };
-        let place = format!("{}{dot}{part}", self.place);
-        self.findings.push(Finding { impact, place, detail: detail.into() });
+fn of_type(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeSchema) {
+    if old.durable && !new.durable {
+        found.add(
+            Impact::Breaks,
+            "",
+            "the type was durable and is now volatile: stored states are no longer read",
+        );
     }
-
-    fn of_type(&mut self, old: &TypeSchema, new: &TypeSchema) {
-        if old.durable && !new.durable {
-            self.add(
-                Impact::Breaks,
-                "",
-                "the type was durable and is now volatile: stored states are no longer read",
-            );
-        }
-        if old.durable && new.durable {
-            self.of_state(old, new);
-        }
-        for (name, method) in &old.methods {
-            let found = new.methods.iter().find(|(known, it)| *known == name || it.aliases.contains(name));
-            match found {
-                Some((_, next)) => self.of_method(name, method, next),
-                None => self.add(
-                    Impact::Breaks,
-                    name,
-                    format!(
-                        "the method is gone: its messages and reminders wait forever, and calls are refused. \
-                         If it was renamed, add `#[alias(\"{name}\")]` to the new method"
-                    ),
-                ),
-            }
-        }
+    if old.durable && new.durable {
+        found.of_state(old, new);
     }
-
-    fn of_method(&mut self, name: &str, old: &MethodSchema, new: &MethodSchema) {
-        if new.internal && !old.internal {
-            let detail = "the method is now internal: calls by HTTP and from the command line are refused";
-            self.add(Impact::Breaks, name, detail);
-        }
-        if new.parameters.len() < old.parameters.len() {
-            let (was, is) = (old.parameters.len(), new.parameters.len());
-            let detail = format!(
-                "the method took {was} arguments and now takes {is}: messages of the old build wait forever"
-            );
-            return self.add(Impact::Breaks, name, detail);
-        }
-        for (was, is) in old.parameters.iter().zip(&new.parameters) {
-            if let Some(reason) = incompatibility(&was.shape, &is.shape) {
-                let detail =
-                    format!("in argument `{}`, {reason}: messages with such a value wait forever", is.name);
-                self.add(Impact::Breaks, name, detail);
-            }
-        }
-        for added in &new.parameters[old.parameters.len()..] {
-            let argument = &added.name;
-            match added.optional {
-                true => {
-                    let detail = format!(
-                        "the old build does not accept `{argument}`: such messages wait for a node \
-                         with the new build"
-                    );
-                    self.add(Impact::Waits, name, detail);
-                }
-                false => {
-                    let detail = format!(
-                        "messages of the old build lack `{argument}` and wait forever: add `#[default]` \
-                         to the parameter"
-                    );
-                    self.add(Impact::Breaks, name, detail);
-                }
-            }
-        }
-    }
+    methods::of_methods(found, old, new);
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Parameter, Shape};
+    use super::super::{MethodSchema, Parameter, Shape};
     use super::*;
 
     fn schema(change: impl FnOnce(&mut TypeSchema)) -> Schema {
@@ -201,15 +101,34 @@ mod tests {
     }
 
     #[test]
-    fn compatible_changes_are_no_findings() {
+    fn compatible_changes_break_nothing() {
         assert_eq!(found(|_| {}), []);
         assert_eq!(found(|it| drop(it.state.insert("note".into(), Shape::Text))), []);
         let renamed = |it: &mut TypeSchema| {
             let charge = it.methods.remove("charge").unwrap();
             it.methods.insert("collect".into(), MethodSchema { aliases: vec!["charge".into()], ..charge });
         };
-        assert_eq!(found(renamed), []);
-        assert_eq!(found(|it| it.removed = vec!["venue".into()]), []);
+        assert_eq!(found(renamed), one(Impact::Waits, "order.collect"));
+    }
+
+    #[test]
+    fn a_field_is_removed_only_when_no_build_has_it() {
+        let without = schema(|it| drop(it.state.remove("venue")));
+        let mut removed = without.clone();
+        removed.types.get_mut("order").unwrap().removed = vec!["venue".into()];
+        let impacts = |old: &Schema, new| old.compare(new).iter().map(|it| it.impact).collect::<Vec<_>>();
+        let with = schema(|_| {});
+        assert_eq!(impacts(&without, &removed), []);
+        assert_eq!(impacts(&with, &removed), [Impact::Note]);
+        assert_eq!(impacts(&removed, &with), [Impact::Breaks], "the old build deletes the new field");
+    }
+
+    #[test]
+    fn a_migration_that_is_gone_is_noted() {
+        let old = schema(|it| (it.version, it.migrates) = (1, true));
+        let findings = old.compare(&schema(|it| it.version = 1));
+        let [Finding { impact: Impact::Note, detail, .. }] = &findings[..] else { panic!("{findings:?}") };
+        assert!(detail.contains("`gritmesh actor migrate order`"), "{detail}");
     }
 
     #[test]
@@ -282,7 +201,7 @@ mod tests {
         assert_eq!(places(&old, &retyped), one(Impact::Breaks, "order.hall.seats"));
         let mut removed = gone;
         removed.types.get_mut("order").unwrap().removed = vec!["hall.city".into()];
-        assert_eq!(places(&old, &removed), []);
+        assert_eq!(places(&old, &removed), one(Impact::Note, "order.hall.city"));
         assert_eq!(
             places(&old, &schema(|_| {})),
             one(Impact::Note, "order.hall"),
@@ -294,14 +213,14 @@ mod tests {
 
     #[test]
     fn a_schema_of_another_application_is_one_finding() {
-        let till = TypeSchema { durable: true, ..TypeSchema::default() };
+        let till = TypeSchema::default();
         let other = Schema { types: ["till", "shelf"].map(|name| (name.to_owned(), till.clone())).into() };
         let findings = other.compare(&schema(|_| {}));
         let [Finding { impact: Impact::Breaks, place, detail }] = &findings[..] else {
             panic!("{findings:?}")
         };
         assert!(place == "shelf, till" && detail.contains("another application"), "{place}: {detail}");
-        assert_eq!(Schema::default().compare(&other), []);
+        assert!(Schema::default().compare(&other).iter().all(|finding| finding.impact == Impact::Waits));
     }
 
     /// The findings if the plain field `address` or its struct changes.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gritmesh_actor::schema::Shape;
-use gritmesh_actor::{Actor, CallError, Map, Registry, actor, handlers};
+use gritmesh_actor::schema::{Impact, Shape};
+use gritmesh_actor::{Actor, CallError, Map, Registry, RegistryError, actor, handlers};
 use gritmesh_runtime::FailureCode;
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -149,4 +149,91 @@ fn a_skipped_collection_is_not_stored_and_the_others_have_the_names_of_serde() {
         .map(|(name, shape)| (name.as_str(), matches!(shape, Shape::Entries(..))))
         .collect();
     assert_eq!(fields, [("disks", true), ("usedPorts", true)], "serde has the same names");
+}
+
+#[test]
+fn a_build_without_the_alias_of_a_collection_is_reported() {
+    let impacts = |old: Registry, new: Registry| -> Vec<(Impact, String)> {
+        old.schema()
+            .compare(&new.schema())
+            .into_iter()
+            .map(|finding| (finding.impact, finding.place))
+            .collect()
+    };
+    let aliased = || Registry::new().with::<aliased::Hall>();
+    assert_eq!(impacts(Registry::new().with::<first::Hall>(), aliased()), []);
+    assert_eq!(
+        impacts(aliased(), Registry::new().with::<forgetful::Hall>()),
+        [(Impact::Breaks, "hall.seats".to_owned())]
+    );
+    assert!(
+        impacts(aliased(), Registry::new().with::<renamed::Hall>())
+            .iter()
+            .all(|found| found.0 == Impact::Note)
+    );
+}
+
+/// The plain field `steps` has another name.
+mod counting {
+    use super::*;
+
+    #[actor(name = "hall", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Hall {
+        #[serde(alias = "steps")]
+        changes: u64,
+        seats: Map<u8, u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Hall {}
+}
+
+#[test]
+fn an_alias_of_a_plain_field_is_reported() {
+    let (old, new) = (Registry::new().with::<first::Hall>(), Registry::new().with::<counting::Hall>());
+    let findings = old.schema().compare(&new.schema());
+    let found = findings.iter().find(|finding| finding.place == "hall.changes").unwrap();
+    assert!(found.impact == Impact::Breaks && found.detail.contains(r#"rename = "steps""#), "{found}");
+    assert_eq!(new.schema().compare(&new.schema()), []);
+}
+
+#[expect(unreachable_patterns, reason = "serde notices the common name, but only warns")]
+mod colliding {
+    use super::*;
+
+    #[actor(name = "hall", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Hall {
+        #[serde(alias = "seats")]
+        places: Map<u8, u8>,
+        seats: Map<u8, u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Hall {}
+}
+
+#[test]
+fn two_collections_cannot_share_a_name() {
+    let refused = Registry::new().register::<colliding::Hall>();
+    assert_eq!(refused, Err(RegistryError::TwoCollections { name: "hall".into(), collection: "seats" }));
+}
+
+#[actor(name = "till", crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Till {}
+
+#[handlers(crate = gritmesh_actor)]
+impl Till {
+    fn charge(&mut self) {}
+
+    #[alias("charge")]
+    fn collect(&mut self) {}
+}
+
+#[test]
+fn two_methods_cannot_share_a_name() {
+    let refused = Registry::new().register::<Till>();
+    assert_eq!(refused, Err(RegistryError::TwoMethods { name: "till".into(), method: "charge" }));
 }

@@ -174,6 +174,8 @@ fn the_older_form_is_compared_with_the_old_build() {
     }
     let findings = |new: Schema| {
         let findings = schema::<first::Order>().compare(&new).into_iter();
+        // Each version has methods of its own.
+        let findings = findings.filter(|finding| !finding.detail.contains("has no method"));
         findings.map(|finding| (finding.impact, finding.place)).collect::<Vec<_>>()
     };
     assert_eq!(findings(schema::<second::Order>()), []);

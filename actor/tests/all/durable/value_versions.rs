@@ -244,3 +244,46 @@ fn an_older_build_does_not_read_newer_values() {
     let refused = world.block_on(async move { order.fill(1).await });
     assert_eq!(refused.unwrap_err().code(), FailureCode::NewerState);
 }
+
+/// The second version, with a list that has no migration.
+mod archiving {
+    use super::*;
+
+    fn in_cents(_: u32, old: StoredState<'_>) -> Result<u64, StateError> {
+        Ok(old.read::<u64>()? * 100)
+    }
+
+    #[actor(name = "order", version = 2, crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Order {
+        #[migrate(in_cents)]
+        prices: List<u64>,
+        archive: List<u64>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Order {
+        fn archive(&mut self, price: u64) -> Result<(), StateError> {
+            self.archive.push(&price)
+        }
+
+        fn swap(&mut self) {
+            std::mem::swap(&mut self.prices, &mut self.archive);
+        }
+
+        #[query]
+        fn both(&self) -> Result<(Vec<u64>, Vec<u64>), StateError> {
+            Ok((self.prices.page(0, 10)?, self.archive.page(0, 10)?))
+        }
+    }
+}
+
+#[test]
+fn values_that_move_to_another_collection_are_migrated_exactly_once() {
+    let world = World::default();
+    let store = written(&world, 3);
+    let order = || host::<archiving::Order>(&world, &store).actor::<archiving::Order>("a");
+    let (changing, reading) = (order(), order());
+    world.block_on(async move { (changing.archive(7).await.unwrap(), changing.swap().await.unwrap()) });
+    assert_eq!(world.block_on(async move { reading.both().await }), Ok((vec![7], vec![0, 100, 200])));
+}

@@ -322,10 +322,11 @@ fn two_builds_can_be_compared_before_they_run() {
     let found = schema::<first::Order>().compare(&schema::<second::Order>());
     let places: Vec<_> = found.iter().map(|finding| (finding.impact, finding.place.as_str())).collect();
     // The type migrates, but has removed a method without an alias.
-    assert_eq!(places, [(Impact::Breaks, "order.add"), (Impact::Waits, "order")]);
+    assert_eq!(places[0], (Impact::Breaks, "order.add"));
+    assert_eq!(places[1..], ["order", "order.add_cents", "order.lines"].map(|place| (Impact::Waits, place)));
     let found = schema::<second::Order>().compare(&schema::<third::Order>());
     assert!(
-        found.iter().all(|finding| finding.place != "order"),
+        found.iter().all(|finding| finding.place != "order" || finding.impact == Impact::Note),
         "the older build can read the state: {found:?}"
     );
 }

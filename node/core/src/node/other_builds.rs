@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use gritmesh_actor::{Envelope, Header, Host};
+use gritmesh_actor::{Envelope, Header, Host, codec};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, NodeId, ShardId};
 use gritmesh_shard::PendingReminder;
 
@@ -79,17 +79,27 @@ fn work_of(
     failure: &Failure,
 ) -> Option<(ShardId, Work)> {
     let actor_type = header.address.actor_type();
-    let short =
-        arguments.filter(|bytes| bytes.len() <= node.builds.limits().argument_bytes).map(<[u8]>::to_vec);
     let (arguments, newer_than) = match failure.code {
         FailureCode::UnknownMethod => (None, None),
-        FailureCode::BadArguments => (Some(short?), None),
+        FailureCode::BadArguments => (Some(short_arguments(node, header, arguments?)?), None),
         FailureCode::NewerState => (None, Some(node.hosting.actor_type(actor_type)?.schema().version)),
         _ => return None,
     };
     let method = header.method.to_string();
     let work = Work { actor_type: actor_type.to_owned(), method, arguments, newer_than };
     Some((node.cluster.shard_of(header.token)?, work))
+}
+
+/// Arguments that this build refuses, small enough to ask other nodes about them. Large ones are abridged. `None` if
+/// they are still too large, or if this build has refused a part that is now missing.
+fn short_arguments(node: &Node, header: &Header, arguments: &[u8]) -> Option<Vec<u8>> {
+    let limit = node.builds.limits().argument_bytes;
+    if arguments.len() <= limit {
+        return Some(arguments.to_vec());
+    }
+    let of_type = node.hosting.actor_type(header.address.actor_type())?;
+    codec::abridged(arguments)
+        .filter(|short| short.len() <= limit && of_type.check(&header.method, short).is_err())
 }
 
 /// Handles a call or message that did not run, perhaps because of this build. If the call can wait for another

@@ -173,8 +173,12 @@ fn lost_key(node: &Node) -> Option<String> {
 
 /// The number of shards with a live leader.
 pub(super) fn count_led(members: &BTreeMap<NodeId, Member>, shards: &[Shard]) -> usize {
-    let is_active = |node| members.get(&node).is_some_and(|member| member.state.is_active());
-    shards.iter().filter(|shard| shard.leader.is_some_and(is_active)).count()
+    shards.iter().filter_map(|shard| live_leader(members, shard)).count()
+}
+
+/// The last known leader of a shard, unless it is down or has left.
+pub(super) fn live_leader(members: &BTreeMap<NodeId, Member>, shard: &Shard) -> Option<NodeId> {
+    shard.leader.filter(|node| members.get(node).is_some_and(|member| member.state.is_active()))
 }
 
 /// Whether this node has held all shards that placement assigns to it, at some moment since it started.

@@ -100,9 +100,10 @@ pub(super) fn all_shards(node: &Node) -> Vec<ShardStatus> {
     });
     let (here, damaged) = (node.machines.shards_here(), node.machines.damaged_replicas());
     let missing = copies::missing_replicas(node);
+    let view = node.cluster.members();
     let status = |shard: &Shard| {
-        let own = here.get(&shard.id);
-        let state = match shard.leader {
+        let (own, leader) = (here.get(&shard.id), readiness::live_leader(&view.members, shard));
+        let state = match leader {
             _ if own.is_some_and(|own| own.serves) => ShardState::Serving,
             _ if own.is_some_and(|own| own.leads) => ShardState::Changing,
             _ if damaged.contains(&shard.id) => ShardState::Damaged,
@@ -115,8 +116,8 @@ pub(super) fn all_shards(node: &Node) -> Vec<ShardStatus> {
             end: shard.end.to_string(),
             epoch: shard.version().epoch.0,
             term: shard.version().term,
-            leader: shard.leader.map(|leader| node.cluster.name_of(leader)),
-            leader_id: shard.leader.map(|leader| leader.to_string()),
+            leader: leader.map(|leader| node.cluster.name_of(leader)),
+            leader_id: leader.map(|leader| leader.to_string()),
             replicas: shard.replicas.iter().map(|replica| node.cluster.name_of(*replica)).collect(),
             state,
             moving: own.filter(|own| own.leads).and_then(|_| moves.get(&shard.id).cloned()),

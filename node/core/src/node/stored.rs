@@ -27,9 +27,9 @@ pub(super) const FIXED_BYTES: usize = 48;
 /// The stored actors of the shards that a node leads. The page has at most `limit` entries, and fewer if they
 /// would be too large for one envelope.
 pub(super) fn page(node: &Node, query: &StoredQuery, limit: usize) -> StoredPage {
-    let mut page = StoredPage { actors: Vec::new(), scanned_to: None };
-    let (mut scanned, mut bytes) = (0, 0);
-    for (_, address, steps) in Heads::after(node, query) {
+    let mut page = StoredPage { actors: Vec::new(), scanned_to: None, shards: 0 };
+    let (mut heads, mut scanned, mut bytes) = (Heads::after(node, query), 0, 0);
+    for (_, address, steps) in &mut heads {
         scanned += 1;
         if fits(query, &address) {
             let node = node.info.name.clone();
@@ -42,7 +42,7 @@ pub(super) fn page(node: &Node, query: &StoredQuery, limit: usize) -> StoredPage
             break;
         }
     }
-    page
+    StoredPage { shards: heads.shards, ..page }
 }
 
 /// The heads of the shards that a node leads: the key and the address of each actor, and the number of its
@@ -112,9 +112,10 @@ pub(super) fn fits(query: &StoredQuery, actor: &ActorAddress) -> bool {
 impl StoredPage {
     /// Joins the pages of several nodes into one with at most `limit` actors.
     pub fn joined(pages: Vec<Self>, limit: usize) -> Self {
+        let shards = pages.iter().fold(0, |sum: u32, page| sum.saturating_add(page.shards));
         let pages = pages.into_iter().map(|page| (page.actors, page.scanned_to)).collect();
         let (actors, scanned_to) = join(pages, limit, |status: &StoredStatus| &status.actor);
-        Self { actors, scanned_to }
+        Self { actors, scanned_to, shards }
     }
 }
 
@@ -159,11 +160,12 @@ mod tests {
     fn a_joined_page_ends_where_the_first_node_has_stopped() {
         let all = actors();
         let page = |of: &[usize], scanned_to: Option<usize>| StoredPage {
+            shards: 1,
             actors: of.iter().map(|at| all[*at].clone()).collect(),
             scanned_to: scanned_to.map(|at| all[at].actor.clone()),
         };
         let found = |pages, limit| {
-            let StoredPage { actors, scanned_to } = StoredPage::joined(pages, limit);
+            let StoredPage { actors, scanned_to, .. } = StoredPage::joined(pages, limit);
             let place = |actor: &String| all.iter().position(|status| status.actor == *actor).unwrap();
             let places: Vec<usize> = actors.iter().map(|status| place(&status.actor)).collect();
             (places, scanned_to.as_ref().map(place))

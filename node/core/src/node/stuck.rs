@@ -93,9 +93,11 @@ pub(super) async fn find(node: &Node, query: &StuckQuery, limit: usize) -> Stuck
     if wants(query, StuckKind::Unreadable) {
         unreadable_of_led(node).into_iter().for_each(|found| oldest.add(found));
     }
-    let in_memory: Vec<Found> =
-        node.machines.peek_engines(|engine| refused(engine, query)).flatten().collect();
-    in_memory.into_iter().for_each(|found| oldest.add(found));
+    let in_memory: Vec<_> = node.machines.peek_engines(|engine| refused(engine, query)).collect();
+    for (found, is_all) in in_memory {
+        found.into_iter().for_each(|found| oldest.add(found));
+        is_whole &= is_all;
+    }
     oldest.into_page(!is_whole)
 }
 
@@ -171,24 +173,29 @@ impl Oldest<'_> {
     }
 }
 
-/// Messages and reminders that an engine keeps retrying, and dead letters from outside.
-fn refused(engine: &Engine, query: &StuckQuery) -> Vec<Found> {
-    let mut found = Vec::new();
+/// Messages and reminders that an engine keeps retrying, and dead letters from outside. Also returns whether
+/// these are all.
+fn refused(engine: &Engine, query: &StuckQuery) -> (Vec<Found>, bool) {
+    let (mut found, mut is_all) = (Vec::new(), true);
+    let mut take = |matching: &mut dyn Iterator<Item = Found>| {
+        found.extend((&mut *matching).take(SCANNED_MAX));
+        is_all &= matching.next().is_none();
+    };
     let fits = |found: &Found| found.fits(query);
     for (messages, reminders) in engine.outputs().map(Outputs::refused) {
         let messages = messages.map(Found::Message).filter(|_| wants(query, StuckKind::Message));
-        found.extend(messages.filter(fits).take(SCANNED_MAX));
+        take(&mut messages.filter(fits));
         let reminders = reminders.filter(|refused| match refused.reminder.is_from_outside() {
             true => wants(query, StuckKind::Message),
             false => wants(query, StuckKind::Reminder),
         });
-        found.extend(reminders.map(Found::Reminder).filter(fits).take(SCANNED_MAX));
+        take(&mut reminders.map(Found::Reminder).filter(fits));
     }
     if wants(query, StuckKind::Letter) {
         let letters = engine.outputs().flat_map(Outputs::letters_from_outside);
         found.extend(letters.map(Found::Letter).filter(fits));
     }
-    found
+    (found, is_all)
 }
 
 /// Actors that could not be loaded, of all shards that a node leads. Actors of other shards are omitted,
@@ -205,7 +212,7 @@ fn unreadable_of_led(node: &Node) -> Vec<Found> {
 type ReadPage<T> = fn(&dyn Reads, (Token, Token), Option<&[u8]>) -> Result<RowPage<T>, StateError>;
 
 /// Reads all rows of one table, of all shards that a node leads. Other tasks can run between two pages. Returns
-/// false if the time was too short.
+/// false if the time was too short, or if rows could not be read.
 async fn each_row<T>(
     node: &Node,
     table: Table,
@@ -213,7 +220,7 @@ async fn each_row<T>(
     read: ReadPage<T>,
     mut handle: impl FnMut(T),
 ) -> bool {
-    let newest = NewestRows::of(node, table);
+    let (newest, mut is_whole) = (NewestRows::of(node, table), true);
     for tokens in node.cluster.tokens_led(&node.machines.shards_here()) {
         let mut from: Option<Vec<u8>> = None;
         loop {
@@ -224,7 +231,7 @@ async fn each_row<T>(
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the rows of stuck work cannot be read");
-                    from = None;
+                    (from, is_whole) = (None, false);
                 }
             }
             if from.is_none() {
@@ -236,7 +243,7 @@ async fn each_row<T>(
             yield_once().await;
         }
     }
-    true
+    is_whole
 }
 
 fn since(node: &Node, found: &Found) -> u64 {

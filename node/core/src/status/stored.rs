@@ -45,6 +45,8 @@ pub struct StoredPage {
     pub actors: Vec<StoredStatus>,
     /// The last actor examined, if there may be more after it.
     pub scanned_to: Option<String>,
+    /// The number of shards that the page covers. A shard that cannot be read does not count.
+    pub shards: u32,
 }
 
 /// A durable actor that has more or older steps than it keeps.

@@ -165,7 +165,7 @@ fn list(arguments: &StuckArguments, output: &Output) -> Result<(), CommandError>
 fn note_partial(partial: bool, output: &Output) {
     if partial {
         output.note(
-            "there is so much stuck work that nodes could not read all of it: use a filter, or ask again",
+            "nodes could not read all stuck work, because of its amount or a damaged disk: use a filter, or ask again",
         );
     }
 }

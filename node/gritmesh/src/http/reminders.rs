@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::api::Refusal;
+use super::authorization::Operator;
 use super::cluster::{OTHERS_TIME_MAX, ask_others};
 use super::problem::{Problem, bad_request};
 use super::request::QueryParameters;
@@ -55,10 +56,12 @@ pub(super) struct Reminders {
     path = "/v1/reminders",
     tag = "Actors",
     params(ReminderParameters),
-    responses((status = 200, description = "A page of reminders", body = Reminders), Refusal)
+    responses((status = 200, description = "A page of reminders", body = Reminders), Refusal),
+    security(("token" = []))
 )]
 pub(super) async fn reminders(
     State(state): State<SharedState>,
+    _: Operator,
     QueryParameters(parameters): QueryParameters<ReminderParameters>,
 ) -> Result<Json<Reminders>, Problem> {
     let ReminderParameters { tenant, actor_type, actor, after, limit } = parameters;

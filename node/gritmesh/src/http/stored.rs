@@ -56,7 +56,7 @@ pub(super) struct Stored {
     type_version: Option<u32>,
     /// The names of nodes that did not answer. Actors that these nodes lead are missing.
     unreachable: Vec<String>,
-    /// The number of shards without a leader now. Their actors are missing, too: ask again soon.
+    /// The number of shards that have no leader now, or that their leader cannot read. Their actors are missing, too: ask again soon.
     shards_without_leader: usize,
 }
 
@@ -68,10 +68,12 @@ pub(super) struct Stored {
     path = "/v1/stored",
     tag = "Actors",
     params(StoredParameters),
-    responses((status = 200, description = "A page of actors", body = Stored), Refusal)
+    responses((status = 200, description = "A page of actors", body = Stored), Refusal),
+    security(("token" = []))
 )]
 pub(super) async fn stored(
     State(state): State<SharedState>,
+    _: Operator,
     QueryParameters(parameters): QueryParameters<StoredParameters>,
 ) -> Result<Json<Stored>, Problem> {
     let StoredParameters { tenant, actor_type, prefix, expression, after, limit } = parameters;
@@ -90,7 +92,7 @@ pub(super) async fn stored(
     let FoundPage { actors, scanned_to: next, evaluated, type_version, shards } = page;
     // While a shard changes its leader, it can happen that no node lists its actors. Then the answers contain
     // fewer shards than exist.
-    let missing = match expression.is_some() && unreachable.is_empty() {
+    let missing = match unreachable.is_empty() {
         true => core.shard_count().saturating_sub(shards as usize),
         false => 0,
     };
@@ -104,9 +106,9 @@ async fn list(core: &Node, query: &StoredQuery, limit: usize) -> (FoundPage, Vec
     let (mut pages, unreachable) =
         ask_others(core, |node| core.stored_of(node, query, limit, OTHERS_TIME_MAX)).await;
     pages.push(core.stored(query, limit));
-    let StoredPage { actors, scanned_to } = StoredPage::joined(pages, limit);
+    let StoredPage { actors, scanned_to, shards } = StoredPage::joined(pages, limit);
     let actors = actors.into_iter().map(FoundStatus::from).collect();
-    (FoundPage { actors, scanned_to, evaluated: 0, type_version: None, shards: 0 }, unreachable)
+    (FoundPage { actors, scanned_to, evaluated: 0, type_version: None, shards }, unreachable)
 }
 
 /// Returns a page of the stored actors that match an expression, and the names of the nodes that did not

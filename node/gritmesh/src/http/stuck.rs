@@ -51,7 +51,7 @@ pub(super) struct Stuck {
     total: usize,
     /// The value of `after` for the next page. Null on the last page, and unless `kind` is `paused` or `letter`.
     next: Option<String>,
-    /// Whether some node has more stuck work than it could read in time. Then items may be missing.
+    /// Whether some node could not read all of its stuck work, or not in time. Then items may be missing.
     partial: bool,
     /// The names of nodes that did not answer.
     unreachable: Vec<String>,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::call::codec::unknown_fields::Structs;
 use crate::call::codec::{self, Shape};
-use crate::call::failure::Failure;
+use crate::call::failure::{Failure, FailureCode};
 use crate::durable::state_error::StateError;
 use crate::durable::value_codec::ValueCodec;
 use crate::node::{self, Entries};
@@ -194,7 +194,7 @@ impl Contents {
         moved: Option<Entries>,
     ) -> Result<(), Failure> {
         let entries: Entries = match (moved, &mut self.backing) {
-            (Some(moved), _) => moved,
+            (Some(moved), _) => converted(moved, &self.values, &values())?,
             (None, Backing::Stored(_)) => return Ok(()),
             (None, Backing::Memory(entries)) => {
                 let (values, entries) = (values(), std::mem::take(entries));
@@ -207,6 +207,21 @@ impl Contents {
         (self.backing, self.values) = (Backing::Stored(name), values());
         Ok(())
     }
+}
+
+/// Converts the values that a handler has moved from one collection to another, if either has a migration.
+fn converted(mut entries: Entries, from: &ValueCodec, to: &ValueCodec) -> Result<Entries, Failure> {
+    if from.has_older_values() || to.has_older_values() {
+        let unfit = |error| {
+            Failure::new(FailureCode::UnfitState, format!("a moved value cannot be migrated: {error}"))
+        };
+        for (_, value) in &mut entries {
+            if let Some(moved) = from.moved(value, to).map_err(unfit)? {
+                *value = moved;
+            }
+        }
+    }
+    Ok(entries)
 }
 
 /// The name under which a collection has entries. A renamed collection keeps its former name in the store,

@@ -74,24 +74,33 @@ fn are_same_parts(old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>) 
 /// A field in data of the shape `was` that is lost when a build with the shape `is` writes the data again,
 /// because this build does not know the field.
 pub(super) fn lost_field(was: &Shape, is: &Shape) -> Option<String> {
+    // A field with several names may be stored under another one.
+    missing_field(was, is, |field| !matches!(field, Shape::Aliased(_)))
+}
+
+/// A field in data of the new build that the old build does not know. The new name of a field with an alias counts,
+/// because serde writes that name.
+pub(super) fn ignored_field(new: &Shape, old: &Shape) -> Option<String> {
+    missing_field(new, old, |_| true)
+}
+
+fn missing_field(was: &Shape, is: &Shape, counts: fn(&Shape) -> bool) -> Option<String> {
     match (was.value(), is.value()) {
-        (Shape::Optional(was), is) => lost_field(was, is),
-        (was, Shape::Optional(is)) => lost_field(was, is),
+        (Shape::Optional(was), is) => missing_field(was, is, counts),
+        (was, Shape::Optional(is)) => missing_field(was, is, counts),
         (Shape::List(was), Shape::List(is))
         | (Shape::Map(was), Shape::Map(is))
         | (Shape::Value(was), Shape::Value(is))
-        | (Shape::Entries(_, was), Shape::Entries(_, is)) => lost_field(was, is),
+        | (Shape::Entries(_, was), Shape::Entries(_, is)) => missing_field(was, is, counts),
         (Shape::Tuple(old), Shape::Tuple(new)) => {
-            old.iter().zip(new).find_map(|(was, is)| lost_field(was, is))
+            old.iter().zip(new).find_map(|(was, is)| missing_field(was, is, counts))
         }
         (Shape::Struct(old), Shape::Struct(new)) => old.iter().find_map(|(name, was)| match new.get(name) {
-            Some(is) => lost_field(was, is),
-            // The field may be stored under another of its names.
-            None if matches!(was, Shape::Aliased(_)) => None,
-            None => Some(name.clone()),
+            Some(is) => missing_field(was, is, counts),
+            None => counts(was).then(|| name.clone()),
         }),
         (Shape::Enum(old), Shape::Enum(new)) => {
-            old.iter().find_map(|(name, was)| lost_field(was, new.get(name)?))
+            old.iter().find_map(|(name, was)| missing_field(was, new.get(name)?, counts))
         }
         _ => None,
     }

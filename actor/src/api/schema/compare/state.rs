@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::shapes::{incompatibility, lost_field};
-use super::{Findings, Impact};
+use super::findings::{Findings, Impact};
+use super::shapes::{ignored_field, incompatibility, lost_field};
 use crate::api::schema::{Shape, TypeSchema};
 
 /// A durable type in the old and in the new build.
@@ -49,6 +49,7 @@ impl Findings<'_> {
             return self.add(Impact::Breaks, "", detail);
         }
         self.of_newer_version(builds);
+        self.of_lost_migrations(builds);
         if old.older_form.is_some()
             && new.older_form.is_none()
             && (1..=old.readable_from).contains(&new.readable_from)
@@ -66,23 +67,63 @@ impl Findings<'_> {
             }
             match new.state.get(name) {
                 Some(is) => self.of_field(builds, name, (was, is)),
-                None if new.removed.contains(name) => {}
                 None => self.of_lost_field(builds, name, was),
             }
         }
-        let was_struct = old.state.values().any(|was| !was.is_collection());
         for (name, is) in new.state.iter().filter(|(name, _)| !old.state.contains_key(*name)) {
-            if name.is_empty() && was_struct && !builds.migrates(name) {
-                let detail = format!("the state was a struct and is now {is}: stored states do not load");
-                self.add(Impact::Breaks, name, detail);
-            }
-            let is_compared =
-                parent_of(name, &new.state).is_none_or(|parent| lists_fields_of(parent, &old.state));
-            if is_compared && matches!(is, Shape::Required(_)) && !builds.migrates(name) {
-                let detail = "the new field has no default, so stored data without it does not load. Add \
-                              `#[serde(default)]` to the field or its struct";
-                self.add(Impact::Breaks, name, detail);
-            }
+            self.of_new_field(builds, name, is);
+        }
+    }
+
+    fn of_new_field(&mut self, builds: Builds<'_>, name: &str, is: &Shape) {
+        let Builds { old, new } = builds;
+        if builds.share_form(name) && old.removed.iter().any(|removed| removed == name) {
+            let detail = "the old build has declared this name as `removed`, so its steps delete the field: use another name";
+            self.add(Impact::Breaks, name, detail);
+        }
+        let parent = parent_of(name, &new.state);
+        let is_compared = parent.is_none_or(|parent| lists_fields_of(parent, &old.state));
+        let is_former_name = |(other, shape): &(&String, &Shape)| {
+            *shape == is && old.state.contains_key(*other) && parent_of(other, &new.state) == parent
+        };
+        if matches!(is, Shape::Aliased(_))
+            && is_compared
+            && builds.share_form(name)
+            && let Some((former, _)) = new.state.iter().find(is_former_name)
+        {
+            let former = former.rsplit('.').next().unwrap_or_default();
+            let detail = format!(
+                "if the field is stored under this name, the old build does not find it, and writes `{former}` beside it. \
+                 Then the new build cannot load the state: replace the alias by `#[serde(rename = \"{former}\")]`"
+            );
+            self.add(Impact::Breaks, name, detail);
+        }
+        if builds.migrates(name) {
+            return;
+        }
+        if name.is_empty() && old.state.values().any(|was| !was.is_collection()) {
+            let detail = format!("the state was a struct and is now {is}: stored states do not load");
+            self.add(Impact::Breaks, name, detail);
+        }
+        if is_compared && matches!(is, Shape::Required(_)) {
+            let detail = "the new field has no default, so stored data without it does not load. Add \
+                          `#[serde(default)]` to the field or its struct";
+            self.add(Impact::Breaks, name, detail);
+        }
+    }
+
+    /// Finds migrations that the new build lacks. Actors that have not changed for long may still need them.
+    fn of_lost_migrations(&mut self, Builds { old, new }: Builds<'_>) {
+        let is_lost =
+            |name: &&String| new.state.contains_key(*name) && !new.migrated_collections.contains(name);
+        let collections = old.migrated_collections.iter().filter(is_lost).map(String::as_str);
+        for part in (old.migrates && !new.migrates).then_some("").into_iter().chain(collections) {
+            let detail = format!(
+                "the migration is gone, so the new build reads data of older versions as its own: run `gritmesh actor \
+                 migrate {}` to its end before you deploy",
+                self.place
+            );
+            self.add(Impact::Note, part, detail);
         }
     }
 
@@ -151,6 +192,9 @@ impl Findings<'_> {
         };
         if let Some(reason) = incompatibility(&was, &is) {
             let remedy = match collection_of(name, &builds.old.state) {
+                Some(field) if matches!(builds.old.state.get(field), Some(Shape::Value(_))) => {
+                    "such a value does not load, and a `Value` has no migration. Copy it to a new field"
+                }
                 Some(_) => {
                     "values with such data do not load. Increase `version`, and convert the values with \
                      `#[migrate(..)]`, or copy the entries to a new collection"
@@ -164,11 +208,12 @@ impl Findings<'_> {
         if builds.share_form(name) {
             if let Some(reason) = incompatibility(&is, &was) {
                 let detail = format!(
-                    "for the old build, {reason}: it cannot load states of the new build with such a value"
+                    "for the old build, {reason}: it cannot load states of the new build with such a value. Increase \
+                     `version`, so that such actors move to nodes with the new build"
                 );
                 self.add(Impact::Waits, name, detail);
             }
-            if let Some(field) = lost_field(&is, &was).filter(|_| !old_keeps_fields) {
+            if let Some(field) = ignored_field(&is, &was).filter(|_| !old_keeps_fields) {
                 let detail = format!(
                     "steps of the old build delete the new field `{field}`. Increase `version`, so that the old build \
                      does not change such states"
@@ -191,6 +236,18 @@ impl Findings<'_> {
             let detail = format!("the state was {was} and is now a struct: stored states do not load");
             return self.add(Impact::Breaks, name, detail);
         }
+        let is_stored_here =
+            |(field, stored): &(&String, &String)| *stored == name && new.contains_key(*field);
+        if let Some((field, _)) = builds.old.stored_as.iter().find(is_stored_here) {
+            let detail = format!(
+                "the entries of `{field}` are stored under this name, so the new build finds none: keep the alias, or \
+                 replace it by `#[serde(rename = \"{name}\")]`"
+            );
+            return self.add(Impact::Breaks, name, detail);
+        }
+        if builds.new.removed.iter().any(|removed| removed == name) {
+            return self.of_removed_field(builds, name, was);
+        }
         let parent = parent_of(name, old);
         let renamed = new.iter().find(|(other, is)| {
             !old.contains_key(*other) && is.value() == was.value() && parent_of(other, new) == parent
@@ -208,6 +265,20 @@ impl Findings<'_> {
         let detail = format!(
             "the field is gone{needed}: its values remain in the stored states, but are not read. Declare \
              `removed(\"{name}\")` once no node needs them{renamed}"
+        );
+        self.add(impact, name, detail);
+    }
+
+    /// Reports a field that the new build deletes, although the old build has it.
+    fn of_removed_field(&mut self, builds: Builds<'_>, name: &str, was: &Shape) {
+        let (impact, effect) = match was {
+            _ if !builds.share_form(name) => return,
+            Shape::Required(_) => (Impact::Waits, "cannot load data without it"),
+            _ => (Impact::Note, "then reads its default"),
+        };
+        let detail = format!(
+            "steps of the new build delete the field, and the old build {effect}. If a rollback needs the values, \
+             declare `removed` one release later"
         );
         self.add(impact, name, detail);
     }

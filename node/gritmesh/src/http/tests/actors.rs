@@ -400,7 +400,9 @@ async fn commands_need_the_token_and_administrative_methods_cannot_be_called() {
         let path = format!("{ALICE}/{order}");
         assert_eq!(node.post(&path, "{}").problem(), (401, "unauthorized"), "{order}");
     }
-    assert_eq!(node.get("/v1/stuck").problem(), (401, "unauthorized"));
+    for path in ["/v1/stuck", "/v1/stored", "/v1/stored?where=true", "/v1/reminders"] {
+        assert_eq!(node.get(path).problem(), (401, "unauthorized"), "{path}");
+    }
     let token = [("Authorization", "Bearer t0ken")];
     assert_eq!(node.request("POST", &format!("{ALICE}/pause"), &token, b"").status, 200);
     for (verb, method) in [("call", "$resume"), ("send", "$resume"), ("call", "%24log"), ("call", "$nothing")]

@@ -98,6 +98,8 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("actor/src/api/described/access/effects.rs", "READ_BYTES_MAX"),
             ("actor/src/activation/host/step.rs", "STATE_BYTES_MAX"),
             ("actor/src/durable/attachments.rs", "ATTACHMENTS_MAX"),
+            ("actor/src/durable/migration_trials.rs", "TRIAL_LIMIT"),
+            ("actor/src/durable/migration_trials.rs", "OVERDUE_MAX"),
             ("actor/src/durable/retry_apart.rs", "APART_MAX"),
             ("node/shard/src/outside.rs", "OUTSIDE_MAX"),
             ("node/shard/src/outside.rs", "TRIED_FOR"),

@@ -1,0 +1,180 @@
+//! Compares the methods of a type in two builds.
+
+use super::findings::{Findings, Impact};
+use super::shapes::{ignored_field, incompatibility};
+use crate::api::schema::{MethodSchema, Parameter, TypeSchema};
+
+pub(super) fn of_methods(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeSchema) {
+    for (name, was) in &old.methods {
+        let Some((new_name, is)) = find(new, name) else {
+            let detail = format!(
+                "the method is gone: its messages and reminders wait forever, and calls are refused. If it was \
+                 renamed, add `#[alias(\"{name}\")]` to the new method"
+            );
+            found.add(Impact::Breaks, name, detail);
+            continue;
+        };
+        of_method(found, name, was, is);
+        if find(old, new_name).is_some() {
+            of_messages_to_old_build(found, name, was, is);
+        }
+        for alias in was.aliases.iter().filter(|alias| find(new, alias).is_none()) {
+            let detail = format!(
+                "the alias `{alias}` is gone, so reminders and messages that were stored under this name wait \
+                 forever: look for them with `gritmesh reminder ls` and `gritmesh stuck` first"
+            );
+            found.add(Impact::Note, name, detail);
+        }
+    }
+    for name in new.methods.keys().filter(|name| find(old, name).is_none()) {
+        let detail = "the old build has no method of this name: its messages and reminders wait for a node with the \
+                      new build";
+        found.add(Impact::Waits, name, detail);
+    }
+}
+
+/// The method with this name or alias.
+fn find<'a>(of: &'a TypeSchema, name: &str) -> Option<(&'a String, &'a MethodSchema)> {
+    of.methods
+        .iter()
+        .find(|(known, method)| *known == name || method.aliases.iter().any(|alias| alias == name))
+}
+
+/// Finds the messages of the old build that the new build cannot run, or reads differently.
+fn of_method(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &MethodSchema) {
+    if new.internal && !old.internal {
+        let detail = "the method is now internal: calls by HTTP and from the command line are refused";
+        found.add(Impact::Breaks, name, detail);
+    }
+    if new.parameters.len() < old.parameters.len() {
+        let (was, is) = (old.parameters.len(), new.parameters.len());
+        let detail = format!(
+            "the method took {was} arguments and now takes {is}: messages of the old build wait forever"
+        );
+        return found.add(Impact::Breaks, name, detail);
+    }
+    for (was, is) in old.parameters.iter().zip(&new.parameters) {
+        if let Some((impact, detail)) = of_parameter(was, is, &new.parameters) {
+            found.add(impact, name, detail);
+        }
+    }
+    for added in new.parameters[old.parameters.len()..].iter().filter(|added| !added.optional) {
+        let detail = format!(
+            "messages of the old build lack `{}` and wait forever: add `#[default]` to the parameter",
+            added.name
+        );
+        found.add(Impact::Breaks, name, detail);
+    }
+}
+
+/// Compares the parameters at one position. `all` are the parameters in the new build.
+fn of_parameter(was: &Parameter, is: &Parameter, all: &[Parameter]) -> Option<(Impact, String)> {
+    let (old_name, name) = (&was.name, &is.name);
+    if let Some(reason) = incompatibility(&was.shape, &is.shape) {
+        let detail = format!("in argument `{name}`, {reason}: messages with such a value wait forever");
+        return Some((Impact::Breaks, detail));
+    }
+    if was.optional && !is.optional {
+        let detail =
+            format!("`{name}` has lost its `#[default]`: messages without the argument wait forever");
+        return Some((Impact::Breaks, detail));
+    }
+    if old_name == name {
+        return None;
+    }
+    Some(match all.iter().any(|other| other.name == *old_name) {
+        true => {
+            let detail = format!(
+                "`{old_name}` has moved, so its value in messages of the old build becomes `{name}`: keep the order"
+            );
+            (Impact::Breaks, detail)
+        }
+        false => {
+            (Impact::Note, format!("`{old_name}` is now `{name}`: calls that name this argument must change"))
+        }
+    })
+}
+
+/// Finds the messages of the new build that the old build cannot run, or reads differently.
+fn of_messages_to_old_build(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &MethodSchema) {
+    const WAIT: &str = "such messages wait for a node with the new build";
+    let fits = |(was, is): &(&Parameter, &Parameter)| incompatibility(&was.shape, &is.shape).is_none();
+    for (was, is) in old.parameters.iter().zip(&new.parameters).filter(fits) {
+        if let Some(field) = ignored_field(&is.shape, &was.shape) {
+            let detail = format!(
+                "the old build ignores the field `{field}` of argument `{}`, and runs the message without it. Pass the \
+                 value as a new parameter with `#[default]`, or rename the method and add `#[alias(\"{name}\")]`",
+                is.name
+            );
+            found.add(Impact::Breaks, name, detail);
+        } else if let Some(reason) = incompatibility(&is.shape, &was.shape) {
+            found.add(
+                Impact::Waits,
+                name,
+                format!("for the old build, in argument `{}`, {reason}: {WAIT}", is.name),
+            );
+        }
+    }
+    for added in new.parameters.iter().skip(old.parameters.len()).filter(|added| added.optional) {
+        found.add(Impact::Waits, name, format!("the old build does not accept `{}`: {WAIT}", added.name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::schema::{Schema, Shape};
+
+    fn method(parameters: &[(&str, Shape, bool)]) -> MethodSchema {
+        let parameter = |(name, shape, optional): &(&str, Shape, bool)| Parameter {
+            name: (*name).to_owned(),
+            shape: shape.clone(),
+            optional: *optional,
+        };
+        MethodSchema { parameters: parameters.iter().map(parameter).collect(), ..MethodSchema::default() }
+    }
+
+    fn found(old: (&str, &MethodSchema), new: (&str, &MethodSchema)) -> Vec<(Impact, String)> {
+        let schema = |(name, method): (&str, &MethodSchema)| {
+            let of =
+                TypeSchema { methods: [(name.to_owned(), method.clone())].into(), ..TypeSchema::default() };
+            Schema { types: [("till".to_owned(), of)].into() }
+        };
+        schema(old).compare(&schema(new)).into_iter().map(|finding| (finding.impact, finding.place)).collect()
+    }
+
+    fn impacts(old: &[(&str, Shape, bool)], new: &[(&str, Shape, bool)]) -> Vec<Impact> {
+        found(("pay", &method(old)), ("pay", &method(new))).into_iter().map(|(impact, _)| impact).collect()
+    }
+
+    #[test]
+    fn parameters_keep_their_positions_and_defaults() {
+        let (from, to) = (("from", Shape::Text, false), ("to", Shape::Text, false));
+        let both = [from.clone(), to.clone()];
+        assert_eq!(impacts(&both, &both), []);
+        assert_eq!(impacts(&both, &[to, from.clone()]), [Impact::Breaks; 2]);
+        assert_eq!(impacts(&both, &[from.clone(), ("payee", Shape::Text, false)]), [Impact::Note]);
+        assert_eq!(impacts(&[from, ("to", Shape::Text, true)], &both), [Impact::Breaks]);
+    }
+
+    #[test]
+    fn a_wider_argument_waits_for_the_new_build() {
+        assert_eq!(
+            impacts(&[("cents", Shape::U32, false)], &[("cents", Shape::U64, false)]),
+            [Impact::Waits]
+        );
+    }
+
+    #[test]
+    fn a_new_field_in_an_argument_needs_a_new_name_of_the_method() {
+        let address = |fields: &[&str]| {
+            let fields = fields.iter().map(|field| ((*field).to_owned(), Shape::Text));
+            method(&[("to", Shape::Struct(fields.collect()), false)])
+        };
+        let (old, new) = (address(&["street"]), address(&["street", "city"]));
+        assert_eq!(found(("ship", &old), ("ship", &new)), [(Impact::Breaks, "till.ship".to_owned())]);
+        let renamed = MethodSchema { aliases: vec!["ship".into()], ..new.clone() };
+        assert_eq!(found(("ship", &old), ("send", &renamed)), [(Impact::Waits, "till.send".to_owned())]);
+        assert_eq!(found(("send", &renamed), ("send", &new)), [(Impact::Note, "till.send".to_owned())]);
+    }
+}

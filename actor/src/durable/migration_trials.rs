@@ -1,0 +1,95 @@
+//! Protects a node from a `migrate` function that never returns.
+//!
+//! **Problem.** A state is migrated when its actor loads, on a thread that also serves other actors. Nothing can
+//! interrupt native code. An endless loop would stop that thread, then the threads of each node that takes the shard
+//! over, although nobody has called a handler.
+//!
+//! **Design.** Each migration first runs as a trial on a separate thread, with a time limit. The function is pure, so
+//! if the trial returns, the function also returns whenever the activation decodes this state. A trial that exceeds the
+//! limit keeps its thread. So the trials of a type run one at a time, and only a few of them may be overdue.
+//!
+//! **Deliberately absent.** Trials for the values of collections. A handler migrates them when it reads them.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::{Either, select};
+use futures::lock::Mutex;
+use gritmesh_runtime::{ActorAddress, Failure};
+
+use crate::activation::host::Host;
+use crate::durable::state_codec::{StateCodec, mismatch};
+
+/// How long a trial may take. The plain fields have at most 1 MiB, which is converted in milliseconds.
+const TRIAL_LIMIT: Duration = Duration::from_secs(2);
+
+/// The limit is measured in this many sleeps, so that a pause of the whole process uses up only one of them.
+const SLEEPS: u32 = 8;
+
+/// Maximum number of overdue trials of one type. Each of them keeps a thread busy. With this many, the node migrates no
+/// further states of the type.
+const OVERDUE_MAX: usize = 2;
+
+/// The trials of one actor type on one node.
+#[derive(Debug, Default)]
+pub(crate) struct MigrationTrials {
+    /// The actors whose trials have exceeded the limit. A channel ends if its trial returns after all. The running
+    /// trial holds the lock.
+    overdue: Mutex<Vec<(ActorAddress, oneshot::Receiver<()>)>>,
+}
+
+impl MigrationTrials {
+    /// Checks that the migration of a stored state returns. Its result does not matter.
+    ///
+    /// # Errors
+    /// `unfit_state` if it has not returned in time, or if too many migrations of the type have not.
+    pub(crate) async fn run<A: 'static>(
+        &self,
+        host: &dyn Host,
+        address: &ActorAddress,
+        codec: StateCodec<A>,
+        stored: Arc<[u8]>,
+    ) -> Result<(), Failure> {
+        let mut overdue = self.overdue.lock().await;
+        overdue.retain_mut(|(_, ended)| ended.try_recv().is_ok());
+        if overdue.iter().any(|(actor, _)| actor == address) {
+            return Err(endless("this state"));
+        }
+        if let Some((first, _)) = overdue.first().filter(|_| overdue.len() >= OVERDUE_MAX) {
+            return Err(endless(&format!("{OVERDUE_MAX} other states, such as that of {first}")));
+        }
+        let (running, mut ended) = oneshot::channel::<()>();
+        host.spawn().spawn_isolated(Box::new(move || {
+            drop(codec.decode(Some(&stored)));
+            drop(running);
+        }));
+        if ends_in_time(host, &mut ended).await {
+            return Ok(());
+        }
+        overdue.push((address.clone(), ended));
+        Err(endless("this state"))
+    }
+}
+
+async fn ends_in_time(host: &dyn Host, ended: &mut oneshot::Receiver<()>) -> bool {
+    if (&mut *ended).now_or_never().is_some() {
+        return true;
+    }
+    for _ in 0..SLEEPS {
+        let sleep = pin!(host.spawn().sleep_until(host.clock().now() + TRIAL_LIMIT / SLEEPS));
+        if let Either::Left(_) = select(&mut *ended, sleep).await {
+            return true;
+        }
+    }
+    false
+}
+
+fn endless(states: &str) -> Failure {
+    mismatch(&format!(
+        "`migrate` has run for more than {TRIAL_LIMIT:?} on {states}. Look for a loop without an end or a lock, and \
+         start a corrected build"
+    ))
+}
