@@ -190,12 +190,12 @@ pub(crate) fn digest_of(types: &[String]) -> Option<TypesDigest> {
 mod tests {
     use super::*;
     use crate::testing::info;
+    use gritmesh_testkit::assert_recorded;
     use proptest::prelude::*;
 
-    #[test]
-    fn every_message_round_trips_and_no_prefix_is_valid() {
+    fn messages() -> [Message<'static>; 10] {
         let member = Member::new(Identity::new(info(1)), 3, State::Suspect);
-        for message in [
+        [
             Message::Introduce { cluster: None, asks: true, member: member.clone() },
             Message::Introduce { cluster: Some(ClusterId([3; 16])), asks: false, member: member.clone() },
             Message::Pull,
@@ -206,7 +206,19 @@ mod tests {
             Message::TypesRequest,
             Message::Types(vec!["a".into(), "b".into()]),
             Message::Heard { node: NodeId([2; 32]), age_ms: 1234 },
-        ] {
+        ]
+    }
+
+    #[test]
+    fn messages_are_unchanged() {
+        let all = messages().into_iter().chain([Message::Swim(&[1, 2])]).map(|message| message.encode());
+        let samples: Vec<_> = all.map(|bytes| (format!("message-{}", bytes[0]), bytes)).collect();
+        assert_recorded(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/messages.txt"), &samples);
+    }
+
+    #[test]
+    fn every_message_round_trips_and_no_prefix_is_valid() {
+        for message in messages() {
             let bytes = message.encode();
             assert_eq!(Message::decode(&bytes), Ok(message));
             for end in 0..bytes.len() {

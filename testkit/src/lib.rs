@@ -28,8 +28,10 @@
 
 mod clock;
 mod disk;
+mod recorded;
 mod timeline;
 
 pub use clock::ManualClock;
 pub use disk::{MemoryDisk, TableRows};
+pub use recorded::assert_recorded;
 pub use timeline::{SimulatedWorld, Timeline};

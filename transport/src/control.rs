@@ -175,7 +175,8 @@ pub(crate) enum ControlError {
 
 #[cfg(test)]
 mod tests {
-    use gritmesh_runtime::{Incarnation, NodeId, NodeInfo};
+    use gritmesh_runtime::{ClusterId, Incarnation, NodeId, NodeInfo};
+    use gritmesh_testkit::assert_recorded;
     use proptest::prelude::*;
 
     use super::*;
@@ -188,6 +189,32 @@ mod tests {
         };
         let hello = Hello { types: vec!["counter".into()], ..Hello::new(info) };
         ControlMessage::Greeting(Box::new(Greeting { hello, nonce: 1, process: 2 }))
+    }
+
+    #[test]
+    fn messages_are_unchanged() {
+        let refused = |refusal| ControlMessage::Decision(Decision::Refused(refusal));
+        let messages = [
+            ("greeting", greeting()),
+            ("proof", ControlMessage::Proof([1; 32])),
+            ("ready", ControlMessage::Decision(Decision::Ready)),
+            ("admitted", ControlMessage::Decision(Decision::Admitted(1))),
+            ("redundant", ControlMessage::Decision(Decision::Redundant)),
+            ("wrong-secret", refused(Refusal::WrongSecret)),
+            (
+                "other-cluster",
+                refused(Refusal::OtherCluster { ours: ClusterId([1; 16]), theirs: ClusterId([2; 16]) }),
+            ),
+            ("other-name", refused(Refusal::OtherName { ours: "a".into(), theirs: "b".into() })),
+            ("wire-version", refused(Refusal::WireVersion { ours: 1, theirs: 2 })),
+            ("duplicate-identity", refused(Refusal::DuplicateIdentity)),
+            ("malformed", refused(Refusal::Malformed { detail: "a".into() })),
+            ("ping", ControlMessage::Ping(1)),
+            ("pong", ControlMessage::Pong(1)),
+            ("goodbye", ControlMessage::Goodbye),
+        ];
+        let samples = messages.map(|(name, message)| (name, encode(WIRE_VERSION, &message).unwrap()));
+        assert_recorded(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/handshake.txt"), &samples);
     }
 
     #[test]

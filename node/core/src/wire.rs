@@ -1,5 +1,7 @@
 //! Envelopes between nodes, encoded as unaligned rkyv archives and validated on arrival.
 
+#[cfg(test)]
+mod golden;
 pub(crate) mod held_from;
 mod log;
 mod pieces;

@@ -260,3 +260,15 @@ fn samples_can_be_decoded() {
     assert_eq!(TransferRequest::decode(request().encode().into()).unwrap(), request());
     assert_eq!(Table::Head as u8, 3, "chunks identify tables by number");
 }
+
+#[test]
+fn a_command_of_a_later_release_is_never_skipped() {
+    let mut entry = Commands::encode(&[Command::SetLevel { level: 1 }]);
+    // The tag 200, with an empty body.
+    entry.extend([200, 0, 0, 0, 0]);
+    let entry = Bytes::from(entry);
+    for error in [Commands::check_level(&entry, u8::MAX).unwrap_err(), Commands::decode(&entry).unwrap_err()]
+    {
+        assert!(error.needs_newer_release(), "{error}");
+    }
+}

@@ -39,7 +39,11 @@ const LAYERS: &[Layer] = &[
     layer("gritmesh-wasm-host", &["gritmesh-actor"]),
     // A guest is compiled to a module of its own, so it must not contain code of the node.
     layer("gritmesh-guest", &["gritmesh-codec", "gritmesh-actor-macros"]),
-    layer("gritmesh-transport", &["gritmesh-runtime"]),
+    Layer {
+        package: "gritmesh-transport",
+        depends_on: &["gritmesh-runtime"],
+        tests_use: &["gritmesh-testkit"],
+    },
     layer("gritmesh-shard", &["gritmesh-testkit", "gritmesh-store", "gritmesh-actor"]),
     layer(
         "gritmesh-core",
@@ -62,7 +66,16 @@ const LAYERS: &[Layer] = &[
 
 /// Packages that only the listed packages may use, regardless of the layers.
 const USED_ONLY_BY: &[(&str, &[&str])] = &[
-    ("gritmesh-testkit", &["gritmesh-membership", "gritmesh-sharding", "gritmesh-shard", "gritmesh-core"]),
+    (
+        "gritmesh-testkit",
+        &[
+            "gritmesh-transport",
+            "gritmesh-membership",
+            "gritmesh-sharding",
+            "gritmesh-shard",
+            "gritmesh-core",
+        ],
+    ),
     ("gritmesh-actor-macros", &["gritmesh-actor", "gritmesh-guest"]),
     ("gritmesh-codec", &["gritmesh-actor", "gritmesh-guest"]),
     ("gritmesh-store-rocksdb", &["gritmesh", "gritmesh-bench", "gritmesh-tests"]),
