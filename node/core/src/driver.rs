@@ -18,14 +18,20 @@
 //! passed to the disk before anything of the same batch is sent. A machine that must not send before a record
 //! is durable waits for the event that reports the end of the write.
 //!
+//! A thread locks one machine at a time. An effect may post an event to another machine, which then runs after this
+//! batch. If it ran at once, it would start its handlers while the first machine is still locked.
+//!
 //! **Deliberately absent.** No user code runs while the machine is locked. Effects that start handlers are
 //! performed after its release.
+
+mod holder;
 
 use std::sync::Arc;
 
 use gritmesh_runtime::sync::Mutex;
 use gritmesh_runtime::{Clock, Instant};
 
+use self::holder::Holder;
 use crate::limits::DriverLimits;
 use crate::machine::{Effects, Machine};
 
@@ -39,6 +45,12 @@ pub(crate) trait Performer: Send + Sync {
 
     /// Performs deferred work.
     fn run(self: &Arc<Self>, deferred: Self::Deferred);
+
+    /// Calls [`Driver::postpone`] for all machines. Returns whether this thread has locked one of them.
+    fn postpone(&self) -> bool;
+
+    /// Calls [`Driver::resume`] for all machines.
+    fn resume(self: &Arc<Self>);
 
     /// Handles a panic of a machine. Its state can no longer be trusted, so the node must stop.
     fn broken(&self);
@@ -60,6 +72,7 @@ pub(crate) trait Perform<M: Machine>: Performer {
 pub(crate) struct Driver<M: Machine> {
     inbox: Mutex<Inbox<M::Event>>,
     machine: Mutex<Locked<M>>,
+    holder: Holder,
     /// Identifies the machine when one of its timers fires.
     machine_id: usize,
     limits: DriverLimits,
@@ -96,6 +109,7 @@ impl<M: Machine> Driver<M> {
         Self {
             inbox: Mutex::new(Inbox { events: Vec::new(), running: false, armed: Vec::new() }),
             machine: Mutex::new(Locked { machine, effects: Effects::new(), batch: Vec::new() }),
+            holder: Holder::new(),
             machine_id,
             limits,
         }
@@ -115,12 +129,23 @@ impl<M: Machine> Driver<M> {
         {
             let mut inbox = self.inbox.lock();
             inbox.events.extend(events);
-            if inbox.running || inbox.events.is_empty() {
+            if inbox.running || inbox.events.is_empty() || performer.postpone() {
                 return;
             }
             inbox.running = true;
         }
         self.drive(performer);
+    }
+
+    /// Returns whether this thread performs effects of the machine. If so, it calls [`Performer::resume`] after it has
+    /// unlocked the machine.
+    pub(crate) fn postpone(&self) -> bool {
+        self.holder.postpone()
+    }
+
+    /// Runs the machine if it has events, and no other thread runs it.
+    pub(crate) fn resume<P: Perform<M>>(&self, performer: &Arc<P>) {
+        self.post_all(performer, None);
     }
 
     /// Handles the timer for `due`, which has fired.
@@ -184,13 +209,18 @@ impl<M: Machine> Driver<M> {
             machine.handle(now, event, effects);
         }
         machine.flush(now, effects);
-        effects.take_for_disk().for_each(|write| performer.persist(write));
-        for effect in effects.take_others() {
-            performer.perform(effect, deferred);
-        }
+        let has_postponed = self.holder.hold(|| {
+            effects.take_for_disk().for_each(|write| performer.persist(write));
+            for effect in effects.take_others() {
+                performer.perform(effect, deferred);
+            }
+        });
         let deadline = machine.next_deadline();
         drop(locked);
         self.arm(performer, deadline);
+        if has_postponed {
+            performer.resume();
+        }
         true
     }
 
@@ -260,6 +290,12 @@ mod tests {
             &self.clock
         }
 
+        fn postpone(&self) -> bool {
+            false
+        }
+
+        fn resume(self: &Arc<Self>) {}
+
         fn run(self: &Arc<Self>, (): ()) {}
 
         fn broken(&self) {
@@ -307,12 +343,95 @@ mod tests {
             &self.1
         }
 
+        fn postpone(&self) -> bool {
+            false
+        }
+
+        fn resume(self: &Arc<Self>) {}
+
         fn run(self: &Arc<Self>, (): ()) {}
         fn broken(&self) {}
 
         fn wake_at(self: &Arc<Self>, _: usize, deadline: Instant) {
             self.0.lock().push(deadline);
         }
+    }
+
+    /// A machine whose effects are its events.
+    struct Echo;
+
+    impl Machine for Echo {
+        type Event = usize;
+        type Persist = ();
+        type Effect = usize;
+
+        fn handle(&mut self, _: Instant, event: usize, effects: &mut Effects<(), usize>) {
+            effects.push(event);
+        }
+
+        fn next_deadline(&self) -> Option<Instant> {
+            None
+        }
+
+        fn tick() -> usize {
+            0
+        }
+    }
+
+    /// Each machine posts to the next one, and defers a task.
+    struct Chain {
+        drivers: [Driver<Echo>; 3],
+        me: std::sync::Weak<Self>,
+        clock: gritmesh_runtime::tokio::SystemClock,
+        /// For each deferred task, the number of machines that were locked while it ran.
+        locked: Mutex<Vec<usize>>,
+    }
+
+    impl Perform<Echo> for Chain {
+        fn persist(&self, (): ()) {}
+
+        fn perform(&self, machine: usize, deferred: &mut Vec<()>) {
+            if let Some(next) = self.drivers.get(machine + 1) {
+                next.post(&self.me.upgrade().unwrap(), machine + 1);
+            }
+            deferred.push(());
+        }
+    }
+
+    impl Performer for Chain {
+        type Deferred = ();
+
+        fn clock(&self) -> &dyn Clock {
+            &self.clock
+        }
+
+        fn run(self: &Arc<Self>, (): ()) {
+            let locked = self.drivers.iter().filter(|driver| driver.machine.try_lock().is_none()).count();
+            self.locked.lock().push(locked);
+        }
+
+        fn postpone(&self) -> bool {
+            self.drivers.iter().any(Driver::postpone)
+        }
+
+        fn resume(self: &Arc<Self>) {
+            self.drivers.iter().for_each(|driver| driver.resume(self));
+        }
+
+        fn broken(&self) {}
+        fn wake_at(self: &Arc<Self>, _: usize, _: Instant) {}
+    }
+
+    #[test]
+    fn no_machine_is_locked_while_deferred_work_runs() {
+        let chain = Arc::new_cyclic(|me| Chain {
+            drivers: [0, 1, 2].map(|id| Driver::new(Echo, id, DriverLimits::PRODUCTION)),
+            me: me.clone(),
+            clock: gritmesh_runtime::tokio::SystemClock::start(),
+            locked: Mutex::default(),
+        });
+        chain.drivers[0].post(&chain, 0);
+        assert_eq!(*chain.locked.lock(), [0, 0, 0]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::num::NonZero;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
@@ -23,6 +23,10 @@ use crate::run::{Report, RunOptions, Verdict, run};
 /// Maximum number of unreported seeds per job that have begun. A slow seed delays the reports of all later seeds, and
 /// the sweep holds them in memory until then. At this limit, the jobs wait.
 const BEGUN_PER_JOB: usize = 16;
+
+/// The time without any report after which the sweep names the seed that it waits for. Most runs take a second. A run
+/// whose node has a deadlock never ends, and its thread cannot be stopped.
+const HANG_AFTER: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -64,12 +68,26 @@ pub(super) fn sweep(arguments: &Arguments, context: &mut CliContext<'_>) -> io::
             for seed in upcoming.release(swept.turn) {
                 seed_sender.send(seed).expect("this closure holds the receiver");
             }
-            let (seed, ended) = reports.recv().expect("the workers report every seed");
+            let (seed, ended) = receive(&reports, HANG_AFTER, || swept.warn_of_hang(context))?;
             swept.take(seed, ended, &arguments.shape, context)?;
         }
         io::Result::Ok(())
     })?;
     swept.finish((context.elapsed)() - begun, context)
+}
+
+/// Waits for the next report, and calls `warn` each time that `timeout` passes without one.
+fn receive<T>(
+    reports: &Receiver<T>,
+    timeout: Duration,
+    mut warn: impl FnMut() -> io::Result<()>,
+) -> io::Result<T> {
+    loop {
+        match reports.recv_timeout(timeout) {
+            Err(RecvTimeoutError::Timeout) => warn()?,
+            received => return Ok(received.expect("the workers report every seed")),
+        }
+    }
 }
 
 /// The report of a run. An error is a panic of the simulator itself: the panics of nodes are findings in the report.
@@ -131,6 +149,14 @@ impl Swept {
         }
     }
 
+    fn warn_of_hang(&self, context: &mut CliContext<'_>) -> io::Result<()> {
+        let (seed, seconds) = (self.turn, HANG_AFTER.as_secs());
+        let warning = format!(
+            "warning: no run has ended for {seconds} s; seed {seed} is slow, or a node has a deadlock"
+        );
+        self.progress.suspend(|| writeln!(context.log, "{warning}"))
+    }
+
     fn take(
         &mut self,
         seed: u64,
@@ -189,6 +215,21 @@ impl Swept {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sweep_warns_while_no_report_comes() {
+        let (sender, reports) = sync_channel(1);
+        let mut warnings = 0;
+        let warn = || {
+            warnings += 1;
+            if warnings == 2 {
+                sender.send("late").unwrap();
+            }
+            Ok(())
+        };
+        assert_eq!(receive(&reports, Duration::from_millis(1), warn).unwrap(), "late");
+        assert_eq!(warnings, 2);
+    }
 
     #[test]
     fn a_slow_seed_holds_back_those_far_behind_it() {

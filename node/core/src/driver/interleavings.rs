@@ -97,6 +97,12 @@ impl Performer for Stage {
         }
     }
 
+    fn postpone(&self) -> bool {
+        false
+    }
+
+    fn resume(self: &Arc<Self>) {}
+
     fn broken(&self) {}
 
     fn wake_at(self: &Arc<Self>, _: usize, deadline: Instant) {

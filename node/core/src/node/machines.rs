@@ -91,6 +91,18 @@ impl Machines {
         }
     }
 
+    /// Returns whether this thread has locked a machine. If so, it calls [`Self::resume`] after it has unlocked it.
+    pub(super) fn postpone(&self) -> bool {
+        self.control.postpone() || self.objects.postpone() || self.engines.iter().any(Driver::postpone)
+    }
+
+    /// Runs the idle machines that have events.
+    pub(super) fn resume(&self, node: &Arc<Node>) {
+        self.control.resume(node);
+        self.engines.iter().for_each(|engine| engine.resume(node));
+        self.objects.resume(node);
+    }
+
     pub(super) fn tell_control(&self, event: control::Event) {
         self.control.post(&self.node(), event);
     }

@@ -27,6 +27,14 @@ impl Performer for Node {
         deferred.run(self);
     }
 
+    fn postpone(&self) -> bool {
+        self.machines.postpone()
+    }
+
+    fn resume(self: &Arc<Self>) {
+        self.machines.resume(self);
+    }
+
     fn broken(&self) {
         self.lifecycle.break_down();
     }

@@ -1,0 +1,53 @@
+//! Records which thread has locked a machine, so that this thread runs no second machine meanwhile.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use parking_lot::RawThreadId;
+use parking_lot::lock_api::GetThreadId;
+
+const NO_THREAD: usize = 0;
+
+/// The thread that performs the effects of a machine. A thread only asks whether it is the holder itself, so relaxed
+/// atomics are enough.
+pub(super) struct Holder {
+    thread: AtomicUsize,
+    /// Whether the holder has left events in the inbox of an idle machine.
+    has_postponed: AtomicBool,
+}
+
+/// Clears the holder, even after a panic.
+struct Held<'a>(&'a Holder);
+
+impl Holder {
+    pub(super) const fn new() -> Self {
+        Self { thread: AtomicUsize::new(NO_THREAD), has_postponed: AtomicBool::new(false) }
+    }
+
+    /// Makes this thread the holder while `perform` runs. Returns whether it has postponed another machine.
+    pub(super) fn hold(&self, perform: impl FnOnce()) -> bool {
+        self.thread.store(this_thread(), Ordering::Relaxed);
+        let held = Held(self);
+        perform();
+        drop(held);
+        self.has_postponed.swap(false, Ordering::Relaxed)
+    }
+
+    /// If this thread is the holder, notes that another machine waits for it, and returns true.
+    pub(super) fn postpone(&self) -> bool {
+        let is_holder = self.thread.load(Ordering::Relaxed) == this_thread();
+        if is_holder {
+            self.has_postponed.store(true, Ordering::Relaxed);
+        }
+        is_holder
+    }
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.0.thread.store(NO_THREAD, Ordering::Relaxed);
+    }
+}
+
+fn this_thread() -> usize {
+    RawThreadId.nonzero_thread_id().get()
+}
