@@ -92,15 +92,27 @@ impl Directory {
         &self.deadlines
     }
 
-    /// The number of partitions for [`Self::visit`].
+    /// The number of partitions for [`Self::visit`] and [`Self::select`].
     pub const fn partitions(&self) -> usize {
         PARTITIONS
     }
 
     /// The activations of one partition, ordered by address.
     pub fn visit(&self, partition: usize) -> Vec<Arc<dyn AnyActivation>> {
+        self.select(partition, |_| true)
+    }
+
+    /// The activations of one partition that `is_wanted` accepts, ordered by address. Sorting costs ten times as much
+    /// as visiting, so only the accepted ones are sorted. `is_wanted` sees every activation once, in no particular
+    /// order, and runs without a lock of the directory.
+    pub fn select(
+        &self,
+        partition: usize,
+        mut is_wanted: impl FnMut(&dyn AnyActivation) -> bool,
+    ) -> Vec<Arc<dyn AnyActivation>> {
         let mut found: Vec<_> = self.partitions[partition].read().iter().cloned().collect();
-        found.sort_by(|a, b| a.address().cmp(b.address()));
+        found.retain(|activation| is_wanted(&**activation));
+        found.sort_unstable_by(|a, b| a.address().cmp(b.address()));
         found
     }
 

@@ -2,7 +2,10 @@
 
 use gritmesh_runtime::Table;
 use rocksdb::statistics::StatsLevel;
-use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, MemtableFactory};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel,
+    MemtableFactory,
+};
 
 use crate::budget::Options;
 
@@ -94,6 +97,11 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     blocks.set_block_cache(cache);
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // The index and the filter of a large file have about a megabyte. That is more than a shard of the cache holds, so
+    // each lookup would read them again. A lookup needs only one small partition of each.
+    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    blocks.set_partition_filters(true);
+    blocks.set_pin_top_level_index_and_filter(true);
     blocks.set_format_version(BLOCK_FORMAT);
     let mut memtable = MEMTABLE_BYTES_SMALL;
     match table {

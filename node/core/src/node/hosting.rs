@@ -180,26 +180,27 @@ impl Hosting {
 
     /// Removes the actors that now belong to another node from memory.
     pub(super) fn evict_foreign(&self, me: NodeId, routes: &Routes) {
-        for part in 0..self.directory.partitions() {
-            for activation in self.directory.visit(part) {
-                let route = routes.routing.route(activation.token(), activation.info().name);
-                if !matches!(route, Route::Node { node, .. } if node == me) {
-                    activation.close(None);
-                }
-            }
-        }
+        self.close_all(|activation| {
+            let route = routes.routing.route(activation.token(), activation.info().name);
+            !matches!(route, Route::Node { node, .. } if node == me)
+        });
     }
 
     /// Closes the actors that another build runs from now on. Each finishes its current invocation, and its queued calls
     /// run on the new build.
     pub(super) fn evict_replaced(&self) {
         let types = self.types.current();
-        for part in 0..self.directory.partitions() {
-            for activation in self.directory.visit(part) {
-                let chosen = types.choose(activation.address());
-                if !chosen.is_ok_and(|chosen| std::ptr::eq(chosen.info(), activation.info())) {
-                    activation.close(None);
-                }
+        self.close_all(|activation| {
+            let chosen = types.choose(activation.address());
+            !chosen.is_ok_and(|chosen| std::ptr::eq(chosen.info(), activation.info()))
+        });
+    }
+
+    /// Closes the activations that meet a condition.
+    fn close_all(&self, must_close: impl Fn(&dyn AnyActivation) -> bool) {
+        for partition in 0..self.directory.partitions() {
+            for activation in self.directory.select(partition, &must_close) {
+                activation.close(None);
             }
         }
     }

@@ -25,18 +25,19 @@ pub(super) fn start(node: &Arc<Node>) {
             next = (next + PERIOD).max(clock.now());
             spawn.sleep_until(next).await;
             let Some(node) = weak.upgrade() else { return };
-            second(&node, &mut sweep);
+            second(&node, &mut sweep).await;
         }
     }));
 }
 
-fn second(node: &Node, sweep: &mut Sweep) {
+async fn second(node: &Node, sweep: &mut Sweep) {
     let Node { environment, options, hosting, ticker, .. } = node;
     ticker.pass(environment.clock.now());
     tell_time(node);
     let memory = Memory { used: (options.memory_used)(), limit: options.memory_limit_bytes };
     let (now_s, idle_after_max) = (ticker.elapsed_seconds(), options.limits.actor.idle_after);
-    node.metrics.direct_calls.inc_by(sweep.step(hosting.directory(), now_s, memory, idle_after_max));
+    let direct_calls = sweep.step(hosting.directory(), now_s, memory, idle_after_max).await;
+    node.metrics.direct_calls.inc_by(direct_calls);
     copies::measure_activity(node);
     observation::check_for_outages(node);
     type_conflicts::look(node);

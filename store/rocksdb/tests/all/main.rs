@@ -9,6 +9,7 @@ mod damage;
 mod files;
 mod full;
 mod kill;
+mod lookups;
 mod queue;
 mod refusals;
 mod sizes;

@@ -60,12 +60,16 @@ fn actors(node: &Node) -> BTreeMap<String, u64> {
         return actors;
     }
     let directory = node.hosting.directory();
-    for activation in (0..directory.partitions()).flat_map(|part| directory.visit(part)) {
-        let mark = types.mark(activation.address().actor_type(), activation.info());
-        let build = mark.and_then(|mark| table.builds().find(|build| mark.is_of(build)));
-        if let Some(build) = build {
-            *actors.entry(build.build.object.clone()).or_default() += 1;
-        }
+    for partition in 0..directory.partitions() {
+        // A count needs no order, so no activation is selected for sorting.
+        directory.select(partition, |activation| {
+            let mark = types.mark(activation.address().actor_type(), activation.info());
+            let build = mark.and_then(|mark| table.builds().find(|build| mark.is_of(build)));
+            if let Some(build) = build {
+                *actors.entry(build.build.object.clone()).or_default() += 1;
+            }
+            false
+        });
     }
     actors
 }

@@ -270,6 +270,10 @@ pub(super) const CONSTANTS: &[Constants] = &[
         names: &[("actor/src/api/testing/time.rs", "PATIENCE")],
     },
     Constants {
+        reason: "it divides long work among turns of a thread, and work takes no simulated time",
+        names: &[("node/core/src/passivation.rs", "VISITED_AT_ONCE")],
+    },
+    Constants {
         reason: "it is how long a thread spins for another one, and the simulator has only one",
         names: &[
             ("actor/src/activation/on_stack.rs", "PAUSES_MIN"),
