@@ -99,16 +99,23 @@ impl World {
             {
                 return Ok(output);
             }
-            if !self.step_until(deadline) && !flag.0.load(Ordering::Relaxed) {
-                let mut state = self.shared.lock();
-                return match state.queue.next_due() {
-                    None => Err(BlockError::Idle { at: state.now }),
-                    Some(_) => {
-                        state.advance_to(deadline);
-                        Err(BlockError::Deadline { deadline })
-                    }
-                };
+            if self.step_until(deadline) {
+                continue;
             }
+            let mut state = self.shared.lock();
+            if flag.0.load(Ordering::Relaxed) {
+                // The future may have yielded because the last task has used up the budget, and no task will draw a
+                // new one.
+                state.executor.budget = state.executor.budget.max(1);
+                continue;
+            }
+            return match state.queue.next_due() {
+                None => Err(BlockError::Idle { at: state.now }),
+                Some(_) => {
+                    state.advance_to(deadline);
+                    Err(BlockError::Deadline { deadline })
+                }
+            };
         }
     }
 

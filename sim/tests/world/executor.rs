@@ -224,6 +224,17 @@ fn a_task_may_proceed_only_so_often() {
 }
 
 #[test]
+fn a_client_that_yields_goes_on_in_an_idle_world() {
+    let (mut cluster, environment) = cluster(5, SchedulingFaults::default());
+    let client = async {
+        for _ in 0..1000 {
+            poll_fn(|cx| environment.spawn.poll_proceed(cx)).await;
+        }
+    };
+    assert!(cluster.world.block_on(client, SECOND).is_ok());
+}
+
+#[test]
 fn blocking_ends_with_the_future_the_deadline_or_the_world() {
     let (mut cluster, environment) = cluster(6, SchedulingFaults::default());
     assert_eq!(cluster.world.block_on(async { 7 }, SECOND), Ok(7));
