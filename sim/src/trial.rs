@@ -65,7 +65,7 @@ impl Trial {
     #[track_caller]
     pub fn run(&self) {
         let results = match (std::env::var_os(OPTIONS_VARIABLE), std::env::var(SEED_VARIABLE)) {
-            (Some(file), _) => self.try_all([options_in(Path::new(&file))]),
+            (Some(file), _) => self.try_all([options_in(self, Path::new(&file))]),
             (None, Ok(text)) => match text.parse::<u64>() {
                 Ok(seed) => self.try_all([self.options(seed)]),
                 Err(_) => panic!("{SEED_VARIABLE} must be the number of a seed, not {text:?}"),
@@ -86,7 +86,11 @@ impl Trial {
     fn options(&self, seed: u64) -> RunOptions {
         let (seed, duration) = (seed.to_string(), Duration::from_secs(self.seconds));
         let of_plan = parse_seed(&seed).child("plan");
-        let classes = self.faults.unwrap_or_else(|| Classes::from_seed(&of_plan));
+        let classes = self.faults.unwrap_or_else(|| {
+            let drawn = Classes::from_seed(&of_plan);
+            // After a jump of more than a week, nodes give up the messages from outside that wait for the next build.
+            Classes { great_clock_jumps: drawn.great_clock_jumps && self.update.is_none(), ..drawn }
+        });
         RunOptions {
             nodes: self.nodes,
             duration,
@@ -94,7 +98,7 @@ impl Trial {
             shards: SHARDS,
             limits: LimitChoice::Chosen(Vec::new()),
             load_percent: 0,
-            plan: Some(Plan::of_classes(&of_plan, of_actors(classes), self.nodes, duration)),
+            plan: Some(Plan::of_classes(&of_plan, of_actors(self, classes), self.nodes, duration)),
             ..RunOptions::of_seed(seed)
         }
     }
@@ -159,11 +163,11 @@ impl Trial {
 }
 
 /// The options of the run in a file, without faults that test the nodes.
-fn options_in(path: &Path) -> RunOptions {
+fn options_in(trial: &Trial, path: &Path) -> RunOptions {
     match files::read_options(path) {
         Ok(options) => {
             let plan = plan(&options);
-            let classes = of_actors(plan.classes);
+            let classes = of_actors(trial, plan.classes);
             RunOptions { load_percent: 0, plan: Some(plan.restricted_to(classes)), ..options }
         }
         Err(error) => panic!("{OPTIONS_VARIABLE}: {} cannot be used: {error}", path.display()),
@@ -171,7 +175,7 @@ fn options_in(path: &Path) -> RunOptions {
 }
 
 /// The classes without those that test the nodes and not the application. The simulator's own runs cover these.
-fn of_actors(classes: Classes) -> Classes {
+fn of_actors(trial: &Trial, classes: Classes) -> Classes {
     Classes {
         flipped_bits: false,
         replaced_disks: false,
@@ -179,8 +183,7 @@ fn of_actors(classes: Classes) -> Classes {
         lies: false,
         names: false,
         aims: false,
-        // A test has only one build, so there is no update.
-        updates: false,
+        updates: trial.update.is_some(),
         // Only actors of the simulator's own load are deleted.
         deletions: false,
         // Only the simulator's own load has builds to deploy.

@@ -1,6 +1,5 @@
 //! Runs calls and messages whose arguments have a known Rust type.
 
-use std::any::Any;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
@@ -19,7 +18,6 @@ use crate::activation::sink::Sink;
 use crate::activation::turn::SinkTurn;
 use crate::api::actor::Handler;
 use crate::api::context::Context;
-use crate::api::described::state::DescribedState;
 use crate::call::chain::Chain;
 use crate::call::envelope::{EncodedCall, Envelope, Payload, Recipient};
 use crate::call::error::CallError;
@@ -53,42 +51,25 @@ impl<A: Handler<M>, M: Message> Payload for TypedPayload<A, M> {
     }
 
     fn deliver(self: Box<Self>, header: Header, recipient: Arc<dyn Recipient>) {
-        match recipient.as_any().downcast::<Activation<StateCell<A>>>() {
-            Ok(activation) => {
-                let here = header.runs_inline(activation.limits());
-                activation.accept(Envelope { header, payload: *self }, here);
+        if let Ok(activation) = Arc::clone(&recipient).as_any().downcast::<Activation<StateCell<A>>>() {
+            let here = header.runs_inline(activation.limits());
+            return activation.accept(Envelope { header, payload: *self }, here);
+        }
+        // The actor is sandboxed, or the caller has the Rust type of another build. The actor gets the arguments as
+        // bytes, as if the call came from another node.
+        let (arguments, sink) = (self.encode(), self.sink);
+        match arguments {
+            Ok(arguments) => {
+                let reply_to = ReplyTo::Callback(Box::new(move |result| sink.relay(result)));
+                recipient
+                    .receive(Envelope { header, payload: EncodedCall { arguments: &arguments, reply_to } });
             }
-            Err(other) => {
-                let arguments = self.encode();
-                let sink = self.sink;
-                deliver_encoded(other, header, arguments, Box::new(move |result| sink.relay(result)));
-            }
+            Err(failure) => sink.relay(Err(failure)),
         }
     }
 
     fn answer(self: Box<Self>, result: Result<Vec<u8>, Failure>) {
         self.sink.relay(result);
-    }
-}
-
-/// Delivers a call to an actor whose type on this node is not the Rust type of the caller. A described type, such as
-/// that of a sandboxed actor, takes the arguments as bytes.
-fn deliver_encoded(
-    recipient: Arc<dyn Any + Send + Sync>,
-    header: Header,
-    arguments: Result<Vec<u8>, Failure>,
-    reply: Box<dyn FnOnce(Result<Vec<u8>, Failure>) + Send>,
-) {
-    let Ok(activation) = recipient.downcast::<Activation<StateCell<DescribedState>>>() else {
-        let detail = format!("another type is registered as `{}` on this node", header.address.actor_type());
-        return reply(Err(Failure::new(FailureCode::UnknownType, detail)));
-    };
-    match arguments {
-        Ok(arguments) => {
-            let payload = EncodedCall { arguments: &arguments, reply_to: ReplyTo::Callback(reply) };
-            activation.receive(Envelope { header, payload });
-        }
-        Err(failure) => reply(Err(failure)),
     }
 }
 

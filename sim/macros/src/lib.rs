@@ -28,8 +28,9 @@ use crate::options::Options;
 ///
 /// | option | meaning | default |
 /// |---|---|---|
-/// | `actors(A, B)` | the actor types of every node | none |
+/// | `actors(A, B)` | the actor types of every node; with `update`, those of the first build | none |
 /// | `registry = types()` | a `Registry` with actors and their resources, created for each seed | an empty one |
+/// | `update = next_types()` | the `Registry` of the next build: all nodes get it during the faults, and most seeds roll back once | no update |
 /// | `seeds = N` | the number of clusters to try | 20 |
 /// | `nodes = N` | the number of nodes of each cluster, 1 to 64 | 3 |
 /// | `seconds = N` | the duration of the faults, in virtual time | 20 |
@@ -57,10 +58,14 @@ fn refuse(function: &ItemFn, error: &Error) -> TokenStream {
 fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
     let ItemFn { attrs, vis, sig, block } = function;
     let (name, inputs) = (&sig.ident, &sig.inputs);
-    let Options { actors, registry, seeds, nodes, seconds, faults, large_objects } = options;
+    let Options { actors, registry, update, seeds, nodes, seconds, faults, large_objects } = options;
     let registry = match registry {
         Some(registry) => quote! { #registry },
         None => quote! { ::gritmesh_sim::Registry::new() },
+    };
+    let update = match update {
+        Some(update) => quote! { ::core::option::Option::Some(|| #update) },
+        None => quote! { ::core::option::Option::None },
     };
     let faults = match faults {
         Some(classes) => quote! {
@@ -91,6 +96,7 @@ fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
                     #(registry.register::<#actors>().expect("the actor type can be registered");)*
                     registry
                 },
+                update: #update,
                 test: #name,
             }
             .run();

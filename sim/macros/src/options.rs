@@ -19,21 +19,14 @@ const NODES: u16 = 3;
 const SECONDS: u64 = 20;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 9] = [
-    "flipped_bits",
-    "lies",
-    "names",
-    "aims",
-    "replaced_disks",
-    "updates",
-    "rotting_disks",
-    "deletions",
-    "deployments",
-];
+const OF_NODES: [&str; 8] =
+    ["flipped_bits", "lies", "names", "aims", "replaced_disks", "rotting_disks", "deletions", "deployments"];
 
 pub(crate) struct Options {
     pub(crate) actors: Vec<Type>,
     pub(crate) registry: Option<Expr>,
+    /// The registry of the next build.
+    pub(crate) update: Option<Expr>,
     pub(crate) seeds: u64,
     pub(crate) nodes: u16,
     pub(crate) seconds: u64,
@@ -48,6 +41,7 @@ impl Options {
         let mut options = Self {
             actors: Vec::new(),
             registry: None,
+            update: None,
             seeds: SEEDS,
             nodes: NODES,
             seconds: SECONDS,
@@ -72,14 +66,15 @@ impl Options {
         match name {
             "actors" => self.actors = list(meta)?,
             "registry" => self.registry = Some(meta.value()?.parse()?),
+            "update" => self.update = Some(meta.value()?.parse()?),
             "seeds" => self.seeds = number(meta, 1..=u64::from(u32::MAX))?,
             "nodes" => self.nodes = number(meta, 1..=64)? as u16,
             "seconds" => self.seconds = number(meta, 1..=24 * 60 * 60)?,
             "faults" => self.faults = Some(classes(list(meta)?)?),
             "large_objects" => self.large_objects = true,
             _ => {
-                let known = "unknown option: `#[gritmesh_sim::test]` has `actors(..)`, `registry`, `seeds`, `nodes`, `seconds`, \
-                             `faults(..)` and `large_objects`";
+                let known = "unknown option: `#[gritmesh_sim::test]` has `actors(..)`, `registry`, `update`, `seeds`, `nodes`, \
+                             `seconds`, `faults(..)` and `large_objects`";
                 return Err(meta.error(known));
             }
         }
@@ -111,6 +106,9 @@ fn classes(names: Vec<Ident>) -> Result<Vec<Ident>> {
     if let Some(name) = names.iter().find(|name| OF_NODES.iter().any(|of_nodes| *name == of_nodes)) {
         let reason = "this fault tests only the nodes, not their actors: use `gritmesh sim` for it";
         return Err(Error::new(name.span(), reason));
+    }
+    if let Some(name) = names.iter().find(|name| *name == "updates") {
+        return Err(Error::new(name.span(), "an update needs the next build: write `update = next_types()`"));
     }
     match &names[..] {
         [] => Err(Error::new(proc_macro2::Span::call_site(), "`faults()` is empty: write `faults(none)`")),
@@ -150,6 +148,7 @@ mod tests {
             ("large_objects = 7", "expected"),
             ("faults()", "faults(none)"),
             ("faults(crashes, lies)", "gritmesh sim"),
+            ("faults(updates)", "update = "),
             ("faults(none, crashes)", "cannot be combined"),
         ];
         for (text, reason) in mistakes {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Sim;
 use super::describe::describe;
-use super::nemesis::Nemesis;
 use crate::faults::{Intervention, Plan};
 use crate::world::{NodeIndex, Partition};
 
@@ -67,10 +66,18 @@ impl Sim {
     }
 
     /// Ends all faults now, and starts the nodes that are down. The nodes then need some time to find each
-    /// other. [`settle`](Self::settle) waits for that.
+    /// other. [`settle`](Self::settle) waits for that. If the plan has an update that has not ended,
+    /// the remaining nodes restart at once with their last build.
     pub fn end_faults(&mut self) {
-        self.nemesis = Nemesis::default();
+        let builds = std::mem::take(&mut self.nemesis).last_builds();
         self.world.end_faults();
+        for (NodeIndex(node), build) in builds {
+            let before = self.chosen_build(node);
+            self.choose_build(node, build);
+            if self.chosen_build(node) != before {
+                self.restart(node);
+            }
+        }
         for node in 0..self.len() {
             let member = &self.members[usize::from(node)];
             if member.leaving.is_some() || (member.node.is_none() && member.boot.is_none()) {

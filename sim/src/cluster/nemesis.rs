@@ -2,11 +2,12 @@
 //!
 //! In Jepsen, a *nemesis* is the process that injects faults while clients continue.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use gritmesh_runtime::Instant;
 
 use crate::faults::Intervention;
+use crate::world::NodeIndex;
 
 /// The pending interventions.
 #[derive(Debug, Default)]
@@ -20,5 +21,16 @@ impl Nemesis {
     /// The time of the next intervention.
     pub(super) fn next(&self) -> Option<Instant> {
         self.schedule.front().map(|(at, _)| *at).or(self.until)
+    }
+
+    /// The build that each node has after the pending updates. Nodes without such an update are absent.
+    pub(super) fn last_builds(&self) -> BTreeMap<NodeIndex, usize> {
+        let mut builds = BTreeMap::new();
+        for (_, intervention) in &self.schedule {
+            if let Intervention::Update { node, build } = intervention {
+                builds.insert(*node, *build);
+            }
+        }
+        builds
     }
 }

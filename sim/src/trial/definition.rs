@@ -25,6 +25,9 @@ pub struct Trial {
     pub large_objects: bool,
     /// Creates the actor types and resources of a cluster.
     pub registry: fn() -> Registry,
+    /// Creates the types and resources of the next build. If there is one, every run updates all nodes to it during the
+    /// faults. Most runs also roll back once.
+    pub update: Option<fn() -> Registry>,
     /// The function with the test, which gets a new cluster.
     pub test: fn(&mut Sim),
 }

@@ -167,10 +167,13 @@ fn concerns_actors(line: &Line) -> bool {
 
 /// Starts a cluster without faults, so that the test begins with a healthy one.
 fn start(trial: &Trial, options: &RunOptions, trace: TraceOptions, handlers: &Arc<Handlers>) -> Sim {
-    let mut registry = (trial.registry)();
-    if trial.large_objects {
-        registry.register::<Catalog>().expect("no actor of an application has the name of the catalog");
-    }
+    let builds = [Some(trial.registry), trial.update].into_iter().flatten().map(|types| {
+        let mut registry = types();
+        if trial.large_objects {
+            registry.register::<Catalog>().expect("no actor of an application has the name of the catalog");
+        }
+        registry
+    });
     let mut world = plan(options).options(trace);
     (world.scheduling, world.disk) = Default::default();
     world.network = Default::default();
@@ -185,7 +188,7 @@ fn start(trial: &Trial, options: &RunOptions, trace: TraceOptions, handlers: &Ar
     };
     let mut sim = Sim::from_seed(seed.child("world"))
         .nodes(options.nodes)
-        .registry(move |_, _| registry.clone())
+        .builds(builds)
         .node_options(node_options)
         .handlers_watched(Some(Arc::new(handler_watch)))
         .world(world)

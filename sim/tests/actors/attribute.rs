@@ -64,6 +64,7 @@ fn failure(seeds: u64, test: fn(&mut Sim)) -> String {
         faults: None,
         large_objects: false,
         registry,
+        update: None,
         test,
     };
     let payload = catch_unwind(|| trial.run()).unwrap_err();
@@ -197,6 +198,7 @@ fn chosen_faults_alone_happen() {
         faults: Some(Classes { crashes: true, ..Classes::NONE }),
         large_objects: false,
         registry,
+        update: None,
         test: |_| panic!("to see the plan"),
     };
     let payload = catch_unwind(|| trial.run()).unwrap_err();

@@ -87,3 +87,76 @@ fn a_guest_gets_the_next_seat() {
     assert_eq!(hall.call(|hall| hall.buy("bob".into())), Ok(2));
     assert_eq!(hall.state().seats, ["ann", "bob"]);
 }
+
+/// The next build renames `buy`, and counts the sales in a new field.
+mod next {
+    use super::*;
+
+    #[actor(crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Hall {
+        seats: Vec<String>,
+        sales: usize,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Hall {
+        #[alias("buy")]
+        pub(super) async fn sell(&mut self, guest: String) -> usize {
+            self.sales += 1;
+            self.seats.push(guest);
+            self.seats.len()
+        }
+
+        #[query]
+        pub(super) async fn sales(&self) -> usize {
+            self.sales
+        }
+    }
+}
+
+#[gritmesh_sim::test(registry = types(), update = Registry::new().with::<next::Hall>())]
+fn an_update_loses_no_seat(sim: &mut Sim) {
+    for number in 1..=200 {
+        assert_eq!(buy_once(sim, &format!("guest {number}")), number);
+        sim.advance(Duration::from_millis(100));
+    }
+}
+
+/// Without the field's old name, the next build begins with an empty hall.
+mod forgetful {
+    use super::*;
+
+    #[actor(crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Hall {
+        guests: Vec<String>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Hall {
+        pub(super) async fn buy(&mut self, guest: String) -> usize {
+            self.guests.push(guest);
+            self.guests.len()
+        }
+    }
+}
+
+#[should_panic(expected = "left: 1\n")]
+#[gritmesh_sim::test(registry = types(), update = Registry::new().with::<forgetful::Hall>(), faults(none))]
+fn an_update_that_renames_a_field_sells_seats_twice(sim: &mut Sim) {
+    assert_eq!(buy_once(sim, "guest 1"), 1);
+    for number in 2..=200 {
+        sim.advance(Duration::from_millis(100));
+        assert_eq!(buy_once(sim, &format!("guest {number}")), number);
+    }
+}
+
+#[gritmesh_sim::test(registry = types(), update = Registry::new().with::<next::Hall>(), seeds = 3)]
+fn the_end_of_the_faults_finishes_the_update(sim: &mut Sim) {
+    assert_eq!(buy_once(sim, "ann"), 1);
+    sim.settle();
+    assert_eq!(buy_once(sim, "bob"), 2);
+    let hall = sim.actor::<next::Hall>("opera");
+    assert!(matches!(sim.block_on(async { hall.sales().await }), Ok(Ok(1..))));
+}
