@@ -146,6 +146,12 @@ pub(crate) fn done() -> Vec<u8> {
     gritmesh_actor::codec::encode(&()).expect("an empty value can be encoded")
 }
 
+/// The answer to a command that changed nothing, because an earlier one had the same effect. Earlier releases do not
+/// read the answers to commands.
+pub(crate) fn done_before() -> Vec<u8> {
+    gritmesh_actor::codec::encode(&true).expect("a boolean can be encoded")
+}
+
 fn write<T: Serialize>(answer: &T) -> Result<Vec<u8>, Failure> {
     let written = gritmesh_actor::codec::encode(answer);
     written.map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))

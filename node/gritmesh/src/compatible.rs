@@ -49,6 +49,9 @@ pub(crate) fn read(file: &Path) -> Result<Schema, String> {
     let wrong = |reason: &dyn Display| format!("{shown} is not what `compat schema` prints: {reason}");
     // All parts of a type's schema have defaults, so any object of objects would pass.
     let types: Map<String, Value> = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
+    if types.is_empty() {
+        return Err(wrong(&"it has no actor types"));
+    }
     if let Some((name, _)) = types.iter().find(|(_, of)| of.get("methods").is_none()) {
         return Err(wrong(&format_args!("`{name}` has no `methods`")));
     }

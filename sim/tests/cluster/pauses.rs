@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::{CallError, Context, ReminderError, Schedule, actor, handlers};
-use gritmesh_core::{Node, StuckKind, StuckQuery, StuckStatus};
+use gritmesh_actor::{CallError, Context, Registry, ReminderError, Schedule, actor, handlers};
+use gritmesh_core::{Node, ParameterName, StuckKind, StuckQuery, StuckStatus};
 use gritmesh_runtime::Failure;
 use gritmesh_sim::Sim;
 use serde::{Deserialize, Serialize};
@@ -135,4 +135,65 @@ fn a_paused_type_answers_no_call_and_resumes_with_all_its_methods() {
     assert_eq!(mills.resume(None), Ok(true));
     assert!(Mills::ids().all(|id| mills.grind(&id) == Ok(2)));
     assert!(mills.pause(Some("burn")).is_err(), "there is no such method");
+}
+
+/// The next build renames `grind`, and gives it another parameter.
+mod next {
+    use super::*;
+
+    #[actor(crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Mill {
+        sacks: u64,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Mill {
+        #[alias("grind")]
+        async fn crush(&mut self, sacks: u64, #[default] spilled: u64) -> u64 {
+            self.sacks += sacks - spilled;
+            self.sacks
+        }
+    }
+}
+
+fn two_builds() -> Mills {
+    let builds = [Registry::new().with::<Mill>(), Registry::new().with::<next::Mill>()];
+    Mills(Sim::new(33).nodes(3).builds(builds).start())
+}
+
+#[test]
+fn a_method_stays_paused_when_builds_rename_it() {
+    let mut mills = two_builds();
+    assert_eq!(mills.pause(Some("grind")), Ok(()));
+    (0..3).for_each(|node| mills.0.roll(node, 1));
+    for result in Mills::ids().map(|id| mills.grind(&id)) {
+        assert!(is_paused(&result), "after an update: {result:?}");
+    }
+    assert_eq!(mills.resume(Some("crush")), Ok(true));
+    assert!(Mills::ids().all(|id| mills.grind(&id) == Ok(1)));
+
+    assert_eq!(mills.pause(Some("crush")), Ok(()));
+    (0..3).for_each(|node| mills.0.roll(node, 0));
+    for result in Mills::ids().map(|id| mills.grind(&id)) {
+        assert!(is_paused(&result), "after a rollback: {result:?}");
+    }
+    assert_eq!(mills.resume(Some("grind")), Ok(true));
+    assert_eq!((mills.grind("mill 0"), mills.paused()), (Ok(2), vec![]));
+}
+
+#[test]
+fn an_old_node_finds_the_parameters_of_the_next_build() {
+    let mut mills = two_builds();
+    mills.0.roll(2, 1);
+    mills.0.advance(Duration::from_secs(2));
+    let mut parameters = |wanted: &'static str| {
+        let node = mills.node(0);
+        let fits = |parameters: &[ParameterName]| parameters.iter().any(|one| one.name == wanted);
+        let found = mills.0.block_on(async { node.parameters("mill", "grind", fits).await });
+        found.unwrap().unwrap().into_iter().map(|one| one.name).collect::<Vec<_>>()
+    };
+    assert_eq!(parameters("sacks"), ["sacks"]);
+    assert_eq!(parameters("spilled"), ["sacks", "spilled"]);
+    assert_eq!(parameters("misspelled"), ["sacks"], "the caller is told the parameters of this node");
 }

@@ -30,11 +30,11 @@ pub(super) async fn command(
     command: &ActorCommand,
     timeout: Option<Duration>,
 ) -> Result<(), Failure> {
-    let done = send(node, actor, command.to_call(), timeout).await.map(drop);
-    if matches!(command, ActorCommand::Send { .. }) { done } else { done.map_err(admin::translated) }
+    send(node, actor, command.to_call(), timeout).await.map(drop).map_err(admin::translated)
 }
 
-async fn send(
+/// Makes an administrative call, and returns its encoded answer.
+pub(super) async fn send(
     node: &Node,
     actor: &ActorAddress,
     (method, arguments): (&str, Vec<u8>),
@@ -53,6 +53,7 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
         return payload.answer(Err(admin::volatile(&header.address)));
     }
     let request = payload.encode().and_then(|arguments| ActorRequest::read(&header.method, arguments));
+    let is_message = matches!(request, Ok(ActorRequest::Command(ActorCommand::Send { .. })));
     let command = match request {
         Ok(ActorRequest::Query(query)) => return look_up(node, header, query, payload),
         Ok(ActorRequest::Command(command)) => execute(node, shard, &header.address, command),
@@ -66,6 +67,7 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
             let commit = Commit::of(command, Some(on_commit));
             node.machines.tell_shard(shard, ShardEvent::Commit(commit));
         }
+        Ok(None) if is_message => payload.answer(Ok(admin::done_before())),
         Ok(None) => payload.answer(Ok(admin::done())),
         Err(failure) => payload.answer(Err(failure)),
     }

@@ -205,7 +205,8 @@ impl Node {
     /// Stores a message that a durable actor runs once, after a delay. When this function returns, a majority
     /// of replicas has the message on disk, so it survives crashes. If the same message is stored again under
     /// the same idempotency key, it still runs only once. If the handler refuses the message, it is retried
-    /// or becomes a dead letter of the actor, as for a message of another actor.
+    /// or becomes a dead letter of the actor, as for a message of another actor. Returns true if the same
+    /// message with the same key already waits or has run.
     ///
     /// # Errors
     /// [`UnknownMethod`](gritmesh_runtime::FailureCode::UnknownMethod) if the actor is volatile, or if the
@@ -213,7 +214,7 @@ impl Node {
     /// [`KeyReused`](gritmesh_runtime::FailureCode::KeyReused) if the key is known to belong to another
     /// method or other arguments. Another failure if the message is too large or too many messages wait for
     /// the actor. If the outcome is unknown, the message may still run.
-    pub async fn send_durably(&self, call: DynamicCall, delay: Duration) -> Result<(), Failure> {
+    pub async fn send_durably(&self, call: DynamicCall, delay: Duration) -> Result<bool, Failure> {
         outside::keep(self, call, delay).await
     }
 
@@ -228,12 +229,18 @@ impl Node {
         self.hosting.actor_type(actor_type).is_some_and(|hosted| !hosted.info().durable)
     }
 
-    /// The parameters of a method, in order. This node need not host the type.
+    /// The parameters of a method, in order. This node need not host the type. If builds differ, the result is from
+    /// one whose parameters `fits` accepts, if there is one.
     ///
     /// # Errors
-    /// If no node that answers has the method.
-    pub async fn parameters(&self, actor_type: &str, method: &str) -> Result<Vec<ParameterName>, Failure> {
-        parameters::find(self, actor_type, method).await
+    /// If no node has the method, or if no parameters fit and a node has not answered.
+    pub async fn parameters(
+        &self,
+        actor_type: &str,
+        method: &str,
+        fits: impl Fn(&[ParameterName]) -> bool,
+    ) -> Result<Vec<ParameterName>, Failure> {
+        parameters::find(self, actor_type, method, fits).await
     }
 
     /// Pauses all actors of a durable type, or one of its methods, in the whole cluster. Calls end with

@@ -28,9 +28,12 @@ const OWN_KEY: &str = "\0send\0";
 /// the entry of the letter also contains the failure, and the method a second time.
 const LETTER_BYTES: usize = 128 * 1024;
 
-/// Sends a message, and waits until a majority of replicas has it on disk.
-pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Result<(), Failure> {
+/// Sends a message, and waits until a majority of replicas has it on disk. Returns whether the caller has sent it
+/// before.
+pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Result<bool, Failure> {
     let DynamicCall { address, method, arguments, timeout, key, principal } = call;
+    // This node may repeat a message under a generated key. The caller has sent such a message only once.
+    let has_key = key.is_some();
     let key = key
         .unwrap_or_else(|| format!("{OWN_KEY}{:016x}{:016x}", node.hosting.random(), node.hosting.random()));
     let key = key_with_principal(principal.as_ref(), key);
@@ -39,8 +42,9 @@ pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Res
     let timeout = timeout.unwrap_or(node.options.call_timeout);
     // The answer arrives after the commit, which has no time limit of its own. So the wait is limited here.
     let deadline = node.environment.spawn.sleep_until(node.environment.clock.now() + timeout);
-    match select(pin!(administration::command(node, &address, &message, Some(timeout))), deadline).await {
-        Either::Left((kept, _)) => kept,
+    let kept = administration::send(node, &address, message.to_call(), Some(timeout));
+    match select(pin!(kept), deadline).await {
+        Either::Left((kept, _)) => kept.map(|answer| has_key && answer == admin::done_before()),
         Either::Right(_) => {
             let detail = "the deadline passed before the message was confirmed; it may still run";
             Err(Failure::new(FailureCode::Unknown, detail))

@@ -5,15 +5,21 @@ use gritmesh_runtime::{Failure, FailureCode, ShardId};
 use super::{Node, announced_builds, requests};
 use crate::requests::{NodeAnswer, NodeRequest, ParameterName};
 
-/// The parameters of a method, in order. If this node's build does not have the method, asks nodes with other
-/// builds.
-pub(super) async fn find(node: &Node, actor_type: &str, method: &str) -> Result<Vec<ParameterName>, Failure> {
-    let mut failure = match own(node, actor_type, method) {
-        Ok(parameters) => return Ok(parameters),
-        Err(failure) => failure,
-    };
+/// The parameters of a method, in order. If this node's build does not have the method, or its parameters do not fit,
+/// asks nodes with other builds.
+pub(super) async fn find(
+    node: &Node,
+    actor_type: &str,
+    method: &str,
+    fits: impl Fn(&[ParameterName]) -> bool,
+) -> Result<Vec<ParameterName>, Failure> {
+    let mut best = own(node, actor_type, method);
+    if best.as_ref().is_ok_and(|parameters| fits(parameters)) {
+        return best;
+    }
     let (me, limits) = (node.info.node_id, node.builds.limits());
     let members = announced_builds::others(&node.cluster.members(), me, ShardId(0), &[], limits.asked);
+    let mut unanswered = None;
     for asked in members {
         if requests::refuse_older(node, asked, "this request").is_err() {
             continue;
@@ -21,15 +27,19 @@ pub(super) async fn find(node: &Node, actor_type: &str, method: &str) -> Result<
         let request =
             NodeRequest::Parameters { actor_type: actor_type.to_owned(), method: method.to_owned() };
         match requests::ask(node, asked, request, limits.answer).await {
-            Ok(NodeAnswer::Parameters(Some(parameters))) => return Ok(parameters),
+            Ok(NodeAnswer::Parameters(Some(parameters))) if fits(&parameters) => return Ok(parameters),
+            Ok(NodeAnswer::Parameters(Some(parameters))) => best = best.or(Ok(parameters)),
             Ok(_) => {}
-            Err(error) => {
-                let detail = format!("the parameters of `{method}` are not known here, and {error}");
-                failure = Failure::new(FailureCode::NotDelivered, detail);
-            }
+            Err(error) => unanswered = Some(error),
         }
     }
-    Err(failure)
+    match unanswered {
+        Some(error) => {
+            let detail = format!("no parameters of `{method}` that are known here fit the call, and {error}");
+            Err(Failure::new(FailureCode::NotDelivered, detail))
+        }
+        None => best,
+    }
 }
 
 /// The parameters of a method of this node's build.

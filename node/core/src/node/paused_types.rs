@@ -9,12 +9,16 @@
 //! pauses need no new command in the log, and snapshots of the shard contain them. When a node loads an
 //! actor, it reads the marker. When the marker changes, all actors of the type leave memory.
 //!
+//! A pause of a method holds in builds that name the method differently. An older build finds its name among the aliases
+//! that are stored with the pause, and a newer build finds the paused name among its own aliases.
+//!
 //! **Deliberately absent.** Support by earlier releases: their nodes ignore these pauses, and list the markers as paused
 //! actors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gritmesh_actor::schema::MethodSchema;
 use gritmesh_actor::{
     Collection, DedupResult, Draft, InvocationSource, OnCommit, Outgoing, Persistence, ReminderInfo,
 };
@@ -90,6 +94,27 @@ pub(super) struct TypePauses {
     /// The reason for each paused method, by the name of the method.
     #[serde(default)]
     methods: BTreeMap<String, String>,
+    /// The paused methods by their names in earlier builds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    aliases: BTreeMap<String, String>,
+}
+
+/// All names of a method in one build.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MethodNames<'a> {
+    pub(super) name: &'a str,
+    pub(super) aliases: &'a [String],
+}
+
+impl<'a> MethodNames<'a> {
+    /// The names of the methods of a build.
+    pub(super) fn of(methods: &'a BTreeMap<String, MethodSchema>) -> impl Iterator<Item = Self> {
+        methods.iter().map(|(name, method)| Self { name, aliases: &method.aliases })
+    }
+
+    pub(super) fn contains(self, name: &str) -> bool {
+        self.name == name || self.aliases.iter().any(|alias| alias == name)
+    }
 }
 
 impl TypePauses {
@@ -116,22 +141,41 @@ impl TypePauses {
 
     /// Pauses a method or the whole type for this reason. Without a reason, resumes it. A resumed type has no paused
     /// methods either.
-    pub(super) fn set(&mut self, method: Option<&str>, reason: Option<&str>) {
-        match (method, reason) {
-            (Some(method), Some(reason)) => {
-                self.methods.insert(method.to_owned(), reason.to_owned());
+    pub(super) fn set(&mut self, method: Option<MethodNames<'_>>, reason: Option<&str>) {
+        let Some(method) = method else {
+            match reason {
+                Some(reason) => self.whole = Some(reason.to_owned()),
+                None => *self = Self::default(),
             }
-            (Some(method), None) => {
-                self.methods.remove(method);
-            }
-            (None, Some(reason)) => self.whole = Some(reason.to_owned()),
-            (None, None) => *self = Self::default(),
+            return;
+        };
+        // A node of an older build lacks the newer names, so a repeated pause must keep the stored ones.
+        if let Some(reason) = reason {
+            let listed = self.find(method).map_or(method.name, |(listed, _)| listed).to_owned();
+            let others = method.aliases.iter().map(String::as_str).chain([method.name]);
+            let others = others.filter(|name| *name != listed);
+            self.aliases.extend(others.map(|name| (name.to_owned(), listed.clone())));
+            self.methods.insert(listed, reason.to_owned());
+            return;
+        }
+        while let Some(listed) = self.find(method).map(|(listed, _)| listed.to_owned()) {
+            self.methods.remove(&listed);
+            self.aliases.retain(|_, paused| *paused != listed);
         }
     }
 
+    /// The name under which a method is paused, and the reason.
+    fn find(&self, method: MethodNames<'_>) -> Option<(&str, &str)> {
+        let has_alias = |listed: &str| {
+            self.aliases.iter().any(|(alias, paused)| paused == listed && method.contains(alias))
+        };
+        let found = self.methods.iter().find(|(listed, _)| method.contains(listed) || has_alias(listed));
+        found.map(|(listed, reason)| (&**listed, &**reason))
+    }
+
     /// Whether this method is paused, or without a method, whether anything is.
-    pub(super) fn has(&self, method: Option<&str>) -> bool {
-        method.map_or(!self.is_empty(), |method| self.methods.contains_key(method))
+    pub(super) fn has(&self, method: Option<MethodNames<'_>>) -> bool {
+        method.map_or(!self.is_empty(), |method| self.find(method).is_some())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -144,13 +188,15 @@ impl TypePauses {
         self.whole.map(|reason| (None, reason)).into_iter().chain(methods)
     }
 
-    /// Opens the stored data of an actor so that its paused methods are refused.
+    /// Opens the stored data of an actor so that its paused methods are refused. `methods` are those of the build that
+    /// runs the actor.
     ///
     /// # Errors
     /// [`FailureCode::Paused`] if the whole type is paused.
-    pub(super) fn restrict(
+    pub(super) fn restrict<'a>(
         self,
         actor_type: &str,
+        methods: impl Iterator<Item = MethodNames<'a>>,
         open: impl FnOnce() -> Result<Box<dyn Persistence>, Failure>,
     ) -> Result<Box<dyn Persistence>, Failure> {
         if let Some(reason) = &self.whole {
@@ -164,31 +210,38 @@ impl TypePauses {
         if self.methods.is_empty() {
             return Ok(stored);
         }
-        let (paused, actor_type) = (Arc::new(self.methods), actor_type.into());
-        Ok(Box::new(RestrictedActor { stored, paused, actor_type }))
+        // The stored names are refused in any case, because the build of the actor may have just been replaced.
+        let stored_names = self.methods.keys().chain(self.aliases.keys());
+        let mut names: Vec<_> = stored_names.map(|name| MethodNames { name, aliases: &[] }).collect();
+        for method in methods {
+            names.push(method);
+        }
+        let refusals = names.into_iter().filter_map(|method| {
+            let (listed, reason) = self.find(method)?;
+            let detail = format!(
+                "method `{listed}` of type `{actor_type}` is paused: {reason}; `gritmesh actor resume-type \
+                 {actor_type} --method {listed}` resumes it"
+            );
+            Some((method.name.to_owned(), Failure::new(FailureCode::Paused, detail)))
+        });
+        Ok(Box::new(RestrictedActor { stored, refusals: Arc::new(refusals.collect()) }))
     }
 }
 
 /// The stored data of an actor, some of whose methods are paused.
 struct RestrictedActor {
     stored: Box<dyn Persistence>,
-    paused: Arc<BTreeMap<String, String>>,
-    actor_type: Arc<str>,
+    /// The failure of each paused method, by its name in this build.
+    refusals: Arc<BTreeMap<String, Failure>>,
 }
 
 impl Persistence for RestrictedActor {
     fn why_paused(&self, method: &str) -> Option<Failure> {
-        let (reason, actor_type) = (self.paused.get(method)?, &self.actor_type);
-        let detail = format!(
-            "method `{method}` of type `{actor_type}` is paused: {reason}; `gritmesh actor resume-type {actor_type} \
-             --method {method}` resumes it"
-        );
-        Some(Failure::new(FailureCode::Paused, detail))
+        self.refusals.get(method).cloned()
     }
 
     fn snapshot(&self) -> Option<Box<dyn Persistence>> {
-        let (stored, paused) = (self.stored.snapshot()?, Arc::clone(&self.paused));
-        Some(Box::new(Self { stored, paused, actor_type: Arc::clone(&self.actor_type) }))
+        Some(Box::new(Self { stored: self.stored.snapshot()?, refusals: Arc::clone(&self.refusals) }))
     }
 
     fn load(&self) -> Option<Arc<[u8]>> {
@@ -241,6 +294,25 @@ mod tests {
         (0..count).map(shard).collect()
     }
 
+    fn named(name: &str) -> Option<MethodNames<'_>> {
+        Some(MethodNames { name, aliases: &[] })
+    }
+
+    #[test]
+    fn a_method_is_paused_and_resumed_under_any_of_its_names() {
+        let aliases = ["charge".to_owned()];
+        let names = [named("charge"), Some(MethodNames { name: "collect", aliases: &aliases })];
+        for (paused, resumed) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+            let mut pauses = TypePauses::default();
+            pauses.set(names[paused], Some("first"));
+            assert!(names.iter().all(|method| pauses.has(*method)) && !pauses.has(named("refund")));
+            pauses.set(names[resumed], Some("again"));
+            assert_eq!(pauses.clone().into_list().map(|(_, reason)| reason).collect::<Vec<_>>(), ["again"]);
+            pauses.set(names[resumed], None);
+            assert!(pauses.is_empty(), "{pauses:?}");
+        }
+    }
+
     #[test]
     fn each_shard_has_a_marker_of_its_own() {
         for count in [1, 3, 64] {
@@ -258,15 +330,15 @@ mod tests {
     fn pauses_are_read_as_they_are_written_and_have_a_limit() {
         let mut pauses = TypePauses::default();
         assert!(pauses.is_empty() && TypePauses::read("no pauses").is_empty());
-        pauses.set(Some("charge"), Some("it charges \"twice\""));
+        pauses.set(named("charge"), Some("it charges \"twice\""));
         pauses.set(None, Some("an audit"));
         assert_eq!(TypePauses::read(&pauses.to_text().unwrap()), pauses);
         let listed: Vec<_> = pauses.clone().into_list().map(|(method, _)| method).collect();
         assert_eq!(listed, [None, Some("charge".to_owned())]);
-        assert!(pauses.has(None) && pauses.has(Some("charge")) && !pauses.has(Some("refund")));
-        pauses.set(Some("refund"), Some(&"x".repeat(DETAIL_BYTES_MAX)));
+        assert!(pauses.has(None) && pauses.has(named("charge")) && !pauses.has(named("refund")));
+        pauses.set(named("refund"), Some(&"x".repeat(DETAIL_BYTES_MAX)));
         assert_eq!(pauses.to_text().unwrap_err().code, FailureCode::TooLarge);
-        pauses.set(Some("refund"), None);
+        pauses.set(named("refund"), None);
         assert!(pauses.to_text().is_ok());
         pauses.set(None, None);
         assert!(pauses.is_empty());

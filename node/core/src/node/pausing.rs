@@ -2,13 +2,13 @@
 //! [`paused_types`](super::paused_types) explains how they are stored.
 
 use futures::future::join_all;
-use gritmesh_actor::Persistence;
+use gritmesh_actor::{ActorType, Persistence};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Table};
 use gritmesh_shard::{StateError, paused};
 
 use super::cluster_view::shards;
 use super::newest_rows::NewestRows;
-use super::paused_types::{TypePauses, is_marker, markers};
+use super::paused_types::{MethodNames, TypePauses, is_marker, markers};
 use super::{Node, administration};
 use crate::admin::{ActorCommand, ActorQuery};
 use crate::status::PausedStatus;
@@ -32,10 +32,13 @@ pub(super) fn open(
         true => paused(&NewestRows::of(node, Table::Paused), &marker),
         false => paused(&*node.environment.disk, &marker),
     };
-    match row.map_err(StateError::into_failure)? {
-        Some(row) => TypePauses::read(&row.reason).restrict(actor_type, open),
-        None => open(),
-    }
+    let Some(row) = row.map_err(StateError::into_failure)? else { return open() };
+    let hosted = node.hosting.type_of(actor);
+    TypePauses::read(&row.reason).restrict(actor_type, methods_of(hosted.as_deref()), open)
+}
+
+fn methods_of(hosted: Option<&dyn ActorType>) -> impl Iterator<Item = MethodNames<'_>> {
+    hosted.into_iter().flat_map(|hosted| MethodNames::of(&hosted.schema().methods))
 }
 
 /// Removes a paused actor from memory. If it is the marker of a type, removes all actors of this type in its shard.
@@ -77,6 +80,11 @@ pub(super) async fn change(
     };
     let stored: Option<PausedStatus> = node.ask_about(first, ActorQuery::Paused, None).await?;
     let mut pauses = stored.map(|status| TypePauses::read(&status.reason)).unwrap_or_default();
+    let hosted = node.hosting.actor_type(actor_type);
+    let method = method.map(|name| {
+        let known = methods_of(hosted.as_deref()).find(|method| method.contains(name));
+        known.unwrap_or(MethodNames { name, aliases: &[] })
+    });
     let was_paused = pauses.has(method);
     pauses.set(method, reason);
     let command = ActorCommand::Pause { reason: pauses.to_text()? };
@@ -126,7 +134,7 @@ fn check_exists(node: &Node, actor_type: &str, method: Option<&str>) -> Result<(
     }
     let (Some(method), Some(known)) = (method, node.hosting.actor_type(actor_type)) else { return Ok(()) };
     let methods = &known.schema().methods;
-    if methods.contains_key(method) {
+    if MethodNames::of(methods).any(|names| names.contains(method)) {
         return Ok(());
     }
     let names: Vec<&str> = methods.keys().map(String::as_str).collect();

@@ -53,11 +53,16 @@ pub(super) async fn call(State(state): State<SharedState>, request: Request) -> 
     let DynamicAnswer { result, is_replayed } = state.core.call_keyed(call).await;
     let answer = result.and_then(|answer| json(&answer));
     // A recorded error is an answer, too, so its response gets the same header.
-    let mut response = answer.map(Json).map_err(Problem::from).into_response();
+    Ok(marked(answer.map(Json).map_err(Problem::from), is_replayed))
+}
+
+/// The response, with a header if the request has repeated an earlier one.
+fn marked(response: impl IntoResponse, is_replayed: bool) -> Response {
+    let mut response = response.into_response();
     if is_replayed {
         response.headers_mut().insert(IDEMPOTENCY_REPLAYED, HeaderValue::from_static("true"));
     }
-    Ok(response)
+    response
 }
 
 /// An answer in MessagePack as JSON.
@@ -74,13 +79,14 @@ pub(super) fn json(answer: &[u8]) -> Result<serde_json::Value, Failure> {
     tag = "Calls",
     params(ActorPath, TenantHeader, CallHeaders, ("method" = String, Path, description = "The method's name"), ("delay" = Option<String>, Query, description = "When the message runs, counted from now, such as `10m`; 24 h at most"), ("timeout" = Option<String>, Query, description = "How long the caller waits, such as `500ms` or `2m`; 30 s by default, 24 h at most"), ("args" = Option<String>, Query, description = "`named` if the body is an object with the arguments by name")),
     request_body(content = Option<serde_json::Value>, description = "The arguments: a JSON array, or the single argument; absent if there are none"),
-    responses((status = 202, description = "The message is accepted", body = Accepted), Refusal)
+    responses((status = 202, description = "The message is accepted", body = Accepted, headers(("Idempotent-Replayed" = bool, description = "`true` if the message of an earlier request with the same `Idempotency-Key` waits or has run; else absent"))), Refusal)
 )]
 pub(super) async fn send(State(state): State<SharedState>, request: Request) -> Result<Response, Problem> {
     let Invocation { call, delay, .. } = Invocation::read(&state, request, Verb::Send).await?;
     refuse_unknown_type(&state.core, call.address.actor_type())?;
     state.core.check_dynamic(&call).await?;
-    let is_durable = state.send_durably(&call, delay).await?;
+    let stored = state.send_durably(&call, delay).await?;
+    let is_durable = stored != Stored::Never;
     match delay {
         _ if is_durable => {}
         Duration::ZERO => state.core.send_dynamic(call),
@@ -92,7 +98,17 @@ pub(super) async fn send(State(state): State<SharedState>, request: Request) -> 
         kept_in: if is_durable { "disk" } else { "memory" },
         detail: if is_durable { ON_DISK } else { IN_MEMORY },
     };
-    Ok((StatusCode::ACCEPTED, Json(accepted)).into_response())
+    Ok(marked((StatusCode::ACCEPTED, Json(accepted)), stored == Stored::Before))
+}
+
+/// When a message was committed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    Now,
+    /// By an earlier request with the same idempotency key.
+    Before,
+    /// The actor is volatile.
+    Never,
 }
 
 /// The guarantee for an accepted message.
@@ -101,19 +117,20 @@ const IN_MEMORY: &str = "the actor is volatile: the message is in this node's me
                          the node stops or dies before the actor receives it";
 
 impl AppState {
-    /// Commits a message to a durable actor. Returns false if the actor is volatile.
-    async fn send_durably(&self, call: &DynamicCall, delay: Duration) -> Result<bool, Failure> {
+    /// Commits a message to a durable actor.
+    async fn send_durably(&self, call: &DynamicCall, delay: Duration) -> Result<Stored, Failure> {
         if self.core.is_volatile(call.address.actor_type()) {
-            return Ok(false);
+            return Ok(Stored::Never);
         }
         match self.core.send_durably(call.clone(), delay).await {
-            Ok(()) => Ok(true),
+            Ok(false) => Ok(Stored::Now),
+            Ok(true) => Ok(Stored::Before),
             // Either the actor is volatile, and this node does not know that because it does not host the type. Or the
             // leader runs an older release that cannot store messages. The leaders of all releases know the next
             // request, and refuse it only for volatile actors.
             Err(failure) if failure.code == FailureCode::UnknownMethod => {
                 let paused = self.core.ask_about(&call.address, ActorQuery::Paused, call.timeout).await;
-                check_volatile(paused).map(|()| false)
+                check_volatile(paused).map(|()| Stored::Never)
             }
             Err(failure) => Err(failure),
         }

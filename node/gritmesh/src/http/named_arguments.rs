@@ -17,7 +17,8 @@ pub(super) async fn read(
 ) -> Result<Vec<u8>, Problem> {
     let named = named(body).map_err(refusal)?;
     refuse_unknown_type(core, actor.actor_type())?;
-    let parameters = core.parameters(actor.actor_type(), method).await?;
+    let fits = |parameters: &[ParameterName]| in_order(parameters, named.clone()).is_ok();
+    let parameters = core.parameters(actor.actor_type(), method, fits).await?;
     let arguments = in_order(&parameters, named).map_err(refusal)?;
     codec::encode(&arguments).map_err(|error| refusal(error.to_string()).into())
 }

@@ -44,8 +44,11 @@ impl Findings<'_> {
         let builds = Builds { old, new };
         if new.version < old.version {
             let (was, is) = (old.version, new.version);
-            let detail =
-                format!("the version was {was} and is now {is}: states of version {was} do not load");
+            let loads = if (1..=is).contains(&old.readable_from) { "load" } else { "do not load" };
+            let detail = format!(
+                "the version was {was} and is now {is}, and states of version {was} {loads}. To check a rollback, \
+                 compare the older build with the newer one: that covers both directions"
+            );
             return self.add(Impact::Breaks, "", detail);
         }
         self.of_newer_version(builds);

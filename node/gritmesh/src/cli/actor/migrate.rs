@@ -35,6 +35,10 @@ struct Summary {
     version: u32,
     /// The number of states with an older version.
     outdated: u64,
+    /// The number of actors without plain fields on the disk. Only a visit shows whether they have older values.
+    unversioned: u64,
+    /// The number of states with a version that no node's build has.
+    newer: u64,
     migrated: AtomicU64,
     current: AtomicU64,
     failed: Vec<(String, ApiError)>,
@@ -68,6 +72,8 @@ pub(super) fn run(arguments: &MigrateArguments, output: &Output) -> Result<(), C
             "type": arguments.actor_type,
             "version": summary.version,
             "outdated": summary.outdated,
+            "unversioned": summary.unversioned,
+            "newer": summary.newer,
             "migrated": migrated,
             "current": current,
         })),
@@ -164,19 +170,26 @@ impl Summary {
                 (_, Some(reason)) => {
                     self.failed.push((found.actor, ApiError::new("activation_failed", reason)));
                 }
-                // An actor that has stored only collections has no version. It counts as outdated, because
-                // the collections may contain values of older versions.
-                (version, None) if version.unwrap_or(0) < self.version => outdated.push((found.actor, ())),
+                // An actor that has stored only collections has no version, but the collections may contain values of
+                // older versions.
+                (None, None) if self.version > 0 => {
+                    self.unversioned += 1;
+                    outdated.push((found.actor, ()));
+                }
+                (Some(version), None) if version < self.version => {
+                    self.outdated += 1;
+                    outdated.push((found.actor, ()));
+                }
+                (Some(version), None) if version > self.version => self.newer += 1,
                 _ => *self.current.get_mut() += 1,
             }
         }
-        self.outdated += outdated.len() as u64;
         Ok(outdated)
     }
 
     fn text(&self, dry_run: bool) -> String {
         let (version, current) = (self.version, grouped(self.current.load(Ordering::Relaxed)));
-        match dry_run {
+        let mut text = match dry_run {
             true => format!("{} to migrate to version {version}, {current} current", grouped(self.outdated)),
             false => {
                 let migrated = grouped(self.migrated.load(Ordering::Relaxed));
@@ -185,7 +198,17 @@ impl Summary {
                     "{migrated} migrated to version {version}, {current} already current, {failed} failed"
                 )
             }
+        };
+        if dry_run && self.unversioned > 0 {
+            let unversioned = grouped(self.unversioned);
+            text.push_str(&format!(
+                ", {unversioned} without a stored version, whose collections will be checked"
+            ));
         }
+        if self.newer > 0 {
+            text.push_str(&format!(", {} with a newer version", grouped(self.newer)));
+        }
+        text
     }
 }
 
@@ -209,7 +232,9 @@ mod tests {
             summary.add(page(&[Some(2), Some(0), None, Some(1), Some(3)], Some(2)), "order").unwrap();
         let actors: Vec<&str> = outdated.iter().map(|(actor, ())| actor.as_str()).collect();
         assert_eq!(actors, ["order/1", "order/2", "order/3"]);
-        assert_eq!(summary.text(true), "3 to migrate to version 2, 2 current");
+        let counts = "2 to migrate to version 2, 1 current, 1 without a stored version, whose collections will be \
+                      checked, 1 with a newer version";
+        assert_eq!(summary.text(true), counts);
         assert_eq!(summary.add(page(&[], None), "order").unwrap_err().code(), "unknown_type");
     }
 

@@ -181,6 +181,9 @@ async fn a_recorded_answer_says_so() {
     let (pay_in, again) = ("/v1/call/till/a/pay_in", Some("true".to_owned()));
     assert_eq!([replayed(pay_in, "k", "5"), replayed(pay_in, "k", "5")], [None, again.clone()]);
     assert_eq!(replayed(pay_in, "k", "6"), None, "the key belongs to another call");
+    let message = "/v1/send/till/a/pay_in";
+    assert_eq!([replayed(message, "m", "5"), replayed(message, "m", "5")], [None, again.clone()]);
+    assert_eq!(node.post(message, "5").replayed, None, "a message without a key is always new");
     let withdraw = "/v1/call/account/a/withdraw";
     assert_eq!([replayed(withdraw, "w", "1"), replayed(withdraw, "w", "1")], [None, again]);
     let refused = keyed(&node, withdraw, "w", "1");

@@ -195,7 +195,7 @@ fn outside(node: Arc<Node>, call: DynamicCall) -> BoxFuture<CallResult> {
 fn keep(node: Arc<Node>, number: u64, call: DynamicCall, delay: Duration) -> BoxFuture<CallResult> {
     Box::pin(async move {
         let kept = node.send_durably(call, delay).await;
-        kept.map(|()| (number, 0)).map_err(|failure| failure.code)
+        kept.map(|_| (number, 0)).map_err(|failure| failure.code)
     })
 }
 
