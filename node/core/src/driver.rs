@@ -21,8 +21,8 @@
 //! A thread locks one machine at a time. An effect may post an event to another machine, which then runs after this
 //! batch. If it ran at once, it would start its handlers while the first machine is still locked.
 //!
-//! **Deliberately absent.** No user code runs while the machine is locked. Effects that start handlers are
-//! performed after its release.
+//! **Deliberately absent.** No handler runs while the machine is locked. Effects that start handlers are
+//! performed after its release. Only the serialization of an application's messages and answers runs under the lock.
 
 mod holder;
 
@@ -137,7 +137,7 @@ impl<M: Machine> Driver<M> {
         self.drive(performer);
     }
 
-    /// Returns whether this thread performs effects of the machine. If so, it calls [`Performer::resume`] after it has
+    /// Returns whether this thread has locked the machine to handle a batch. If so, it calls [`Performer::resume`] after it has
     /// unlocked the machine.
     pub(crate) fn postpone(&self) -> bool {
         self.holder.postpone()
@@ -205,11 +205,11 @@ impl<M: Machine> Driver<M> {
             }
         }
         let now = performer.clock().now();
-        for event in batch.drain(..) {
-            machine.handle(now, event, effects);
-        }
-        machine.flush(now, effects);
         let has_postponed = self.holder.hold(|| {
+            for event in batch.drain(..) {
+                machine.handle(now, event, effects);
+            }
+            machine.flush(now, effects);
             effects.take_for_disk().for_each(|write| performer.persist(write));
             for effect in effects.take_others() {
                 performer.perform(effect, deferred);

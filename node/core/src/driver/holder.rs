@@ -7,7 +7,7 @@ use parking_lot::lock_api::GetThreadId;
 
 const NO_THREAD: usize = 0;
 
-/// The thread that performs the effects of a machine. A thread only asks whether it is the holder itself, so relaxed
+/// The thread that handles a batch of a machine. A thread only asks whether it is the holder itself, so relaxed
 /// atomics are enough.
 pub(super) struct Holder {
     thread: AtomicUsize,
@@ -23,11 +23,11 @@ impl Holder {
         Self { thread: AtomicUsize::new(NO_THREAD), has_postponed: AtomicBool::new(false) }
     }
 
-    /// Makes this thread the holder while `perform` runs. Returns whether it has postponed another machine.
-    pub(super) fn hold(&self, perform: impl FnOnce()) -> bool {
+    /// Makes this thread the holder while `handle` runs. Returns whether it has postponed another machine.
+    pub(super) fn hold(&self, handle: impl FnOnce()) -> bool {
         self.thread.store(this_thread(), Ordering::Relaxed);
         let held = Held(self);
-        perform();
+        handle();
         drop(held);
         self.has_postponed.swap(false, Ordering::Relaxed)
     }
