@@ -162,12 +162,13 @@ impl PendingReminder {
 
     /// Whether a message from outside is no longer retried after this failure, because its key belongs to
     /// another message, or because it has been due for more than a week. If the handler has refused the message,
-    /// the policy of the method has already decided that it is retried.
+    /// the policy of the method has already decided that it is retried. After an unknown outcome, the message may have
+    /// run, and only another attempt can tell.
     pub fn is_given_up_after(&self, code: FailureCode, now_unix_ms: u64) -> bool {
         let waited_ms = u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms));
         match code {
             FailureCode::KeyReused => true,
-            FailureCode::ActorError => false,
+            FailureCode::ActorError | FailureCode::Unknown => false,
             _ => waited_ms > TRIED_FOR.as_millis(),
         }
     }
@@ -308,6 +309,7 @@ mod tests {
             assert!(message.is_given_up_after(code, week_ms + 1));
         }
         assert!(!message.is_given_up_after(FailureCode::ActorError, week_ms + 1), "the handler decides");
+        assert!(!message.is_given_up_after(FailureCode::Unknown, week_ms + 1), "it may have run");
         message.name = "tick".into();
         assert_eq!(message.removal_of_outside_message(), None, "it is a reminder of the actor itself");
     }
