@@ -102,8 +102,8 @@ impl Directory {
         self.select(partition, |_| true)
     }
 
-    /// The activations of one partition that `is_wanted` accepts, ordered by address. Sorting costs ten times as much
-    /// as visiting, so only the accepted ones are sorted. `is_wanted` sees every activation once, in no particular
+    /// The activations of one partition that `is_wanted` accepts, ordered by address. Sorting costs much more
+    /// than visiting, so only the accepted ones are sorted. `is_wanted` sees every activation once, in no particular
     /// order, and runs without a lock of the directory.
     pub fn select(
         &self,
