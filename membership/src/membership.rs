@@ -249,6 +249,10 @@ impl Membership {
                     self.broadcast_if_down(identity.node_id());
                 }
             }
+            Alarm::RefutationLate { identity, incarnation } => {
+                let peers = context.cluster.into_iter().flat_map(|own| self.cluster.peers_of(own));
+                suspicion::ask_for_refutation(identity, incarnation, peers, context);
+            }
             Alarm::DialUnverified => self.verifications.dial_unverified(context),
             Alarm::Unverified { node, incarnation } => {
                 verification::suspect_unverified(node, incarnation, self.cluster.connected(), context);

@@ -358,4 +358,9 @@ mod tests {
     fn a_node_is_falsely_reported_in_a_new_cluster() {
         super::play(8_001_045_559_667_164_563);
     }
+
+    #[test]
+    fn gossip_does_not_bring_a_refutation_to_the_node_that_suspects() {
+        super::play(7_702_326_953_893_111_190);
+    }
 }

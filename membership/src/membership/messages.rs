@@ -1,5 +1,6 @@
 //! The messages of peers, the reports in them, and new connections.
 
+use foca::State;
 use gritmesh_runtime::admission::Hello;
 use gritmesh_runtime::{ClusterId, NodeId};
 
@@ -73,7 +74,7 @@ impl Membership {
             }
             Message::Types(names) => self.members.handle_types(from, &names, context),
             Message::Heard { node, age_ms } => self.suspicions.handle_heard(from, node, age_ms, context),
-            Message::Forward { member } => self.handle_forward(member),
+            Message::Forward { member } => self.handle_forward(from, member),
         }
     }
 
@@ -93,15 +94,19 @@ impl Membership {
     }
 
     /// Forwards a peer's record of a member to that member, because the peer may not reach it. This node does
-    /// not apply the record. It forwards nothing if the member has another identity by now.
-    fn handle_forward(&mut self, member: SwimMember) {
+    /// not apply the record. It forwards nothing if the member has another identity by now. If the record is a
+    /// suspicion that the member has refuted, the peer gets the refutation instead.
+    fn handle_forward(&mut self, from: NodeId, member: SwimMember) {
         let context = &mut self.context;
         let node = member.id().node_id();
         if node == context.own_id() {
             return context.handle_report_about_self(member);
         }
-        let is_current = context.known(node).is_some_and(|known| known.id() == member.id());
-        if is_current && self.cluster.is_connected(&node) && self.suspicions.may_notify(node, context.now) {
+        let Some(known) = context.known(node).filter(|known| known.id() == member.id()) else { return };
+        let is_newer = known.state() == State::Alive && known.incarnation() > member.incarnation();
+        if is_newer && member.state() == State::Suspect {
+            context.send(from, &Message::Observation { members: vec![known] });
+        } else if self.cluster.is_connected(&node) && self.suspicions.may_notify(node, context.now) {
             context.notify_member(member);
         }
     }

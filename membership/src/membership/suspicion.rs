@@ -25,6 +25,9 @@ const HEARD_SLACK: Duration = Duration::from_millis(20);
 /// Minimum time between two messages that send a member this node's record of it.
 const NOTIFY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Number of peers that this node asks for a late refutation. One of them may have missed it, too.
+const WITNESSES: usize = 3;
+
 /// When this node last heard from the members, and which of them did not answer.
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
@@ -164,6 +167,32 @@ impl Suspicions {
 fn notify_suspect(node: NodeId, context: &mut Context) {
     if let Some(member) = context.known(node).filter(|member| member.state() == State::Suspect) {
         context.notify_member(member);
+    }
+}
+
+/// Gives a member this much time to refute a suspicion that no probe has started.
+pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mut Context) {
+    let (identity, incarnation) = (member.id().clone(), member.incarnation());
+    context.set_alarm(wait / 2, Alarm::RefutationLate { identity: identity.clone(), incarnation });
+    context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
+}
+
+/// Asks some peers about a member that is still suspected. Gossip repeats a refutation only a few times, so it may have
+/// reached all nodes except this one. A peer that knows the refutation answers with it, and any other notifies the member.
+pub(super) fn ask_for_refutation(
+    identity: Identity,
+    incarnation: Incarnation,
+    peers: impl Iterator<Item = NodeId>,
+    context: &mut Context,
+) {
+    let (node, member) = (identity.node_id(), SwimMember::new(identity, incarnation, State::Suspect));
+    if context.known(node).as_ref() != Some(&member) {
+        return;
+    }
+    let mut peers: Vec<NodeId> = peers.filter(|peer| *peer != node).collect();
+    context.rng.shuffle(&mut peers);
+    for peer in peers.into_iter().take(WITNESSES) {
+        context.send(peer, &Message::Forward { member: member.clone() });
     }
 }
 

@@ -2,6 +2,7 @@
 //! requests the whole list from a peer, and all members regularly compare their lists. The comparison also
 //! finds members that a healed partition had separated.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use foca::State;
@@ -9,6 +10,7 @@ use gritmesh_runtime::NodeId;
 
 use super::alarm::Alarm;
 use super::context::Context;
+use super::suspicion::await_refutation;
 use crate::health::growth;
 use crate::identity::Identity;
 use crate::message::{LISTED_MAX, Member as SwimMember, Message, is_active};
@@ -108,10 +110,10 @@ impl ListExchange {
         }
         context.swim.apply(alive, false);
         let wait = context.options.suspicion.mul_f64(growth(context.swim.active_others() + 1));
-        for member in &accused {
-            let (identity, incarnation) = (member.id().clone(), member.incarnation());
-            context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
-        }
+        // A faulty peer may list a member many times, and each wait ends with messages.
+        let distinct: BTreeMap<NodeId, &SwimMember> =
+            accused.iter().map(|it| (it.id().node_id(), it)).collect();
+        distinct.into_values().for_each(|member| await_refutation(member, wait, context));
         context.swim.apply(accused, true);
         context.swim.apply(never_met, true);
         for member in wrongly_down.into_iter().take(context.options.limits.called_in_a_row) {

@@ -10,6 +10,7 @@ use gritmesh_runtime::{Incarnation, Instant, NodeId};
 
 use super::alarm::Alarm;
 use super::context::Context;
+use super::suspicion::await_refutation;
 use crate::event::{Effect, Fatal};
 use crate::health::growth;
 use crate::identity::Identity;
@@ -171,9 +172,10 @@ pub(super) fn suspect_unverified(
     // The time depends on the number of connected peers, not of all members. Otherwise many invented members
     // would extend the time until they are declared down.
     let wait = context.options.suspicion.mul_f64(growth(connected + 1));
-    let (identity, incarnation) = (member.id().clone(), member.incarnation());
-    context.swim.apply([SwimMember::new(identity.clone(), incarnation, foca::State::Suspect)], true);
-    context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
+    context
+        .swim
+        .apply([SwimMember::new(member.id().clone(), member.incarnation(), foca::State::Suspect)], true);
+    await_refutation(&member, wait, context);
 }
 
 /// Handles a member's report about itself.
