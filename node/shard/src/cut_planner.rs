@@ -217,21 +217,22 @@ impl CutPlanner {
     }
 }
 
-/// Whether the history of an actor should be cut now. A cut waits until the history exceeds its limits by
-/// some margin, so that it deletes many steps at once. The history of a deleted actor is always cut, and so is one with
-/// objects that earlier cuts have left.
+/// The time from which the history of an actor should be cut, in milliseconds since 1970. It is 0 if a cut is due
+/// at any time, and `None` if no cut becomes due without further steps.
+///
+/// A cut waits until the history exceeds its limits by some margin, so that it deletes many steps at once. The history
+/// of a deleted actor is always cut, and so is one with objects that earlier cuts have left.
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub fn is_cut_due(
+pub fn cut_due_unix_ms(
     reads: &dyn Reads,
     actor: &ActorKey,
     head: &HeadRow,
     kept: &KeptHistory,
-    now_unix_ms: u64,
-) -> Result<bool, StateError> {
+) -> Result<Option<u64>, StateError> {
     if head.deleted > 0 || head.remainder.is_some() {
-        return Ok(true);
+        return Ok(Some(0));
     }
     let late = KeptHistory {
         steps: kept.steps.map(|steps| steps.saturating_add(steps / 4)),
@@ -239,10 +240,10 @@ pub fn is_cut_due(
     };
     // If the age of steps is not limited, the head alone shows whether there are too many.
     if late.age.is_none() && late.steps.is_none_or(|steps| head.steps() <= steps) {
-        return Ok(false);
+        return Ok(None);
     }
     let oldest = steps_from(reads, actor, head.oldest(), 1)?;
-    Ok(oldest.first().is_some_and(|step| may_go(step, head, &late, now_unix_ms)))
+    Ok(oldest.first().and_then(|step| expiry_unix_ms(step, head, &late)))
 }
 
 /// The number of steps that may be cut, and their approximate size in bytes.
@@ -284,11 +285,17 @@ fn steps_from(
 }
 
 fn may_go(step: &IndexedStep, head: &HeadRow, kept: &KeptHistory, now_unix_ms: u64) -> bool {
-    let newer = head.number.saturating_sub(step.number);
-    let ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-    let is_beyond = kept.steps.is_some_and(|steps| newer >= steps);
-    let is_old = kept.age.is_some_and(|age| step.time_unix_ms.saturating_add(ms(age)) < now_unix_ms);
-    newer > 0 && (is_beyond || is_old || step.number < head.deleted)
+    expiry_unix_ms(step, head, kept).is_some_and(|expiry| expiry <= now_unix_ms)
+}
+
+/// The time from which a step may be cut; 0 if its age does not matter. `None` if it must stay at any age.
+fn expiry_unix_ms(step: &IndexedStep, head: &HeadRow, kept: &KeptHistory) -> Option<u64> {
+    let newer = head.number.checked_sub(step.number).filter(|newer| *newer > 0)?;
+    if kept.steps.is_some_and(|steps| newer >= steps) || step.number < head.deleted {
+        return Some(0);
+    }
+    let age_ms = u64::try_from(kept.age?.as_millis()).ok()?;
+    step.time_unix_ms.checked_add(age_ms)?.checked_add(1)
 }
 
 /// The number of steps that one command can delete, at least one and at most `most`.

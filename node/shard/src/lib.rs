@@ -71,7 +71,7 @@ pub use command::{
     COMMANDS_BYTES_MAX, COMMANDS_MAX, Command, Commands, CutCommand, DeadLetterEntry, EXPIRED_RECORDS_MAX,
     LOCATED_MAX, LooseEntry, OutboxEntry, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
 };
-pub use cut_planner::{CutLimits, CutPlanner, PlannedCut, excess_history, is_cut_due};
+pub use cut_planner::{CutLimits, CutPlanner, PlannedCut, cut_due_unix_ms, excess_history};
 pub use dead_letter::{StoredDeadLetter, date_letter};
 pub use delivery::{
     Delivery, DeliveryCounters, DeliveryEffect, DeliveryLimits, OutboxLimits, PairName, PendingMessage,

@@ -15,13 +15,14 @@
 //! host a type, the actors of that type keep their steps, because only the type says how many they need.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::channel::oneshot;
 use gritmesh_actor::{KeptHistory, OnCommit};
 use gritmesh_runtime::{ActorAddress, Reads, ShardId};
 use gritmesh_shard::{
-    ActorKey, CutLimits, CutPlanner, HeadRow, PlannedCut, Proposer, StateError, excess_history, head,
-    is_cut_due,
+    ActorKey, CutLimits, CutPlanner, HeadRow, PlannedCut, Proposer, StateError, cut_due_unix_ms,
+    excess_history, head,
 };
 
 use super::stored::Heads;
@@ -33,6 +34,10 @@ use crate::watcher::Mark;
 
 /// While the disk is full, a cut must delete at least this many times as many bytes as it writes.
 const WORTH: u64 = 8;
+
+/// The age of a history is read this many times within the age that its type keeps. If that age is long, it is read once
+/// in this many looks.
+const AGE_READS: u32 = 64;
 
 /// Starts the task that checks all histories again and again. It ends with the node.
 pub(super) fn start(node: &Arc<Node>) {
@@ -65,11 +70,16 @@ struct Round {
     /// The numbers of histories, steps and bytes that this round would have cut without the setting
     /// `history.dry_run`.
     excess: (u64, u64, u64),
+    /// When the previous round and this one began, by the wall clock.
+    begun_unix_ms: (u64, u64),
 }
 
 impl Round {
     /// Returns the next `limit` actors whose histories this round must check.
     fn next(&mut self, node: &Node, limit: usize) -> Vec<(ActorKey, ActorAddress)> {
+        if self.after.is_none() {
+            self.begun_unix_ms = (self.begun_unix_ms.1, node.now_unix_ms());
+        }
         let query = StoredQuery { after: self.after.take(), ..StoredQuery::default() };
         let histories = Heads::after(node, &query).take(limit).map(|(actor, address, _)| (actor, address));
         let histories: Vec<_> = histories.collect();
@@ -87,7 +97,13 @@ impl Round {
     }
 
     fn try_look(&mut self, node: &Node, actor: &ActorKey, address: &ActorAddress) -> Result<(), StateError> {
-        let Some((head, mut kept)) = due(node, actor, address)? else { return Ok(()) };
+        let mut kept = kept_history(node, address);
+        // A dry run reports its counts after each round, so each round must count everything.
+        let look_every = node.options.limits.cut.look_every;
+        let age = kept.age.filter(|age| node.options.history_dry_run || self.reads_age(*age, look_every));
+        let Some((head, due_unix_ms)) = due(node, actor, address, &KeptHistory { age, ..kept })? else {
+            return Ok(());
+        };
         let wall_ms = node.now_unix_ms();
         if node.options.history_dry_run && head.deleted == 0 {
             let (steps, bytes) = excess_history(&*node.environment.disk, actor, &head, &kept, wall_ms)?;
@@ -100,9 +116,17 @@ impl Round {
             kept = KeptHistory::FOREVER;
         }
         if let Some(shard) = node.cluster.shard_of(actor.token()) {
-            node.machines.tell_shard(shard, ShardEvent::BeginCut { actor: actor.clone(), kept, wall_ms });
+            let actor = actor.clone();
+            node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, kept, due_unix_ms, wall_ms });
         }
         Ok(())
+    }
+
+    /// Whether this round reads how old the histories are that keep steps for `age`. Each read is a search in the
+    /// largest table, and a node with few actors begins a round every second.
+    fn reads_age(&self, age: Duration, look_every: Duration) -> bool {
+        let period_ms = (age / AGE_READS).min(look_every * AGE_READS).as_millis().max(1) as u64;
+        self.begun_unix_ms.0 / period_ms != self.begun_unix_ms.1 / period_ms
     }
 
     /// After the last history, logs how much would have been cut.
@@ -117,17 +141,18 @@ impl Round {
     }
 }
 
-/// If steps of the actor's history should be cut now, returns the head of the history, and how much of it the
-/// actor keeps.
+/// If steps of the actor's history should be cut now by the wall clock, returns the head of the history, and the time
+/// since which the cut is due.
 fn due(
     node: &Node,
     actor: &ActorKey,
     address: &ActorAddress,
-) -> Result<Option<(HeadRow, KeptHistory)>, StateError> {
+    kept: &KeptHistory,
+) -> Result<Option<(HeadRow, u64)>, StateError> {
     let disk = &*node.environment.disk;
     let Some(head) = head(disk, address)? else { return Ok(None) };
-    let kept = kept_history(node, address).unwrap_or(KeptHistory::FOREVER);
-    Ok(is_cut_due(disk, actor, &head, &kept, node.now_unix_ms())?.then_some((head, kept)))
+    let due = cut_due_unix_ms(disk, actor, &head, kept)?.filter(|due| *due <= node.now_unix_ms());
+    Ok(due.map(|due| (head, due)))
 }
 
 /// The number of steps that would be cut from a history now, and their approximate size in bytes.
@@ -136,20 +161,17 @@ pub(super) fn excess(
     actor: &ActorKey,
     address: &ActorAddress,
 ) -> Result<(u64, u64), StateError> {
-    match due(node, actor, address)? {
-        Some((head, kept)) => {
-            excess_history(&*node.environment.disk, actor, &head, &kept, node.now_unix_ms())
-        }
-        None => Ok((0, 0)),
-    }
+    let kept = kept_history(node, address);
+    let Some((head, _)) = due(node, actor, address, &kept)? else { return Ok((0, 0)) };
+    excess_history(&*node.environment.disk, actor, &head, &kept, node.now_unix_ms())
 }
 
-/// How much of its history an actor keeps. `None` if this node does not know its type.
-fn kept_history(node: &Node, address: &ActorAddress) -> Option<KeptHistory> {
-    let of_type = node.hosting.type_of(address)?;
+/// How much of its history an actor keeps. It keeps all of it if this node does not know its type.
+fn kept_history(node: &Node, address: &ActorAddress) -> KeptHistory {
+    let Some(of_type) = node.hosting.type_of(address) else { return KeptHistory::FOREVER };
     let kept = of_type.info().options.history.unwrap_or(node.options.history);
     let most = node.options.limits.cut.steps_kept;
-    Some(KeptHistory { steps: Some(kept.steps.map_or(most, |steps| steps.min(most))), ..kept })
+    KeptHistory { steps: Some(kept.steps.map_or(most, |steps| steps.min(most))), ..kept }
 }
 
 /// Plans the next cut of a history and waits until it is committed. `now_unix_ms` is the time of the clock that
@@ -199,7 +221,7 @@ pub(super) async fn cut(
         counts::reach(&node, Some(shard), Mark::CutsHistory);
         if has_more {
             let wall_ms = node.now_unix_ms();
-            node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, kept, wall_ms });
+            node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, kept, due_unix_ms: 0, wall_ms });
         }
     }
 }
@@ -219,4 +241,22 @@ async fn plan(
         yield_once().await;
     }
     planner.finish(snapshot).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ages_are_read_once_in_each_period() {
+        let rounds_that_read = |age: Duration| {
+            let round = |second: u64| Round {
+                begun_unix_ms: (second * 1_000, second * 1_000 + 1_000),
+                ..Round::default()
+            };
+            (0..640).filter(|second| round(*second).reads_age(age, Duration::from_secs(1))).count()
+        };
+        let ages = [0, 60, 640, u64::MAX].map(Duration::from_secs);
+        assert_eq!(ages.map(rounds_that_read), [640, 640, 64, 10]);
+    }
 }

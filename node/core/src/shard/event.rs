@@ -48,8 +48,9 @@ pub(crate) enum ShardEvent {
     GivenUp { message: Arc<PendingReminder>, letter: Command },
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
-    /// A part of an actor's history may be deleted. `wall_ms` is the time of the wall clock.
-    BeginCut { actor: ActorKey, kept: KeptHistory, wall_ms: u64 },
+    /// A part of an actor's history may be deleted once the shard's clock shows `due_unix_ms`. `wall_ms` is the time of
+    /// the wall clock.
+    BeginCut { actor: ActorKey, kept: KeptHistory, due_unix_ms: u64, wall_ms: u64 },
     /// The next cut of an actor's history is planned. `None` if nothing is to be deleted.
     CutPlanned { actor: ActorKey, cut: Option<(Box<CutCommand>, OnCommit)> },
 }
@@ -119,7 +120,9 @@ impl ShardEvent {
                     outputs.handle_not_due(&reminder, context);
                 }
             }
-            Self::BeginCut { actor, kept, wall_ms } => begin_cut(shard, actor, kept, wall_ms, context),
+            Self::BeginCut { actor, kept, due_unix_ms, wall_ms } => {
+                begin_cut(shard, actor, kept, due_unix_ms, wall_ms, context);
+            }
             Self::CutPlanned { actor, cut } => cut_planned(shard, &actor, cut, context),
         }
         Ok(())
@@ -155,15 +158,27 @@ fn fired(
     }
 }
 
-/// Requests a plan for the next cut of an actor's history.
-fn begin_cut(shard: &mut Shard, actor: ActorKey, kept: KeptHistory, wall_ms: u64, context: &mut Context<'_>) {
+/// Requests a plan for the next cut of an actor's history, if the cut is due by the shard's clock. This clock may be
+/// days behind the wall clock, and each plan would find nothing during that time.
+fn begin_cut(
+    shard: &mut Shard,
+    actor: ActorKey,
+    kept: KeptHistory,
+    due_unix_ms: u64,
+    wall_ms: u64,
+    context: &mut Context<'_>,
+) {
+    let Some(time) = shard.time.at(context.now, shard.id, wall_ms, &*context.shared.options.disk) else {
+        return;
+    };
     // If the wall clock may be wrong, no step is deleted because of its age.
-    let time = shard.time.at(context.now, shard.id, wall_ms, &*context.shared.options.disk);
     let kept = KeptHistory { age: kept.age.filter(|_| !shard.time.is_doubted(context.now)), ..kept };
-    if let (Some(time), Some(outputs)) = (time, &mut shard.outputs)
+    let now_unix_ms = time.min(wall_ms);
+    let is_due = due_unix_ms == 0 || (kept.age.is_some() && due_unix_ms <= now_unix_ms);
+    if is_due
+        && let Some(outputs) = &mut shard.outputs
         && outputs.cuts().begin(&actor)
     {
-        let now_unix_ms = time.min(wall_ms);
         let task = BulkTask::PlanCut { shard: shard.id, actor, kept, now_unix_ms };
         context.out.push(Run::Bulk(Box::new(task)));
     }

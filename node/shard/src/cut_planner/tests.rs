@@ -223,11 +223,14 @@ fn all_steps_before_a_deletion_go_whatever_the_actor_keeps() {
     assert_eq!(shard.open("account/alice").load(), None, "the next call begins with nothing");
     write(&mut shard, &[4, 5]);
     let head = |shard: &Shard| read_head(&alice(), &*shard.replica.tables).unwrap().unwrap();
-    assert!(is_cut_due(&*shard.replica.tables, &alice(), &head(&shard), &KeptHistory::FOREVER, 0).unwrap());
+    let due = |shard: &Shard| {
+        cut_due_unix_ms(&*shard.replica.tables, &alice(), &head(shard), &KeptHistory::FOREVER)
+    };
+    assert_eq!(due(&shard).unwrap(), Some(0));
     shard.cut(u64::MAX, &LIMITS);
     let horizon = head(&shard).horizon.unwrap();
     assert_eq!((horizon.number, horizon.reason, head(&shard).deleted), (4, CutReason::Deletion, 0));
-    assert!(!is_cut_due(&*shard.replica.tables, &alice(), &head(&shard), &KeptHistory::FOREVER, 0).unwrap());
+    assert_eq!(due(&shard).unwrap(), None);
     assert_eq!(shard.open("account/alice").load().as_deref(), Some(&[5; 3_000][..]));
     verify_rows(&shard.replica.tables, &alice());
 }
@@ -336,7 +339,7 @@ fn a_cut_waits_until_it_deletes_many_steps() {
         let head = read_head(&alice(), tables).unwrap().unwrap();
         let (excess, bytes) = excess_history(tables, &alice(), &head, &kept, 1_000).unwrap();
         assert_eq!(bytes > 0, excess > 0);
-        (is_cut_due(tables, &alice(), &head, &kept, 1_000).unwrap(), excess)
+        (cut_due_unix_ms(tables, &alice(), &head, &kept).unwrap() == Some(0), excess)
     };
     write(&mut shard, &[1; 10]);
     assert_eq!(

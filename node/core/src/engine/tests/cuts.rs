@@ -23,7 +23,7 @@ fn write(world: &mut World, writer: &mut ActorWriter, states: std::ops::Range<u8
 /// Cuts the history to the two newest steps.
 fn cut(world: &mut World, writer: &ActorWriter) {
     let (actor, kept) = (ActorKey::of(&writer.address), KeptHistory { steps: Some(2), age: None });
-    let cut = Event::Shard(ZERO, ShardEvent::BeginCut { actor, kept, wall_ms: 1_000 });
+    let cut = Event::Shard(ZERO, ShardEvent::BeginCut { actor, kept, due_unix_ms: 0, wall_ms: 1_000 });
     world.feed(0, [cut]);
     world.advance_ms(700);
 }
@@ -63,11 +63,32 @@ fn a_wall_clock_that_is_wrong_at_first_makes_no_steps_old() {
     // not.
     for (wall_ms, passed) in [(1_000 + 100 * HOUR.as_millis() as u64, 2 * HOUR), (1_000, HOUR)] {
         let (actor, kept) = (ActorKey::of(&writer.address), KeptHistory { steps: None, age: Some(HOUR) });
-        world.feed(0, [Event::Shard(ZERO, ShardEvent::BeginCut { actor, kept, wall_ms })]);
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::BeginCut { actor, kept, due_unix_ms: 0, wall_ms })]);
         world.advance_ms(700);
         assert_eq!(verify_actor(&world.sites[0].disk, &writer.address, u64::MAX).unwrap().steps, 5);
         world.now += passed;
     }
+}
+
+#[test]
+fn a_cut_begins_only_when_it_is_due_by_the_shards_clock() {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+    let mut world = World::alone(1);
+    let mut writer = world.writer(0, "alice");
+    write(&mut world, &mut writer, 0..5);
+    let kept = KeptHistory { steps: Some(5), age: Some(Duration::from_millis(DAY_MS)) };
+    let steps_after = |world: &mut World, kept, due_unix_ms, wall_ms| {
+        let actor = ActorKey::of(&writer.address);
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::BeginCut { actor, kept, due_unix_ms, wall_ms })]);
+        world.advance_ms(700);
+        verify_actor(&world.sites[0].disk, &writer.address, u64::MAX).unwrap().steps
+    };
+    assert_eq!(steps_after(&mut world, kept, 0, 1_000), 5, "this starts the shard's clock");
+    world.now += Duration::from_secs(2 * 60 * 60);
+    // Any plan deletes steps now, so the steps show whether a plan was made.
+    let kept = KeptHistory { steps: Some(2), ..kept };
+    assert_eq!(steps_after(&mut world, kept, DAY_MS, 9 * DAY_MS), 5, "only the wall clock is that far");
+    assert_eq!(steps_after(&mut world, kept, DAY_MS / 24, 9 * DAY_MS), 2);
 }
 
 #[test]
