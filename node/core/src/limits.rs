@@ -207,8 +207,9 @@ limits! {
         /// The maximum number of calls for which a node remembers which build can run them. For any other call,
         /// it asks the other nodes again.
         answers: usize = 64, small ["0", "1"];
-        /// The pause before a call that waits for a node with another build is routed again.
-        again: Duration = Duration::from_millis(50), small ["1ms"];
+        /// The pause before a call that waits for a node with another build is routed again. It does not grow, so
+        /// with a much shorter one, a hundred waiting calls keep a node busy.
+        again: Duration = Duration::from_millis(50), small ["10ms"];
         /// The maximum number of nodes without a replica of a shard that its leader asks whether their build
         /// can run a call. The leader asks them after the replicas. It first asks one node of each build, and
         /// then a second one, because the first may be about to stop.

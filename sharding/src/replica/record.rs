@@ -198,6 +198,11 @@ impl Stored {
     pub fn config(&self) -> &Config {
         &self.config
     }
+
+    /// Whether the log has a change of the configuration that is not applied yet. It may still be committed.
+    pub fn has_unapplied_change(&self) -> bool {
+        self.entries.iter().any(|entry| entry.index > self.applied.0 && LogEntry::content(entry).0)
+    }
 }
 
 /// Reads the records of one shard.

@@ -412,6 +412,13 @@ fn a_node_that_is_added_again_immediately_answers_only_for_its_new_replica() {
     assert_eq!(play(11_501_700_501_472_331_860), Ok(()));
 }
 
+/// With this seed the check of new voters once had a bug: it took the first entry of a new leader for the promotion,
+/// which lay 800 entries before it.
+#[test]
+fn a_promotion_is_committed_by_the_next_leader() {
+    assert_eq!(play(16_205_260_212_244_443_733), Ok(()));
+}
+
 /// A replica that learns of its removal from another one also learns which entry proves it. So it can pass
 /// this entry on to a candidate, even if the other replica has lost its records since.
 #[test]

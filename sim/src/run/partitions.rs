@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use gritmesh_runtime::{NodeId, ShardId};
-use gritmesh_sharding::{Config, MemberRole, SnapshotMeta};
+use gritmesh_sharding::{Config, MemberRole, SnapshotMeta, Stored, WholeCommands};
 
 use crate::cluster::Sim;
+use crate::faults::Intervention;
 use crate::history::{Cut, History};
 use crate::world::{NodeIndex, Partition};
 
@@ -86,6 +87,32 @@ pub(super) fn have_voters(sim: &Sim, wanted: usize, shards: impl Iterator<Item =
     };
     let mut shards = shards.peekable();
     shards.peek().is_some() && shards.all(has_them)
+}
+
+/// Whether a fault would damage a disk while some shard cannot survive that.
+pub(super) fn endangers_majority(sim: &Sim, fault: &Intervention, voters: &Voters) -> bool {
+    let shards = || voters.keys().copied();
+    match fault {
+        Intervention::FlipBits { per_million: 1.., .. } | Intervention::Rot { .. } => {
+            !have_three_voters(sim, shards())
+        }
+        Intervention::ReplaceDisk(_) => {
+            !have_three_voters(sim, shards()) || are_voters_changing(sim, shards())
+        }
+        _ => false,
+    }
+}
+
+/// Whether the log of some replica has a change of its voters that is not applied yet. It may remove one of three
+/// voters, and the other two would not survive the loss of a disk.
+fn are_voters_changing(sim: &Sim, mut shards: impl Iterator<Item = u32>) -> bool {
+    shards.any(|shard| {
+        (0..sim.len()).any(|node| {
+            let stored =
+                Stored::read(&*sim.world().disk_contents(NodeIndex(node)), ShardId(shard), &WholeCommands);
+            stored.is_ok_and(|stored| stored.is_some_and(|stored| stored.has_unapplied_change()))
+        })
+    })
 }
 
 /// Whether no shard still has a replica on a disk that was replaced. A node with a new disk has a new identity.

@@ -192,13 +192,7 @@ impl<'a> Phases<'a> {
                 partitions::begin(&mut self.history.lock(), self.sim, partition, shards);
             }
             Intervention::Heal => partitions::end(&mut self.history.lock(), self.sim),
-            Intervention::FlipBits { per_million: 1.., .. }
-            | Intervention::Rot { .. }
-            | Intervention::ReplaceDisk(_)
-                if !partitions::have_three_voters(self.sim, self.voters.keys().copied()) =>
-            {
-                return;
-            }
+            _ if partitions::endangers_majority(self.sim, intervention, &self.voters) => return,
             Intervention::ReplaceDisk(_) => self.history.lock().disk_is_replaced = true,
             Intervention::FlipBits { node, per_million: 1.. } => {
                 self.flipped.insert(*node);

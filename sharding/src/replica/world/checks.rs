@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use gritmesh_runtime::NodeId;
+use raft::GetEntriesContext;
+use raft::prelude::EntryType;
 
 use super::{State, World, node, number_of};
 use crate::replica::message::{Body, Message};
@@ -115,11 +117,10 @@ impl World {
     }
 
     /// Checks that a new voter has nearly all entries that its leader had when it proposed the promotion.
-    /// Otherwise the shard would stall if another voter failed. `change` is the index of the proposal.
-    pub(super) fn check_new_voters(&mut self, at: usize, config: &Config, change: u64) {
-        if !self.nodes[at].replica.as_ref().is_some_and(|replica| replica.consensus.leads()) {
-            return;
-        }
+    /// Otherwise the shard would stall if another voter failed.
+    pub(super) fn check_new_voters(&mut self, at: usize, config: &Config) {
+        let leader = self.nodes[at].replica.as_ref().filter(|replica| replica.consensus.leads());
+        let Some(change) = leader.and_then(last_applied_change) else { return };
         // The leader may have proposed more entries since it checked the new voter.
         let enough = change.saturating_sub(self.plan.limits.caught_up_entries + 10 * self.plan.burst + 30);
         for member in config.members.iter().filter(|member| member.role == MemberRole::Entering) {
@@ -181,4 +182,12 @@ impl World {
             }
         }
     }
+}
+
+/// The index of the last change of the configuration that a replica has applied, if its log still has it.
+fn last_applied_change(replica: &Replica) -> Option<u64> {
+    let (log, applied) = (&replica.consensus.raft().raft_log, replica.status().applied);
+    let entries = log.entries(log.first_index(), None, GetEntriesContext::empty(false)).ok()?;
+    let changes = entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2);
+    changes.map(|entry| entry.index).rfind(|index| *index <= applied)
 }

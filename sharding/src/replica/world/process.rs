@@ -1,8 +1,6 @@
 //! The behaviour of a simulated node: it receives messages, writes batches, performs its replica's actions,
 //! crashes and restarts.
 
-use std::collections::BTreeSet;
-
 use gritmesh_runtime::{Change, NodeId};
 use gritmesh_testkit::MemoryDisk;
 
@@ -189,11 +187,7 @@ impl World {
                 self.maybe_crash_while_voting(at);
             }
             if let Some(config) = &progress.config {
-                // The configuration change is the last applied entry that is not a command.
-                let commands: BTreeSet<u64> = progress.committed.iter().map(|entry| entry.index).collect();
-                let applied = self.nodes[at].replica.as_ref().map_or(0, |replica| replica.status().applied);
-                let change = (0..=applied).rev().find(|index| !commands.contains(index)).unwrap_or(0);
-                self.check_new_voters(at, config, change);
+                self.check_new_voters(at, config);
                 let life = self.nodes[at].life;
                 self.maybe_fail_while_reconfiguring(at, config);
                 if self.nodes[at].life != life {
