@@ -8,6 +8,7 @@ use futures::FutureExt;
 use gritmesh_core::{Catalog, CopyRate, LargeObjectError, LargeObjects, Node, NodeOptions, ObjectId};
 use gritmesh_runtime::Table;
 use gritmesh_sim::{NodeIndex, Sim};
+use gritmesh_store::{Blob, BlobBody, LEAF_BYTES};
 
 use crate::refusals::total;
 
@@ -220,6 +221,40 @@ fn a_tenant_stores_no_more_than_its_limit() {
     cluster.0.advance(Duration::from_secs(90));
     cluster.settles(0);
     assert!(cluster.try_store(2, 3).is_ok(), "the other objects have expired");
+}
+
+#[test]
+fn an_object_whose_index_lies_is_not_completed() {
+    let mut cluster = Cluster::start(19, 3, NodeOptions::default());
+    let objects = cluster.objects(0);
+    let (full, short) = (Blob::of_data(vec![1; LEAF_BYTES]), Blob::of_data(vec![2; 9]));
+    let index = |rest: u64, pieces: [&Blob; 2]| {
+        let (length, pieces) = (LEAF_BYTES as u64 + rest, pieces.map(Blob::id).into());
+        Blob { headers: Vec::new(), body: BlobBody::Index { level: 1, length, pieces } }
+    };
+    let right = index(9, [&full, &short]);
+    let mut complete = |root: &Blob| {
+        let completed = cluster.0.block_on(async {
+            let upload = objects.new_upload();
+            let mut sent = objects.upload_pieces(upload)?;
+            for piece in [&full, &short, &right, root] {
+                sent.push(piece.encode().to_vec()).await?;
+            }
+            sent.finish().await?;
+            objects.complete(upload, root.id()).await
+        });
+        completed.unwrap().map(|stored| stored.bytes)
+    };
+    let wrong = [
+        ("the last leaf is longer", index(1, [&full, &short])),
+        ("the first leaf is shorter", index(9, [&short, &short])),
+        ("a leaf is an index", index(9, [&right, &short])),
+        ("it has headers", Blob { headers: vec![("a".into(), "b".into())], ..right.clone() }),
+    ];
+    for (why, root) in &wrong {
+        assert!(matches!(complete(root), Err(LargeObjectError::Invalid(_))), "{why}");
+    }
+    assert_eq!(complete(&right), Ok(LEAF_BYTES as u64 + 9));
 }
 
 #[test]

@@ -16,7 +16,7 @@ mod upload;
 mod verification;
 
 use gritmesh_store::exchange::UploadId;
-use gritmesh_store::{Blob, GritError, ObjectId};
+use gritmesh_store::{Blob, GritError, ObjectError, ObjectId};
 
 pub(super) use attachments::{detach, of_actor};
 pub use download::Download;
@@ -98,18 +98,29 @@ impl LargeObjects {
     /// Adds an object to the catalog after all its pieces have been stored.
     ///
     /// # Errors
-    /// If a piece is not stored, the upload began too long ago, the tenant has no room for the object, the catalog does
-    /// not answer, or too many uploads and downloads run on this node.
+    /// If a piece is not stored or does not fit its index, the object has headers, the upload began too long ago, the
+    /// tenant has no room for the object, the catalog does not answer, or too many uploads and downloads run on this node.
     pub async fn complete(&self, upload: UploadId, id: ObjectId) -> Result<StoredObject, LargeObjectError> {
         self.check_time(upload)?;
         let _transfer = self.node.transfers.begin(self.limits().transfers)?;
         let root = self.read(id).finish().await?;
-        let length = Blob::view(&root).map_err(|error| GritError::Object { id, error })?.length();
+        let invalid = |error| GritError::Object { id, error };
+        let blob = Blob::view(&root).map_err(invalid)?;
+        // No download returns headers. They would only give the same content a second id.
+        if blob.headers().next().is_some() {
+            return Err(invalid(ObjectError::Invalid { what: "the header list of a large object" }).into());
+        }
+        let length = blob.length();
+        // A few small indexes can describe terabytes, so the limit is checked before any of them is read.
+        let is_new = self.list(id.to_string(), None, 1).await?.is_empty();
+        if is_new {
+            self.check_room(length).await?;
+        }
         // The client may have stored several objects with one upload, or this object may have existed before.
         // The catalog keeps the pieces of only one upload for each object. So a new upload claims the pieces
         // for this object alone.
         let own = self.new_upload();
-        claim_all(self, own, id).await?;
+        claim_all(self, own, id, is_new).await?;
         self.add(own, StoredObject { id, bytes: length }).await
     }
 

@@ -113,10 +113,16 @@ pub(super) fn path_of(object: &str, end: &str) -> String {
 
 /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
 pub(super) fn patiently<T>(request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
-    let deadline = Instant::now() + RETRY_TIME_MAX;
+    // The time counts from the first failure, because a request about a whole object may itself take longer.
+    let mut failed = None;
     loop {
         match request() {
-            Err(error) if error.is_retryable() && Instant::now() < deadline => thread::sleep(RETRY_PAUSE),
+            Err(error)
+                if error.is_retryable()
+                    && failed.get_or_insert_with(Instant::now).elapsed() < RETRY_TIME_MAX =>
+            {
+                thread::sleep(RETRY_PAUSE);
+            }
             answered => return answered,
         }
     }

@@ -165,11 +165,13 @@ impl fmt::Debug for PieceUpload {
     }
 }
 
-/// Claims all pieces of an object for an upload. A majority of the holders must have each of them.
+/// Claims all pieces of an object for an upload. A majority of the holders must have each piece. If the object
+/// `is_new`, each piece must also be what its index says.
 pub(super) async fn claim_all(
     objects: &LargeObjects,
     upload: UploadId,
     id: ObjectId,
+    is_new: bool,
 ) -> Result<(), LargeObjectError> {
     claim_some(objects, upload, vec![id]).await?;
     let (mut next, mut seen) = (vec![BlobRange::new(id, 0, u64::MAX)], BTreeSet::new());
@@ -178,10 +180,26 @@ pub(super) async fn claim_all(
         let RangePart::Pieces(pieces) = range.read(&bytes)? else { continue };
         let ids: BTreeSet<ObjectId> = pieces.iter().map(BlobRange::id).collect();
         claim_some(objects, upload, ids.into_iter().collect()).await?;
+        let (leaves, indexes): (BTreeSet<_>, BTreeSet<_>) = pieces.into_iter().partition(BlobRange::is_leaf);
+        if is_new {
+            check_leaves(objects, leaves).await?;
+        }
         // An index that occurs again has the same pieces, which are already claimed.
-        next.extend(pieces.into_iter().filter(|piece| !piece.is_leaf() && seen.insert(piece.clone())));
+        next.extend(indexes.into_iter().filter(|index| seen.insert(index.clone())));
     }
     Ok(())
+}
+
+/// Reads leaves, a few at a time. The client has written their index, so it may state a wrong length, or name an index
+/// as a leaf. Nobody could read such an object to its end.
+async fn check_leaves(objects: &LargeObjects, leaves: BTreeSet<BlobRange>) -> Result<(), LargeObjectError> {
+    let (mut leaves, mut reads) = (leaves.into_iter(), VecDeque::new());
+    loop {
+        let room = objects.limits().window.max(1) - reads.len();
+        reads.extend(leaves.by_ref().take(room).map(|leaf| (objects.read(leaf.id()), leaf)));
+        let Some((read, leaf)) = reads.pop_front() else { return Ok(()) };
+        leaf.read(&read.finish().await?)?;
+    }
 }
 
 async fn claim_some(

@@ -246,4 +246,9 @@ async fn a_tenant_without_room_gets_the_limit_and_keeps_its_objects() {
     let unknown = "0a".repeat(32);
     assert_eq!(offer(&unknown, 6).problem(), (507, "quota_exceeded"));
     assert_eq!((offer(&unknown, 5).status, offer(&id, 6).status), (200, 200));
+
+    let path = format!("/v1/grit/pieces?upload={}", offer(&unknown, 5).value["upload"].as_str().unwrap());
+    assert_eq!(node.request("POST", &path, &[BYTES], b"").status, 200);
+    store(&node, b"world");
+    assert_eq!(node.request("POST", &path, &[BYTES], b"").problem(), (507, "quota_exceeded"));
 }
