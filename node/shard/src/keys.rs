@@ -175,9 +175,7 @@ pub fn object(token: Token, id: &ObjectId) -> Vec<u8> {
 
 /// The key of a step in the index of its actor's history. These keys sort after those of the token's packs.
 pub fn indexed_step(token: Token, number: u64) -> Vec<u8> {
-    let mut key = object(token, &ObjectId::from_bytes([u8::MAX; ID_BYTES]));
-    key.extend_from_slice(&number.to_be_bytes());
-    key
+    [&token.0.to_be_bytes()[..], &[u8::MAX; ID_BYTES], &number.to_be_bytes()].concat()
 }
 
 /// The key of an object that was in the pack of a step that was cut. These keys sort after those of the

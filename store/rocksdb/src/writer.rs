@@ -231,7 +231,7 @@ impl Committer<'_> {
     /// Writes a group at once. Returns the completions with their results.
     fn commit(&self, group: Vec<QueuedBatch>) -> Vec<(OnPersisted, Result<(), DiskError>)> {
         let mut room = self.space.measure();
-        let mut write = WriteBatch::default();
+        let mut write = WriteBatch::with_capacity_bytes(group.iter().map(|waiting| waiting.bytes).sum());
         let mut sync = false;
         let mut completions = Vec::with_capacity(group.len());
         for waiting in group {

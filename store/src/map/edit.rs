@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
-use std::sync::Arc;
 
 use crate::chunks;
 use crate::error::{GritError, ObjectError};
@@ -64,7 +63,7 @@ impl SortedMap<'_> {
             level_changes.push(Change { key, entry });
         }
         let root = self.rebuild(level_changes, &mut new)?;
-        Ok(Edited { root, new: new.into_objects(self.kind()) })
+        Ok(Edited { root, new: new.into_objects() })
     }
 
     /// Applies changes from the leaves up to the root.
@@ -81,6 +80,7 @@ impl SortedMap<'_> {
             }
             match &edited.added[..] {
                 [] => return Ok(None),
+                [only] if level == 0 => return Ok(Some(only.id)),
                 [only] => return self.lowest_root(only.id, new).map(Some),
                 _ => changes = edited.added.into_iter().map(Change::put_child).collect(),
             }
@@ -234,7 +234,7 @@ fn contains(children: &[ChildEntry], child: &ChildEntry) -> bool {
 /// The objects that the edit creates.
 #[derive(Debug, Default)]
 struct NewObjects {
-    nodes: BTreeMap<ObjectId, Arc<[u8]>>,
+    nodes: BTreeMap<ObjectId, Object>,
     blobs: BTreeMap<ObjectId, Object>,
 }
 
@@ -257,7 +257,7 @@ impl NewObjects {
     }
 
     fn node(&self, kind: MapKind, id: &ObjectId) -> Option<Node> {
-        let bytes = self.nodes.get(id)?;
+        let bytes = self.nodes.get(id)?.bytes();
         Some(Node::open(kind, *id, bytes.clone()).expect("a node that was just made can be opened"))
     }
 
@@ -268,9 +268,8 @@ impl NewObjects {
         }
     }
 
-    fn into_objects(self, kind: MapKind) -> Vec<Object> {
-        let nodes = self.nodes.into_values().map(|bytes| Object::new(kind.object_kind(), bytes));
-        self.blobs.into_values().chain(nodes).collect()
+    fn into_objects(self) -> Vec<Object> {
+        self.blobs.into_values().chain(self.nodes.into_values()).collect()
     }
 }
 
@@ -334,9 +333,9 @@ impl<'e> NodeWriter<'e> {
             0 => growing.slots.len() as u64,
             _ => growing.values().map(|value| read_numbered(value).0).sum(),
         };
-        let bytes = node::encode(self.level, &growing);
-        let id = ObjectId::of(self.kind.object_kind(), &bytes);
-        self.new.nodes.insert(id, bytes);
+        let node = Object::new(self.kind.object_kind(), node::encode(self.level, &growing));
+        let id = node.id();
+        self.new.nodes.insert(id, node);
         self.added.push(ChildEntry { last_key, id, count });
     }
 }

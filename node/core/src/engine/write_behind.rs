@@ -17,7 +17,11 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Change, Instant, ShardId, Table};
 
-type Rows = BTreeMap<(Table, Vec<u8>), Option<Arc<[u8]>>>;
+type Rows = BTreeMap<RowKey, Option<Arc<[u8]>>>;
+
+/// The table and the key of a row. The number between them repeats the first bytes of the key, so that most comparisons
+/// need not read the key from the heap. It does not change the order.
+type RowKey = (Table, u64, Vec<u8>);
 
 /// Delayed changes.
 #[derive(Default)]
@@ -49,8 +53,8 @@ impl WriteBehind {
     pub(super) fn add(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
-                Change::Put { table, key, value } => drop(self.rows.insert((table, key), Some(value))),
-                Change::Delete { table, key } => drop(self.rows.insert((table, key), None)),
+                Change::Put { table, key, value } => drop(self.rows.insert(row_key(table, key), Some(value))),
+                Change::Delete { table, key } => drop(self.rows.insert(row_key(table, key), None)),
                 Change::DeleteRange { table, from, to } => {
                     self.forget_rows(table, &from, &to);
                     self.ranges.push(Change::DeleteRange { table, from, to });
@@ -88,7 +92,7 @@ impl WriteBehind {
 
     fn forget_rows(&mut self, table: Table, from: &[u8], to: &[u8]) {
         if from < to {
-            let range = (table, from.to_vec())..(table, to.to_vec());
+            let range = row_key(table, from.to_vec())..row_key(table, to.to_vec());
             let keys: Vec<_> = self.rows.range(range).map(|(key, _)| key.clone()).collect();
             keys.iter().for_each(|key| drop(self.rows.remove(key)));
         }
@@ -111,8 +115,9 @@ impl WriteBehind {
     /// The delayed changes of one table, in the order in which they are written.
     pub(super) fn of_table(&self, table: Table) -> impl Iterator<Item = Change> + '_ {
         let ranges = self.ranges.iter().filter(move |range| range.table() == table).cloned();
-        let rows = self.rows.range((table, Vec::new())..).take_while(move |((of, _), _)| *of == table);
-        ranges.chain(rows.map(|((table, key), value)| change((*table, key.clone()), value.clone())))
+        let rows =
+            self.rows.range(row_key(table, Vec::new())..).take_while(move |((of, ..), _)| *of == table);
+        ranges.chain(rows.map(|(key, value)| change(key.clone(), value.clone())))
     }
 
     /// Takes all changes. Returns the last entry of each log whose changes are included.
@@ -126,8 +131,14 @@ impl WriteBehind {
     }
 }
 
+fn row_key(table: Table, key: Vec<u8>) -> RowKey {
+    let (mut first, length) = ([0; 8], key.len().min(8));
+    first[..length].copy_from_slice(&key[..length]);
+    (table, u64::from_be_bytes(first), key)
+}
+
 /// The change that gives a row its newest value.
-fn change((table, key): (Table, Vec<u8>), value: Option<Arc<[u8]>>) -> Change {
+fn change((table, _, key): RowKey, value: Option<Arc<[u8]>>) -> Change {
     match value {
         Some(value) => Change::Put { table, key, value },
         None => Change::Delete { table, key },
@@ -137,6 +148,12 @@ fn change((table, key): (Table, Vec<u8>), value: Option<Arc<[u8]>>) -> Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rows_have_the_order_of_their_keys() {
+        let keys: [&[u8]; 7] = [b"", b"\0", b"\0\0", b"\0\x01", b"abcdefgh", b"abcdefgh\0", b"b"];
+        assert!(keys.map(|key| row_key(Table::Head, key.to_vec())).is_sorted_by(|a, b| a < b));
+    }
 
     const NOW: Instant = Instant::ZERO;
     const PAUSE: Duration = Duration::from_millis(500);
