@@ -9,7 +9,7 @@ use gritmesh_sim::{
     parse_seed, run,
 };
 
-/// Checks that the runs of these seeds have no findings. Every test run covers 250 seeds, in two parts so
+/// Checks that the runs of these seeds have no findings. Every test run covers 100 seeds, in two parts so
 /// that two cores share them. `./run verify` covers a thousand.
 fn are_clean(seeds: std::ops::Range<u64>) {
     for seed in seeds {
@@ -19,13 +19,13 @@ fn are_clean(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn seeds_1_to_125_are_clean() {
-    are_clean(1..126);
+fn seeds_1_to_50_are_clean() {
+    are_clean(1..51);
 }
 
 #[test]
-fn seeds_126_to_250_are_clean() {
-    are_clean(126..251);
+fn seeds_51_to_100_are_clean() {
+    are_clean(51..101);
 }
 
 /// `gritmesh sim sweep` fails if a thousand seeds do not reach every mark. This test needs fewer seeds.
