@@ -57,6 +57,11 @@ impl Membership {
                 if !context.swim.receive(packet) {
                     context.counters.malformed += 1;
                 }
+                // A node that leaves is about to declare itself down.
+                let renewed = context.swim.shared().lock().evidence.renewed.take();
+                if let Some(renewed) = renewed.filter(|renewed| !renewed.is_leaving()) {
+                    context.swim.apply([SwimMember::alive(renewed)], true);
+                }
             }
             Message::Introduce { .. } => {}
             Message::Pull => self.send_list(from),

@@ -206,3 +206,21 @@ fn the_same_seed_gives_the_same_run() {
     };
     assert_eq!(run(), run());
 }
+
+#[test]
+fn two_nodes_that_change_at_the_same_time_learn_of_each_other() {
+    for seed in 0..10 {
+        let mut world = World::new(seed);
+        // In a large cluster, a node tells only some of the others.
+        world.options.limits.told = 0;
+        [1, 2].into_iter().for_each(|number| world.start(number, &[1, 2]));
+        world.advance(Duration::from_secs(10));
+        [1, 2].into_iter().for_each(|number| world.handle(World::id(number), Event::SetWeight(7)));
+        world.advance(millis(500));
+        for number in [1, 2] {
+            let members = world.node(number).machine.view().members.values();
+            let seen: Vec<_> = members.map(|member| (member.state, member.info.weight)).collect();
+            assert_eq!(seen, [(MemberState::Alive, 7); 2], "seed {seed}, node {number}");
+        }
+    }
+}

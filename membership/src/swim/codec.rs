@@ -130,7 +130,7 @@ impl SharedState {
             _ => {}
         }
         if !self.is_known_alive(&src, src_incarnation) {
-            self.compare_with_known(&src);
+            self.compare_with_known(&src, addressed_to_us);
             self.note(&Member::new(src.clone(), src_incarnation, foca::State::Alive))?;
         }
         Ok(Header { src, src_incarnation, dst, message })

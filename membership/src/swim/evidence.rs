@@ -58,6 +58,8 @@ pub(crate) struct Evidence {
     pub(crate) claims: Vec<Member>,
     /// Members that sent an older identity of themselves than the one that this node knows.
     pub(crate) contradicted: Vec<Identity>,
+    /// A member that sent a newer identity of itself in a packet that foca ignores.
+    pub(crate) renewed: Option<Identity>,
     /// Reports of later incarnations of this node, with the reporting peer.
     pub(crate) later_incarnations: Vec<(NodeId, Identity)>,
     /// The greatest number of renewals that a peer reported for this process.
@@ -162,13 +164,16 @@ impl SharedState {
         None
     }
 
-    /// Records a peer that sends an older identity of itself than the one that this node knows.
-    pub(super) fn compare_with_known(&mut self, speaker: &Identity) {
-        let known = self.known.get(&speaker.node_id());
-        if known.is_some_and(|known| known.id().win_addr_conflict(speaker))
-            && self.evidence.contradicted.len() < NOTED_MAX
-        {
+    /// Records a peer that sends another identity of itself than the one that this node knows.
+    ///
+    /// Foca learns a newer identity by itself, but only from packets that are addressed to this node's current one. So
+    /// if two nodes take new identities at the same time, each would ignore the other.
+    pub(super) fn compare_with_known(&mut self, speaker: &Identity, is_addressed_to_us: bool) {
+        let Some(known) = self.known.get(&speaker.node_id()).map(Member::id) else { return };
+        if known.win_addr_conflict(speaker) && self.evidence.contradicted.len() < NOTED_MAX {
             self.evidence.contradicted.push(speaker.clone());
+        } else if !is_addressed_to_us && speaker.win_addr_conflict(known) && self.may_be_of_itself(speaker) {
+            self.evidence.renewed = Some(speaker.clone());
         }
     }
 
