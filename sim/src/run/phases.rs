@@ -129,7 +129,10 @@ impl<'a> Phases<'a> {
         let begin = self.sim.now();
         self.aiming.lock().arm(begin);
         let end = begin + Duration::from_micros(plan.duration_micros);
-        let mut faults = plan.schedule.iter().peekable();
+        // If one of three nodes leaves during the update of another, the third has the only copy. Its disk may be bad.
+        let may_leave = self.sim.len() > 3 || !plan.classes.updates || !plan.classes.damages_data();
+        let is_allowed = |fault: &Intervention| may_leave || !matches!(fault, Intervention::Leave(_));
+        let mut faults = plan.schedule.iter().filter(|planned| is_allowed(&planned.intervention)).peekable();
         let (mut next_call, mut next_check) = (begin, begin + CHECK_EVERY);
         let call_every = CALL_EVERY * 100 / load_percent.max(1);
         while self.sim.now() < end {
