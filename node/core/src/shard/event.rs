@@ -172,7 +172,7 @@ fn begin_cut(
         return;
     };
     // If the wall clock may be wrong, no step is deleted because of its age.
-    let kept = KeptHistory { age: kept.age.filter(|_| !shard.time.is_doubted(context.now)), ..kept };
+    let kept = KeptHistory { age: kept.age.filter(|age| !shard.time.is_doubted(context.now, *age)), ..kept };
     let now_unix_ms = time.min(wall_ms);
     let is_due = due_unix_ms == 0 || (kept.age.is_some() && due_unix_ms <= now_unix_ms);
     if is_due

@@ -76,7 +76,7 @@ fn expired_letters(
     if !scan.is_due(now) {
         return Vec::new();
     }
-    if shard.time.is_doubted(now) {
+    if shard.time.is_doubted(now, Duration::MAX) {
         // The wall clock may be wrong, so no letter expires before the next round.
         scan.next_round_at = next_round_at;
         return Vec::new();

@@ -45,7 +45,7 @@ const NEAR_MS: u64 = 1_000;
 /// period by at most the interval between two stores.
 const STORES: u32 = 24;
 
-/// A shard's clock may start from a wall clock that is wrong. For this time after such a start, in
+/// A shard's clock may start from a wall clock that is wrong. For at most this time after such a start, in
 /// milliseconds, no step is deleted because of its age.
 const DOUBTED_MS: u128 = 60 * 60 * 1_000;
 
@@ -165,8 +165,10 @@ impl ShardTime {
     /// Whether the shard's clock has recently started from the wall clock, which may be wrong soon after a
     /// node has started. The shard may already have steps, and a wrong time could make them expire too early.
     /// It has no answers yet, because it would have a stored time then.
-    pub(super) fn is_doubted(&self, now: Instant) -> bool {
-        self.begun.is_some_and(|begun| (now - begun).as_millis() < DOUBTED_MS)
+    ///
+    /// Steps are kept for `age`. Once that time has passed since the start, all earlier steps are really that old.
+    pub(super) fn is_doubted(&self, now: Instant, age: Duration) -> bool {
+        self.begun.is_some_and(|begun| (now - begun).as_millis() < DOUBTED_MS.min(age.as_millis()))
     }
 
     /// Advances the time. Returns a change that stores it, if that is due. Must be called every second.
@@ -227,6 +229,14 @@ mod tests {
         assert_eq!(time.advance(at(200), 0), Some(5_000));
         // The time continues from where it stood still, so an answer that was given then has the correct age.
         assert_eq!(time.advance(at(300), 900_000), Some(5_100));
+    }
+
+    #[test]
+    fn a_new_clock_is_doubted_for_the_kept_age_and_at_most_an_hour() {
+        let time = ShardTime { begun: Some(at(0)), ..time(5_000) };
+        let is_doubted = |now_s: u64, age_s| time.is_doubted(at(now_s * 1_000), Duration::from_secs(age_s));
+        assert_eq!([is_doubted(59, 60), is_doubted(60, 60)], [true, false]);
+        assert_eq!([is_doubted(3_599, 86_400), is_doubted(3_600, 86_400)], [true, false]);
     }
 
     #[test]
