@@ -15,7 +15,8 @@
 //! compute which of two replicas was added later, without the damaged records. If even the id is unreadable,
 //! the node learns it from the first message of a leader or a candidate. That id must be newer than the one
 //! in the tombstone of the node's previous replica. If the tombstone or the quarantine record is damaged, the
-//! node accepts the id only from a leader, because a candidate may have an old configuration.
+//! node accepts the id only from a leader, because a candidate may have an old configuration. Without a readable
+//! tombstone, the leader's epoch must also be at least the newest one that the node knows.
 //!
 //! If a sole voter gave this promise, no other replica could continue the shard. So it gives the promise only
 //! after a leader or a candidate has contacted it, which proves that there are other voters.
@@ -41,8 +42,7 @@ pub struct QuarantinedReplica {
     me: NodeId,
     /// The id of the damaged replica. `None` while it is unknown.
     replica: Option<ReplicaId>,
-    /// The id of the node's previous replica, if there was one. Messages to it are outdated.
-    before: Option<ReplicaId>,
+    previous: Previous,
     /// The last configuration that the replica knew.
     config: Option<Config>,
     promise: Promise,
@@ -51,6 +51,14 @@ pub struct QuarantinedReplica {
     /// The last replica that contacted this one, with its epoch. It gets the reports even if the members are
     /// unknown.
     caller: Option<(NodeId, ReplicaId, Epoch)>,
+}
+
+/// What the tombstone says about the node's previous replica. Messages to that replica are outdated.
+#[derive(Clone, Copy, Debug)]
+enum Previous {
+    None,
+    Named(ReplicaId),
+    Unreadable,
 }
 
 /// The promise never to vote or acknowledge again.
@@ -77,13 +85,14 @@ pub enum QuarantineAction {
 
 impl QuarantinedReplica {
     /// Reads the intact records of a replica after [`Stored::read`](super::Stored::read) has found damage.
-    /// Returns `None` if both the replica's id and the tombstone are unreadable. Then the node cannot tell
-    /// which messages are for the damaged replica, and the shard needs a replica on another node.
+    /// Returns `None` if a replica has started, and both its id and the tombstone are unreadable. Then the node
+    /// cannot tell which messages are for the damaged replica, and the shard needs a replica on another node.
     ///
     /// # Errors
     /// If the disk returned an error.
     pub fn read(disk: &dyn Reads, shard: ShardId, me: NodeId) -> Result<Option<Self>, RestoreError> {
-        let ReadableRecords { identity, config, quarantine } = ReadableRecords::read(disk, shard)?;
+        let ReadableRecords { identity, config, quarantine, never_started } =
+            ReadableRecords::read(disk, shard)?;
         let member = || config.as_ref().and_then(|config| config.on(me)).map(|member| member.replica);
         let (replica, promise) = match quarantine {
             QuarantineRecord::Named(replica) => (Some(replica), Promise::Given),
@@ -92,14 +101,14 @@ impl QuarantinedReplica {
                 (identity.or_else(member), Promise::NotGiven)
             }
         };
-        let before = match record::read_tombstone(disk, shard) {
-            Ok(tombstone) => tombstone.map(|tombstone| tombstone.replica),
-            Err(error) if error.is_damage() && replica.is_some() => None,
+        let previous = match record::read_tombstone(disk, shard) {
+            Ok(tombstone) => tombstone.map_or(Previous::None, |tombstone| Previous::Named(tombstone.replica)),
+            Err(error) if error.is_damage() && (replica.is_some() || never_started) => Previous::Unreadable,
             Err(error) if error.is_damage() => return Ok(None),
             Err(error) => return Err(error),
         };
         let trusts_candidates = quarantine == QuarantineRecord::Missing;
-        Ok(Some(Self { shard, me, replica, before, config, promise, trusts_candidates, caller: None }))
+        Ok(Some(Self { shard, me, replica, previous, config, promise, trusts_candidates, caller: None }))
     }
 
     /// The state of a node that has no replica of the shard and cannot read the tombstone of its last one.
@@ -110,7 +119,7 @@ impl QuarantinedReplica {
             shard,
             me,
             replica: None,
-            before: None,
+            previous: Previous::Unreadable,
             config: None,
             promise: Promise::NotGiven,
             trusts_candidates: false,
@@ -144,18 +153,23 @@ impl QuarantinedReplica {
         }
     }
 
-    /// Handles a message to this node.
-    pub fn handle_message(&mut self, from: NodeId, header: &MessageHeader) -> QuarantineAction {
+    /// Handles a message to this node. `known` is the newest epoch of the shard that the node knows from other
+    /// sources, such as its routing table.
+    pub fn handle_message(&mut self, from: NodeId, header: &MessageHeader, known: Epoch) -> QuarantineAction {
         let leads = header.is_from_leader();
         if header.shard != self.shard || !(leads || header.is_from_candidate()) {
             return QuarantineAction::Ignore;
         }
         let later = |than: ReplicaId| self.added_later(header.to, than, header.epoch);
         let Some(replica) = self.replica else {
-            let is_believed = leads || self.trusts_candidates;
-            if is_believed && self.before.is_none_or(|before| later(before).is_some()) {
+            let is_current = match self.previous {
+                Previous::None => true,
+                Previous::Named(previous) => later(previous).is_some(),
+                Previous::Unreadable => header.epoch >= known,
+            };
+            if is_current && (leads || self.trusts_candidates) {
                 self.replica = Some(header.to);
-                return self.handle_message(from, header);
+                return self.handle_message(from, header, known);
             }
             return QuarantineAction::Ignore;
         };
@@ -226,7 +240,7 @@ mod tests {
         let heartbeat = Body::Heartbeat { commit: 0, round: 1, min_matched: 0, hibernate: false };
         let to = quarantined.added_by(Epoch(to));
         let message = Message::new(SHARD, Epoch(newest), ReplicaId(7), to, 1, heartbeat);
-        quarantined.handle_message(NodeId([2; 32]), &message.header)
+        quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(0))
     }
 
     #[test]
@@ -237,7 +251,7 @@ mod tests {
         let message =
             Message::new(SHARD, Epoch(6), ReplicaId(7), quarantined.added_by(Epoch(6)), 1, heartbeat);
         let receive = |quarantined: &mut QuarantinedReplica| {
-            quarantined.handle_message(NodeId([2; 32]), &message.header)
+            quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(0))
         };
         assert_eq!((receive(&mut quarantined), quarantined.reports()), (QuarantineAction::Ignore, vec![]));
         let (replica, _) = quarantined.promise().expect("the promise is due");
@@ -274,13 +288,24 @@ mod tests {
     fn a_late_message_to_the_previous_replica_does_not_reveal_an_unreadable_id() {
         let mut quarantined = QuarantinedReplica::unknown(SHARD, NodeId([1; 32]));
         let (previous, damaged) = (quarantined.added_by(Epoch(6)), quarantined.added_by(Epoch(12)));
-        quarantined.before = Some(previous);
+        quarantined.previous = Previous::Named(previous);
         for to in [previous, damaged] {
             let heartbeat = Body::Heartbeat { commit: 0, round: 1, min_matched: 0, hibernate: false };
             let message = Message::new(SHARD, Epoch(12), ReplicaId(7), to, 1, heartbeat);
-            let action = quarantined.handle_message(NodeId([2; 32]), &message.header);
+            let action = quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(0));
             assert_eq!(action, QuarantineAction::Ignore);
         }
         assert_eq!(quarantined.promise().map(|(replica, _)| replica), Some(damaged));
+    }
+
+    #[test]
+    fn without_a_tombstone_the_id_is_taken_only_from_the_newest_known_epoch() {
+        let mut quarantined = QuarantinedReplica::unknown(SHARD, NodeId([1; 32]));
+        for epoch in [Epoch(6), Epoch(12)] {
+            let heartbeat = Body::Heartbeat { commit: 0, round: 1, min_matched: 0, hibernate: false };
+            let message = Message::new(SHARD, epoch, ReplicaId(7), quarantined.added_by(epoch), 1, heartbeat);
+            quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(12));
+        }
+        assert_eq!(quarantined.replica, Some(quarantined.added_by(Epoch(12))));
     }
 }

@@ -23,7 +23,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gritmesh_runtime::{Instant, NodeId, ShardId};
+use gritmesh_runtime::{Epoch, Instant, NodeId, ShardId};
 use gritmesh_sharding::{MessageHeader, QuarantineAction, QuarantinedReplica, ReplicaId, Tombstone};
 
 use super::context::Context;
@@ -131,10 +131,11 @@ impl Quarantine {
         context: &mut Context<'_>,
     ) -> Option<Tombstone> {
         let shard = header.shard;
-        let quarantined = self.replicas.get_mut(&shard).and_then(|damaged| damaged.replica.as_mut());
-        match quarantined
-            .map_or(QuarantineAction::Ignore, |quarantined| quarantined.handle_message(from, header))
-        {
+        let quarantined = self.replicas.get_mut(&shard)?.replica.as_mut()?;
+        // Without a routing table, no epoch is known to be new enough.
+        let routes = context.shared.routes.as_ref();
+        let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
+        match quarantined.handle_message(from, header, known) {
             QuarantineAction::Ignore => {}
             QuarantineAction::Answer(answer) => send(from, answer, context.out),
             QuarantineAction::Replace(tombstone) if context.shared.tokens(shard).is_some() => {

@@ -22,6 +22,9 @@ pub(crate) struct ReadableRecords {
     pub(crate) identity: Option<ReplicaId>,
     pub(crate) config: Option<Config>,
     pub(crate) quarantine: QuarantineRecord,
+    /// Whether the disk has no record of an id, not even a damaged one. Then no replica has started since the
+    /// tombstone was written.
+    pub(crate) never_started: bool,
 }
 
 impl ReadableRecords {
@@ -30,6 +33,7 @@ impl ReadableRecords {
         let identity = records.field(Field::Identity, |reader| reader.u64().map(ReplicaId));
         let config = records.field(Field::Config, Config::read);
         Ok(Self {
+            never_started: matches!(identity, Ok(None)),
             identity: unless_damaged(identity)?,
             config: unless_damaged(config)?,
             quarantine: records.quarantine()?,

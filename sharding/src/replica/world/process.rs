@@ -1,7 +1,7 @@
 //! The behaviour of a simulated node: it receives messages, writes batches, performs its replica's actions,
 //! crashes and restarts.
 
-use gritmesh_runtime::{Change, NodeId};
+use gritmesh_runtime::{Change, Epoch, NodeId};
 use gritmesh_testkit::MemoryDisk;
 
 use super::{
@@ -49,7 +49,8 @@ impl World {
 
     pub(super) fn deliver_to_quarantined(&mut self, to: usize, from: usize, header: &MessageHeader) {
         let Some(quarantined) = self.nodes[to].quarantined.as_mut() else { return };
-        match quarantined.handle_message(node(from), header) {
+        // This world has no routing table, and never damages a tombstone.
+        match quarantined.handle_message(node(from), header, Epoch(0)) {
             QuarantineAction::Ignore => self.promise(to),
             QuarantineAction::Answer(answer) => self.send(to, from, answer),
             QuarantineAction::Replace(tombstone) => {

@@ -1,7 +1,7 @@
 //! Replicas with damaged records: no node stops, no acknowledged step is lost, and an intact copy is used if there
 //! is one.
 
-use gritmesh_runtime::{ShardId, Table};
+use gritmesh_runtime::{Change, ShardId, Table};
 use gritmesh_testkit::TableRows;
 
 use super::world::{ActorWriter, ME, OTHER, Seen, THIRD, World, ZERO};
@@ -139,6 +139,21 @@ fn a_damaged_tombstone_costs_one_replica_id() {
     world.crash(2);
     world.sites[2].disk.damage(|table, key| is_field(table, key, 6));
     world.restart(2);
+    is_replaced(&mut world, 2, before);
+}
+
+/// The node has reported a replica as lost that it never started, and then forgets which one.
+#[test]
+fn a_damaged_tombstone_and_a_damaged_promise_cost_only_replica_ids() {
+    let (mut world, _) = written();
+    let before = id(&world, 2).unwrap();
+    world.want(&[ME, OTHER], ME);
+    world.advance_ms(6_000);
+    world.crash(2);
+    world.sites[2].disk.flip(Table::Replica, &[0, 0, 0, 0, 6]);
+    world.sites[2].disk.apply(&[Change::put(Table::Replica, [0, 0, 0, 0, 7], &b"no record"[..])]);
+    world.restart(2);
+    assert!(quarantined(&world, 2));
     is_replaced(&mut world, 2, before);
 }
 
