@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gritmesh_runtime::{Change, Table, Token};
-use gritmesh_store::ObjectId;
+use gritmesh_store::{Object, ObjectId, ObjectKind};
 use gritmesh_testkit::MemoryDisk;
 use proptest::prelude::*;
 
@@ -218,6 +218,41 @@ fn a_window_that_is_too_small_for_all_heads_moves_forward() {
 }
 
 #[test]
+fn the_leader_waits_for_a_new_request_at_the_end_of_a_window() {
+    let steps: Vec<(u8, u16)> = (0..10).map(|number| (number % 5, u16::from(number))).collect();
+    let (before, after) = history(&steps, 5);
+    let assembly = SnapshotAssembly::new(ALL, TransferLimits { window_heads: 2, ..LIMITS });
+    let (assembly, packs) = stream((&after, &before), assembly, LIMITS.chunk_bytes, usize::MAX).unwrap();
+    before.apply(&assembly.finish());
+    assert_eq!((rows(&before), packs), (rows(&after), 5));
+}
+
+#[test]
+fn a_message_from_outside_with_the_longest_names_is_transferred() {
+    let name = "a".repeat(gritmesh_runtime::NAME_BYTES_MAX);
+    let actor = ActorKey::of(&format!("{name}:{name}/{name}").parse().unwrap());
+    let principal = "p".repeat(256).parse().unwrap();
+    let key = crate::key_with_principal(Some(&principal), "k".repeat(gritmesh_actor::KEY_BYTES_MAX));
+    let (method, arguments) = ("pay".into(), Bytes::new());
+    let message = crate::OutsideMessage { arrived_ns: 1, key, delay_ms: 0, method, arguments };
+    let (mut leader, replica) = (Shard::new().replica, MemoryDisk::default());
+    leader.commit(&[message.keep(actor)]);
+    transfer(&leader.tables, &replica, LIMITS.chunk_bytes).unwrap();
+    assert_eq!(replica.rows_of(Table::Reminder), 1);
+}
+
+#[test]
+fn a_restarted_transfer_reuses_a_cut_history() {
+    let mut shard = Shard::new();
+    (1..=3).for_each(|state| shard.step("account/alice", &[state; 3_000]));
+    shard.cut(1, &CutLimits::PRODUCTION);
+    let (leader, replica) = (&*shard.replica.tables, MemoryDisk::default());
+    let send = |assembly| stream((leader, &replica), assembly, LIMITS.chunk_bytes, usize::MAX).unwrap();
+    let (assembly, first) = send(SnapshotAssembly::new(ALL, LIMITS));
+    assert_eq!((first, send(assembly.restart()).1), (1, 0));
+}
+
+#[test]
 fn a_damaged_index_is_not_blamed_on_the_leader() {
     let mut shard = Shard::new();
     (1..6).for_each(|state| shard.step("account/alice", &[state; 3_000]));
@@ -269,6 +304,50 @@ fn inconsistent_chunks_are_rejected() {
     let stray = Item::Pack(Bytes::from_static(b"\x01"));
     assert!(refused(vec![stray], None).contains("not requested"));
     assert!(Chunk::decode(vec![1; CHUNK_BYTES_LIMIT + 1].into()).is_err());
+}
+
+#[test]
+fn both_sides_agree_on_the_order_of_packs_for_histories_of_any_length() {
+    let limits = TransferLimits { scanned_steps: 3, chunk_bytes: 1, ..LIMITS };
+    let mut shard = Shard::new();
+    for state in 1..=4 {
+        shard.step("account/alice", &[state]);
+        let (leader, replica) = (&*shard.replica.tables, MemoryDisk::default());
+        let mut assembly = SnapshotAssembly::new(ALL, limits);
+        while let Some(request) = assembly.request(&replica).unwrap() {
+            let chunk = next_chunk(leader, &request, &request.cursor, false, &limits).unwrap();
+            replica.apply(&assembly.take(chunk, &replica).unwrap());
+        }
+        replica.apply(&assembly.finish());
+        assert_eq!(rows(&replica), rows(leader));
+    }
+}
+
+#[test]
+fn loose_objects_may_follow_only_for_a_cut_history_that_the_replica_lacks() {
+    let mut shard = Shard::new();
+    (1..=3).for_each(|state| shard.step("account/alice", &[state]));
+    let actor = ActorKey::of(&"account/alice".parse().unwrap());
+    let object = Object::new(ObjectKind::Blob, b"long".as_slice().into());
+    let (id, row) = (object.id(), crate::loose_object::encode(actor.token(), &object));
+    // Whether the replica accepts the position of a loose object, and the object itself.
+    let accepts = |leader: &MemoryDisk, replica: &MemoryDisk| {
+        let head = crate::state::read_head(&actor, leader).unwrap().unwrap();
+        let first = Item::Head { actor: actor.clone(), row: head.encode().into() };
+        let next = Some(Cursor::Packs { actor: actor.clone(), head: head.id, next: NextPack::Loose(id) });
+        let take = |items, next| SnapshotAssembly::new(ALL, LIMITS).take(Chunk { items, next }, replica);
+        let loose = take(vec![first.clone(), Item::Loose { id, occurrences: 1, row: row.clone() }], None);
+        (
+            take(vec![first], next).is_ok(),
+            !loose.is_err_and(|error| error.to_string().contains("not requested")),
+        )
+    };
+    let empty = MemoryDisk::default();
+    assert_eq!(accepts(&shard.replica.tables, &empty), (false, false), "the history is not cut");
+    shard.cut(1, &CutLimits::PRODUCTION);
+    let leader = &*shard.replica.tables;
+    assert_eq!(accepts(leader, &empty), (true, true));
+    assert_eq!(accepts(leader, leader), (false, false), "the replica has the history");
 }
 
 #[test]

@@ -9,12 +9,13 @@ use super::limits::{CHUNK_BYTES_LIMIT, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest};
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
-use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey};
+use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::level::{FORMAT_LEVEL, check_level};
 
 const VERSION: u8 = 1;
-/// Maximum length of a row's key: two actor keys, or an actor key and a name, plus a few bytes.
-const KEY_BYTES_MAX: usize = 2 * ACTOR_KEY_BYTES_MAX + 16;
+/// Maximum length of a row's key. A message from outside has the longest one: an actor key, and an idempotency
+/// key with what the node adds to it.
+const KEY_BYTES_MAX: usize = ACTOR_KEY_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX;
 const HEAD: u8 = 1;
 const PACK: u8 = 2;
 const ROW: u8 = 3;
