@@ -332,6 +332,20 @@ impl Stored {
     }
 }
 
+/// Checks the positions of a replica against each other and against its id.
+pub(super) fn check_positions(disk: &dyn Reads, shard: ShardId) -> Result<(), RestoreError> {
+    let records = Records { disk, shard };
+    let (base, applied) = (records.position(Field::Base)?, records.position(Field::Applied)?);
+    let what = if applied.0 < base.0 {
+        "the log is truncated beyond the last applied entry"
+    } else if applied.0 > 0 && records.field(Field::Identity, |reader| reader.u64())?.is_none() {
+        "there are applied entries but no replica"
+    } else {
+        return Ok(());
+    };
+    Err(RestoreError::Inconsistent { shard, what })
+}
+
 /// Reads a shard's log position and configuration from a snapshot of the disk.
 pub(super) fn read_meta(disk: &dyn Reads, shard: ShardId) -> Result<Option<SnapshotMeta>, RestoreError> {
     let records = Records { disk, shard };

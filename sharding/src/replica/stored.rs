@@ -25,6 +25,15 @@ impl Stored {
         record::read(disk, shard, codec)
     }
 
+    /// Checks the few records that say which part of the log a replica has applied and truncated. Unlike
+    /// [`Self::read`], it does not read the log, so it is cheap enough to follow every write in the simulator.
+    ///
+    /// # Errors
+    /// If the disk returned an error, a record is damaged, or records contradict each other.
+    pub fn check_positions(disk: &dyn Reads, shard: ShardId) -> Result<(), RestoreError> {
+        record::check_positions(disk, shard)
+    }
+
     /// The records of a new shard's first replica, and the changes that write them.
     pub(super) fn bootstrap(setup: &ReplicaSetup) -> (Self, [Change; 4]) {
         let (shard, base) = (setup.shard, BOOTSTRAP_ENTRY);

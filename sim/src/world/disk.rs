@@ -13,6 +13,7 @@
 //! advance while code runs.
 
 mod contents;
+mod restorable;
 mod rot;
 pub(super) mod state;
 mod tables;
@@ -26,7 +27,7 @@ use gritmesh_runtime::{
 };
 
 use self::state::{Outcome, Write, io_error};
-use self::tables::{Damaged, Flip, Records};
+use self::tables::{Damaged, Flip, Records, corrupt};
 use super::node::NodeIndex;
 use super::queue::Event;
 use super::state::{Action, Handle, State};
@@ -71,12 +72,14 @@ impl State {
         let Some(write) = disk.writes.pop_front() else { return Action::Internal };
         let flips = write.reaches_the_disk().then(|| flipped_keys(&write));
         let syncs = write.outcome == Outcome::Done && write.batch.sync;
+        let shards = restorable::shards_of(&write.batch.changes);
         if write.reaches_the_disk() {
             disk.tables.write(Arc::unwrap_or_clone(write.batch).changes, &write.flips);
         }
         if syncs {
             disk.tables.sync();
         }
+        restorable::check(self, node, shards);
         for (table, key) in flips.into_iter().flatten() {
             self.record(Kind::BitFlipped, Some(node), None, [table as u64, key]);
         }
@@ -155,13 +158,6 @@ fn summary(batch: &Batch) -> u64 {
         };
         sum.rotate_left(7) ^ digest(key).rotate_left(*table as u32) ^ rest
     })
-}
-
-fn corrupt(damaged: Damaged) -> DiskError {
-    let Damaged { table, key } = damaged;
-    DiskError::Corrupt {
-        detail: format!("a record of table {} does not match its checksum: {key:02x?}", table.as_str()),
-    }
 }
 
 impl Handle {

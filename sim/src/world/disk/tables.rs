@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, KeyValue, Table};
+use gritmesh_runtime::{Change, DiskError, KeyValue, Reads, Table};
 
 /// Maximum number of batches that wait for a sync. An operating system writes back old data by itself, so beyond
 /// this number the oldest batch becomes durable.
@@ -82,6 +82,24 @@ impl Records {
             Value::Damaged => key.len() as u64,
         };
         self.tables[table as usize].range::<[u8], _>(bounds).map(bytes).sum()
+    }
+}
+
+/// The contents of a disk at one moment, including all damage. No read fails because of an injected fault.
+impl Reads for Records {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        self.get(table, key).map_err(corrupt)
+    }
+
+    fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
+        self.scan(table, range, limit).map_err(corrupt)
+    }
+}
+
+pub(super) fn corrupt(damaged: Damaged) -> DiskError {
+    let Damaged { table, key } = damaged;
+    DiskError::Corrupt {
+        detail: format!("a record of table {} does not match its checksum: {key:02x?}", table.as_str()),
     }
 }
 

@@ -1,0 +1,33 @@
+//! A crash after any write leaves records from which each replica can start.
+//!
+//! A run has only a few crashes, and a wrong state of the disk may last for a millisecond. So this check looks at the
+//! disk after every write, as a restart would. It is not among the other checkers, which read the history after the run.
+
+use std::collections::BTreeSet;
+
+use gritmesh_runtime::{Change, ShardId, Table};
+use gritmesh_sharding::{RestoreError, Stored};
+
+use crate::world::node::NodeIndex;
+use crate::world::state::State;
+
+const CODE: &str = "restorable";
+
+/// The shards whose replicas get new records.
+pub(super) fn shards_of(changes: &[Change]) -> BTreeSet<ShardId> {
+    let shard = |change: &Change| match change {
+        Change::Put { table: Table::Replica, key, .. } => key.first_chunk().copied(),
+        _ => None,
+    };
+    changes.iter().filter_map(shard).map(|number| ShardId(u32::from_be_bytes(number))).collect()
+}
+
+/// Reports records that contradict each other. Damaged records are injected faults, and no findings.
+pub(super) fn check(state: &mut State, node: NodeIndex, shards: BTreeSet<ShardId>) {
+    for shard in shards {
+        let checked = Stored::check_positions(&**state.host(node).disk.tables.now(), shard);
+        if let Err(error @ RestoreError::Inconsistent { .. }) = checked {
+            state.find(Some(node), CODE, format!("a crash now would damage a replica: {error}"));
+        }
+    }
+}
