@@ -55,7 +55,7 @@ pub use map::{
 };
 pub use message::{CONTENT_BYTES_MAX, Content, Message, MessageView};
 pub use object::{OBJECT_BYTES_MAX, Object};
-pub use objects::{MemoryObjects, Objects, Overlay};
+pub use objects::{MemoryObjects, Objects};
 pub use occurrences::{OccurrenceChanges, RemovedPart, StateRoots, occurrence_changes};
 pub use pack::{PACK_BYTES_MAX, Pack, PackEntry, PackError};
 pub use range::{BlobRange, RangePart};

@@ -128,6 +128,16 @@ mod tests {
     }
 
     #[test]
+    fn a_range_needs_no_piece_that_it_only_borders_on() {
+        let (bytes, id, mut objects) = stored(3 * LEAF_BYTES);
+        for leaf in bytes.chunks(LEAF_BYTES).step_by(2) {
+            objects.remove(&blob_of(leaf).0).unwrap();
+        }
+        let middle = BlobRange::new(id, LEAF_BYTES as u64, 2 * LEAF_BYTES as u64);
+        assert_eq!(read(&objects, middle).unwrap(), bytes[LEAF_BYTES..2 * LEAF_BYTES]);
+    }
+
+    #[test]
     fn a_piece_that_does_not_fit_its_index_is_refused() {
         let (_, id, objects) = stored(2 * LEAF_BYTES);
         let root = objects.get(&id).unwrap().bytes();

@@ -167,6 +167,11 @@ mod tests {
     }
 
     #[test]
+    fn a_forwarded_answer_counts_at_any_time_if_the_member_has_never_answered_directly() {
+        assert_eq!(detours().handle_forwarded_answer(at(100), B, C), (false, true));
+    }
+
+    #[test]
     fn a_slow_member_that_answers_directly_gets_no_detour() {
         let mut detours = detours();
         for probe in 0..20 {

@@ -332,6 +332,14 @@ mod tests {
     }
 
     #[test]
+    fn the_addresses_of_a_name_are_limited() {
+        let found: Vec<SocketAddr> = (1..=2000).map(|port| ([10, 0, 0, 1], port).into()).collect();
+        let mut name = Name::default();
+        name.update(at(0), &found, SETTLE);
+        assert_eq!(name.addresses().count(), ADDRESSES_MAX);
+    }
+
+    #[test]
     fn no_node_founds_before_the_name_is_resolved() {
         assert_eq!(others(&Name::default(), at(1000), 1, 0), None);
     }

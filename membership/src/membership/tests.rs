@@ -23,6 +23,10 @@ struct Bench {
 
 impl Bench {
     fn new(number: u16, cluster: Option<ClusterId>, seeds: &[u16]) -> Self {
+        Self::with_options(number, cluster, seeds, Options::default())
+    }
+
+    fn with_options(number: u16, cluster: Option<ClusterId>, seeds: &[u16], options: Options) -> Self {
         let start = Start {
             info: info(number),
             types: vec!["b".into(), "a".into()],
@@ -31,13 +35,23 @@ impl Bench {
             own_addresses: vec![address(number)],
         };
         let rng = Seed::from_number(1).rng();
-        let machine = Membership::new(Instant::ZERO, rng, Options::default(), start).unwrap();
+        let machine = Membership::new(Instant::ZERO, rng, options, start).unwrap();
         Self { machine, now: Instant::ZERO }
     }
 
     /// A member of the cluster that is connected to nodes 2 and up and knows all of them.
     fn member(others: u16) -> Self {
-        let mut bench = Self::new(1, Some(CLUSTER), &[]);
+        Self::member_with_options(others, Options::default())
+    }
+
+    /// A member that does not probe, so the others stay alive although they never answer.
+    fn without_probes(others: u16) -> Self {
+        let options = Options { probe_period: Duration::from_secs(3600), ..Options::default() };
+        Self::member_with_options(others, options)
+    }
+
+    fn member_with_options(others: u16, options: Options) -> Self {
+        let mut bench = Self::with_options(1, Some(CLUSTER), &[], options);
         bench.tick();
         for number in 2..2 + others {
             bench.handle(Event::Connected(&hello(number, Some(CLUSTER))));
@@ -59,6 +73,19 @@ impl Bench {
 
     fn receive(&mut self, from: u16, message: &Message<'_>) -> Vec<Effect> {
         self.handle(Event::Received { from: info(from).node_id, body: &message.encode() })
+    }
+
+    /// Receives a packet of foca without news, which is addressed to the identity `to`.
+    fn receive_packet(&mut self, from: u16, to: Identity, message: foca::Message<Identity>) -> Vec<Effect> {
+        let src = Identity::new(info(from));
+        let mut codec = swim::SwimCodec(swim::Shared::new(src.clone(), MembershipLimits::PRODUCTION));
+        let (header, mut packet) = (foca::Header { src, src_incarnation: 0, dst: to, message }, Vec::new());
+        foca::Codec::encode_header(&mut codec, &header, &mut packet).unwrap();
+        self.receive(from, &Message::Swim(&packet))
+    }
+
+    fn identity(&self) -> Identity {
+        self.machine.context.swim.own().clone()
     }
 
     /// Lets this time pass, with a tick at every deadline.
@@ -98,6 +125,16 @@ fn sent(effects: &[Effect]) -> Vec<(NodeId, Message<'_>)> {
             _ => None,
         })
         .collect()
+}
+
+/// The receivers of foca's packets.
+fn packet_receivers(effects: &[Effect]) -> Vec<NodeId> {
+    let packets = sent(effects).into_iter().filter(|(_, message)| matches!(message, Message::Swim(_)));
+    packets.map(|(to, _)| to).collect()
+}
+
+fn observation(member: SwimMember) -> Message<'static> {
+    Message::Observation { members: vec![member] }
 }
 
 fn dialled(effects: &[Effect]) -> Vec<&str> {
@@ -252,6 +289,14 @@ fn a_peer_with_an_unknown_cluster_is_asked() {
 }
 
 #[test]
+fn a_node_without_a_cluster_does_not_ask_its_peers() {
+    let mut bench = Bench::new(2, None, &[1, 2]);
+    bench.tick();
+    bench.handle(Event::Connected(&hello(3, None)));
+    assert_eq!(sent(&bench.advance(Duration::from_secs(2))), []);
+}
+
+#[test]
 fn a_node_cannot_introduce_another_one() {
     let mut bench = Bench::member(1);
     let effects = bench.receive(2, &introduce(info(3)));
@@ -297,6 +342,48 @@ fn two_simultaneous_failed_dials_count_once() {
     bench.handle(Event::DialFailed { address: &address(3) });
     bench.advance(millis(10));
     assert_eq!(bench.state(3), Some(MemberState::Alive));
+}
+
+#[test]
+fn failed_dials_long_after_a_reset_prove_nothing() {
+    let mut bench = Bench::without_probes(4);
+    bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Reset });
+    bench.advance(Options::default().reset_window);
+    for _ in 0..2 {
+        bench.handle(Event::DialFailed { address: &address(3) });
+        bench.advance(millis(160));
+    }
+    assert_eq!(bench.state(3), Some(MemberState::Alive));
+}
+
+#[test]
+fn only_answers_to_the_current_identity_begin_and_end_a_detour() {
+    let mut bench = Bench::member(2);
+    let (current, former) = (bench.identity(), bench.identity().unmatched());
+    let forwarded = || foca::Message::ForwardedAck { origin: Identity::new(info(3)), probe_number: 1 };
+    bench.receive_packet(2, former.clone(), forwarded());
+    assert!(!bench.advance(millis(600)).contains(&Effect::DetoursChanged));
+    bench.receive_packet(2, current.clone(), forwarded());
+    assert!(bench.advance(millis(600)).contains(&Effect::DetoursChanged));
+    bench.receive_packet(3, former, foca::Message::Ack(1));
+    assert_eq!(bench.machine.detours(), [(info(3).node_id, vec![info(2).node_id])].into());
+    bench.receive_packet(3, current, foca::Message::Ack(1));
+    assert!(bench.machine.detours().is_empty());
+}
+
+/// A node on a replaced disk has a new id, but may have the same address and name as its predecessor.
+#[test]
+fn a_member_that_differs_only_in_its_id_is_not_mistaken_for_this_node() {
+    let mut bench = Bench::member(1);
+    let target = Identity::new(NodeInfo { node_id: info(3).node_id, ..bench.machine.hello().info });
+    let request = foca::Message::PingReq { target, probe_number: 1 };
+    assert_eq!(packet_receivers(&bench.receive_packet(2, bench.identity(), request)), [info(3).node_id]);
+}
+
+#[test]
+fn the_member_list_is_requested_from_one_peer_at_a_time() {
+    let effects = Bench::member(4).tick();
+    assert_eq!(sent(&effects).iter().filter(|(_, message)| *message == Message::Pull).count(), 1);
 }
 
 #[test]
@@ -383,6 +470,23 @@ fn a_process_stops_if_it_reaches_a_later_incarnation_of_itself() {
 }
 
 #[test]
+fn a_refusal_from_another_address_or_long_after_the_search_proves_no_later_incarnation() {
+    let mut later = NodeInfo { peer_address: info(9).peer_address, ..info(1) };
+    later.incarnation.0 = 2;
+    for (number, wait) in [(8, 0), (9, 11)] {
+        let mut bench = Bench::without_probes(2);
+        let effects = bench.receive(2, &observation(SwimMember::alive(Identity::new(later.clone()))));
+        assert_eq!(dialled(&effects), [address(9)]);
+        bench.advance(Duration::from_secs(wait));
+        let refusal = &Refusal::DuplicateIdentity;
+        assert_eq!(
+            bench.handle(Event::Refused { address: Some(&address(number)), by_us: true, refusal }),
+            []
+        );
+    }
+}
+
+#[test]
 fn a_process_on_an_old_data_directory_stops_if_most_peers_know_a_later_incarnation() {
     let mut later = info(1);
     later.incarnation.0 = 2;
@@ -438,6 +542,16 @@ fn a_restarted_member_is_active_as_soon_as_it_introduces_itself() {
 }
 
 #[test]
+fn a_member_that_introduces_itself_is_contacted_only_if_it_is_down() {
+    let mut bench = Bench::member(2);
+    assert_eq!(packet_receivers(&bench.receive(3, &introduce(info(3)))), []);
+    bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
+    bench.receive(2, &observation(SwimMember::down(Identity::new(info(3)))));
+    bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
+    assert_eq!(packet_receivers(&bench.receive(3, &introduce(info(3)))), [info(3).node_id]);
+}
+
+#[test]
 fn a_death_in_a_member_list_only_causes_a_suspicion() {
     let mut bench = Bench::member(3);
     let dead = SwimMember::down(Identity::new(info(3)));
@@ -455,6 +569,43 @@ fn a_node_that_is_falsely_declared_down_renews_its_identity() {
     assert_ne!(bench.machine.context.swim.own(), &own);
     assert_eq!(bench.machine.counters().rejoins, 1);
     assert_eq!(bench.state(1), Some(MemberState::Alive));
+}
+
+#[test]
+fn news_is_sent_immediately_and_more_news_after_a_pause() {
+    let mut bench = Bench::without_probes(4);
+    // The next regular gossip is 150 ms away.
+    bench.advance(millis(1050));
+    let suspect = |number| observation(SwimMember::new(Identity::new(info(number)), 0, State::Suspect));
+    bench.receive(2, &suspect(3));
+    assert_eq!(packet_receivers(&bench.tick()).len(), 3);
+    bench.receive(2, &suspect(4));
+    bench.receive(2, &suspect(5));
+    assert_eq!(packet_receivers(&bench.advance(millis(9))), []);
+    assert_eq!(packet_receivers(&bench.advance(millis(1))).len(), 3, "both changes share the packets");
+}
+
+#[test]
+fn all_down_members_are_contacted_when_one_of_them_returns() {
+    let mut bench = Bench::without_probes(24);
+    for number in 3..=25 {
+        bench.handle(Event::Lost { peer: info(number).node_id, reason: LossReason::Unreachable });
+        bench.receive(2, &observation(SwimMember::down(Identity::new(info(number)))));
+    }
+    bench.tick();
+    let renewed = Identity::new(info(3)).exceeding(0).unwrap();
+    bench.receive(2, &observation(SwimMember::alive(renewed)));
+    let contacted = packet_receivers(&bench.advance(millis(200)));
+    assert!((4..=25).all(|number| contacted.contains(&info(number).node_id)), "{contacted:?}");
+}
+
+#[test]
+fn a_packet_that_cannot_be_written_is_counted() {
+    let mut options = Options::default();
+    options.limits.packet_bytes = 10;
+    let mut bench = Bench::member_with_options(1, options);
+    assert_eq!(packet_receivers(&bench.advance(millis(10))), []);
+    assert_eq!(bench.machine.counters().swim_errors, 1);
 }
 
 #[test]
@@ -484,6 +635,36 @@ fn the_member_table_is_limited() {
     let members = bench.machine.view().members.len();
     assert!(members <= 1024 + 2, "{members} members, but only two have connected");
     assert!(bench.machine.counters().overflowed > 3000);
+}
+
+#[test]
+fn a_full_member_table_takes_no_further_member() {
+    let mut bench = Bench::member(1);
+    // Thousands of real members would make the test slow.
+    let filler = SwimMember::alive(Identity::new(info(9)));
+    let fillers = (100..).take(MEMBERS_MAX - 1).map(|number| (info(number).node_id, filler.clone()));
+    bench.machine.context.swim.shared().lock().known.extend(fillers);
+    bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
+    bench.receive(3, &introduce(info(3)));
+    bench.receive(2, &observation(SwimMember::alive(Identity::new(info(4)))));
+    assert_eq!((bench.state(3), bench.state(4), bench.machine.counters().overflowed), (None, None, 2));
+}
+
+#[test]
+fn a_full_table_of_broadcasts_takes_a_new_key_once_the_others_have_expired() {
+    let mut bench = Bench::member(1);
+    let mut handler = swim::Broadcasts(bench.machine.context.swim.shared().clone());
+    let mut take = |key, version| {
+        let item = swim::encode_broadcast(key, version, b"x");
+        foca::BroadcastHandler::receive_item(&mut handler, &item, None).unwrap().is_some()
+    };
+    assert!((0..BROADCAST_KEYS_MAX as u64).all(|key| take(key, 1)));
+    assert!(!take(u64::MAX, 1));
+    assert!(take(0, 2), "a known key needs no room");
+    assert_eq!(bench.machine.counters().overflowed, 1);
+    bench.now += MembershipLimits::PRODUCTION.version_memory;
+    bench.tick();
+    assert!(take(u64::MAX, 1));
 }
 
 #[test]
@@ -584,3 +765,4 @@ proptest! {
 
 mod false_reports;
 mod names;
+mod types;

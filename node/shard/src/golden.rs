@@ -261,6 +261,21 @@ fn samples_can_be_decoded() {
     assert_eq!(Table::Head as u8, 3, "chunks identify tables by number");
 }
 
+/// A leader fills entries by these estimates.
+#[test]
+fn the_estimated_size_of_a_command_is_close_to_its_size() {
+    let actor = actor(&format!("account/{}", "a".repeat(100)));
+    let step = StepCommand { actor, outbox: Vec::new(), dead_letter: None, ..step() };
+    let long_name = Commands::encode(&[Command::Step(Box::new(step))]);
+    for entry in [entry(), long_name, replay_entry(), outside_entry(), cut((None, None))] {
+        for command in Commands::decode(&entry.into()).unwrap() {
+            let (estimate, size) =
+                (command.size_hint(), Commands::encode(std::slice::from_ref(&command)).len());
+            assert!((size * 3 / 4..size + 256).contains(&estimate), "{estimate} for {size}: {command:?}");
+        }
+    }
+}
+
 #[test]
 fn a_command_of_a_later_release_is_never_skipped() {
     let mut entry = Commands::encode(&[Command::SetLevel { level: 1 }]);

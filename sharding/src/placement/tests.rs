@@ -410,6 +410,18 @@ fn a_stopping_node_hands_over_its_leaderships_and_keeps_its_replicas() {
 }
 
 #[test]
+fn a_stopping_node_waits_for_its_leader_also_if_the_table_names_another_one() {
+    let mut fixture = Fixture::new(1);
+    fixture.handle(Event::Table(ShardTable::initial(SHARDS).unwrap()));
+    fixture.handle(Event::Holds { shard: ShardId(0), holds: true });
+    fixture.handle(Event::Descriptor(described(0, 3, 1, 2, &[1, 2, 3])));
+    fixture.handle(Event::OwnReport(described(0, 2, 1, 1, &[1, 2, 3])));
+    fixture.handle(Event::Candidates(vec![stopping(1), candidate(2), candidate(3)]));
+    assert!(!fixture.handle(Event::Drain).contains(&Effect::Drained));
+    assert!(fixture.handle(Event::LostLeadership(ShardId(0))).contains(&Effect::Drained));
+}
+
+#[test]
 fn a_stopped_node_stays_a_voter_for_the_grace_period_or_until_it_is_forgotten() {
     for is_forgotten in [false, true] {
         let mut fixture = settled(1);
@@ -579,6 +591,20 @@ fn different_tables_are_exchanged_until_they_are_equal() {
     assert_eq!(effects, [Effect::CheckLeadership(ShardId(2)), send]);
     assert_eq!(fixture.handle(Event::LostLeadership(ShardId(2))), [Effect::TableChanged]);
     assert_eq!(fixture.shard(2).leader, Some(node(2)));
+}
+
+#[test]
+fn tables_are_compared_at_random_times_around_the_period() {
+    let options = Options { summary_period: Duration::from_secs(4), ..Options::default() };
+    let mut machine = Placement::new(node(1), options, Seed::from_number(1).rng());
+    let (mut now, mut seconds) = (Instant::ZERO, BTreeSet::new());
+    for _ in 0..50 {
+        machine.handle(now, Event::Tick, &mut Vec::new());
+        let due = machine.next_deadline().unwrap();
+        seconds.insert((due - now).as_secs());
+        now = due;
+    }
+    assert_eq!(seconds, BTreeSet::from([3, 4]));
 }
 
 #[test]

@@ -175,3 +175,32 @@ impl Storage for Log {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A log with the entries 1 to 10, which take 1000 bytes each.
+    fn ten_entries() -> Log {
+        let entry =
+            |index| Entry { index, term: 1, data: vec![0; 1000 - ENTRY_OVERHEAD], ..Entry::default() };
+        Log::new((0, 0), (1..=10).map(entry).collect(), HardState::default(), ConfState::default())
+    }
+
+    #[test]
+    fn a_log_keeps_as_many_entries_as_fit_into_its_bytes() {
+        let mut log = ten_entries();
+        assert_eq!(log.truncation_for(10, 100, 3000), 7);
+        log.truncate(5);
+        assert_eq!(log.truncation_for(10, 100, 3000), 7, "truncated entries no longer count");
+    }
+
+    #[test]
+    fn truncated_entries_cannot_be_read() {
+        let mut log = ten_entries();
+        log.truncate(5);
+        let count = |low| log.entries(low, 11, None, GetEntriesContext::empty(false)).map(|it| it.len());
+        assert_eq!(count(5), Err(Error::Store(StorageError::Compacted)));
+        assert_eq!(count(6), Ok(5));
+    }
+}

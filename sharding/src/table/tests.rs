@@ -57,7 +57,7 @@ fn the_first_and_last_token_of_a_range_find_its_shard() {
     let table = uneven();
     for (token, id) in [(0, 4), (6, 4), (7, 7), ((1 << 63) - 1, 7), (1 << 63, 9), (u64::MAX, 9)] {
         assert_eq!(table.shard_of(Token(token)).id, ShardId(id));
-        assert!(table.shard_of(Token(token)).contains(Token(token)));
+        assert!(table.shards().iter().all(|shard| shard.contains(Token(token)) == (shard.id == ShardId(id))));
     }
     assert_eq!(table.shard(ShardId(7)).unwrap().start, Token(7));
     assert_eq!(table.shard(ShardId(0)), None);

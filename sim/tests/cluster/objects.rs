@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use gritmesh_core::{Catalog, CopyRate, LargeObjectError, LargeObjects, Node, NodeOptions, ObjectId};
 use gritmesh_runtime::Table;
-use gritmesh_sim::{NodeIndex, Sim};
+use gritmesh_sim::{DiskFaults, NodeIndex, Sim};
 use gritmesh_store::{Blob, BlobBody, LEAF_BYTES};
 
 use crate::refusals::total;
@@ -156,6 +156,32 @@ fn pieces_follow_their_shards() {
     assert!(cluster.0.run_until(Duration::from_secs(60), Sim::is_ready));
     cluster.settles(PIECES);
     assert!(cluster.read(1, id).unwrap() == content(1));
+}
+
+#[test]
+fn a_former_holder_keeps_a_piece_that_the_new_one_cannot_store() {
+    // The shards move much faster than the pieces.
+    let options = NodeOptions { copy_rate: CopyRate::Limited(10_000), ..NodeOptions::default() };
+    let mut cluster = Cluster::start(12, 4, options);
+    cluster.0.drain_and_leave(1);
+    assert!(cluster.0.run_until(Duration::from_secs(60), |sim| sim.node(1).is_none()));
+    cluster.store(0, 1);
+    cluster.settles(PIECES);
+    cluster.0.come_back(1);
+    assert!(cluster.0.run_until(Duration::from_secs(60), Sim::is_ready));
+    cluster.0.advance(Duration::from_secs(3));
+    cluster.0.world_mut().set_disk_faults(NodeIndex(1), DiskFaults { full: true, ..DiskFaults::default() });
+    cluster.0.advance(Duration::from_secs(120));
+    assert!(cluster.copies().into_values().all(|count| count >= 3), "{:?}", cluster.copies().into_values());
+    let held = |cluster: &Cluster| {
+        let disk = cluster.0.world().disk_contents(NodeIndex(1));
+        disk.scan(Table::Piece, &[0][..]..&[1][..], usize::MAX).unwrap().len()
+    };
+    let while_full = held(&cluster);
+    cluster.0.world_mut().set_disk_faults(NodeIndex(1), DiskFaults::default());
+    cluster.0.advance(Duration::from_secs(120));
+    assert!(held(&cluster) > while_full, "the new holder lacked pieces, and gets them now");
+    cluster.settles(PIECES);
 }
 
 #[test]

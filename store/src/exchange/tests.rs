@@ -141,6 +141,14 @@ fn a_write_without_a_majority_fails() {
 }
 
 #[test]
+fn a_write_that_fails_at_once_frees_its_place() {
+    let mut scenario = Scenario::new(ExchangeLimits { writes: 1, ..ExchangeLimits::PRODUCTION });
+    scenario.write(1, &[A], 2);
+    scenario.write(2, &[A], 1);
+    assert_eq!(scenario.asked(), [(A, 2)]);
+}
+
+#[test]
 fn a_read_asks_one_node_after_the_other() {
     let mut scenario = Scenario::new(ExchangeLimits::PRODUCTION);
     scenario.read(1, &[A, B, C]);

@@ -248,4 +248,50 @@ mod tests {
         let error = ObjectError::Invalid { what: "a node's end" };
         assert_eq!(check(MapKind::Tree, &leaf(full + 1)), Err(error));
     }
+
+    #[test]
+    fn a_writer_ends_a_node_that_has_exactly_the_size_limit() {
+        let value = [0_u8; 1024 - SLOT_BYTES - 4];
+        let mut growing = GrowingNode::new(0);
+        let last = (1..100_u32).find(|key| growing.push(&key.to_be_bytes(), Form::Bytes, &value, true));
+        assert_eq!(last, Some(NODE_BYTES_LIMIT as u32 / 1024));
+    }
+
+    /// Opens a node of a tree in which all these keys have the same value.
+    fn opened(level: u8, keys: &[u8], form: Form, value_bytes: usize) -> Result<(), &'static str> {
+        let mut growing = GrowingNode::new(level);
+        for key in keys {
+            growing.push(&[*key], form, &vec![0; value_bytes], true);
+        }
+        let node = Node::open(MapKind::Tree, ObjectId::from_bytes([0; 32]), encode(level, &growing));
+        node.map(drop).map_err(ObjectError::as_str)
+    }
+
+    #[test]
+    fn keys_that_do_not_ascend_are_refused() {
+        assert_eq!(opened(0, &[1, 2, 3], Form::Bytes, 0), Ok(()));
+        assert_eq!(opened(0, &[1, 2, 2], Form::Bytes, 0), Err("object_duplicate_key"));
+        assert_eq!(opened(0, &[2, 1, 1], Form::Bytes, 0), Err("object_unsorted"));
+    }
+
+    #[test]
+    fn a_value_that_is_too_long_for_its_form_is_refused() {
+        for (level, form, bytes) in
+            [(0, Form::Bytes, 1024), (0, Form::Blob, 32), (0, Form::Tree, 32), (1, Form::Child, 40)]
+        {
+            assert_eq!(opened(level, &[1], form, bytes), Ok(()), "{form:?}");
+            assert_eq!(opened(level, &[1], form, bytes + 1), Err("object_invalid"), "{form:?}");
+        }
+    }
+
+    #[test]
+    fn a_leaf_with_a_child_is_refused() {
+        assert_eq!(opened(0, &[1], Form::Child, 40), Err("object_invalid"));
+    }
+
+    #[test]
+    fn the_level_of_a_node_is_limited() {
+        assert_eq!(opened(LEVELS_MAX, &[1], Form::Child, 40), Ok(()));
+        assert_eq!(opened(LEVELS_MAX + 1, &[1], Form::Child, 40), Err("object_too_deep"));
+    }
 }

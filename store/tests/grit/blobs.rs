@@ -24,7 +24,7 @@ fn stored(bytes: &[u8]) -> (MemoryObjects, ObjectId) {
 fn data_of_up_to_one_leaf_is_one_object() {
     for (bytes, count) in [(0, 1), (1, 1), (LEAF_BYTES, 1), (LEAF_BYTES + 1, 3), (2 * LEAF_BYTES, 3)] {
         let (objects, id) = stored(&data(bytes));
-        assert_eq!(objects.len(), count, "{bytes} bytes");
+        assert_eq!((objects.len(), objects.is_empty()), (count, false), "{bytes} bytes");
         let reader = BlobReader::open(&objects, id).unwrap();
         assert_eq!(reader.length(), bytes as u64);
         assert_eq!(reader.read_all().unwrap(), data(bytes));
@@ -57,6 +57,18 @@ fn a_large_blob_has_two_levels_of_indices() {
 }
 
 #[test]
+fn a_blob_that_fills_one_index_exactly_needs_no_second_level() {
+    let (mut writer, leaf) = (BlobWriter::plain(), vec![7; LEAF_BYTES]);
+    for _ in 0..1024 {
+        writer.push(&leaf).unwrap();
+    }
+    let (id, rest) = writer.finish();
+    let mut objects = MemoryObjects::new();
+    objects.extend(rest);
+    assert_eq!(BlobReader::open(&objects, id).unwrap().length(), 1024 * LEAF_BYTES as u64);
+}
+
+#[test]
 fn a_missing_piece_affects_only_reads_of_its_range() {
     let (mut objects, id) = stored(&data(5 * LEAF_BYTES));
     let root = Blob::decode(objects.get(&id).unwrap().bytes()).unwrap();
@@ -64,6 +76,7 @@ fn a_missing_piece_affects_only_reads_of_its_range() {
     objects.remove(&pieces[3]);
     let reader = BlobReader::open(&objects, id).unwrap();
     assert_eq!(reader.read(0, 3 * LEAF_BYTES as u64).unwrap().len(), 3 * LEAF_BYTES);
+    assert_eq!(reader.read(4 * LEAF_BYTES as u64, u64::MAX).unwrap().len(), LEAF_BYTES);
     assert_eq!(reader.read(3 * LEAF_BYTES as u64, 1).unwrap_err().as_str(), "object_missing");
 }
 
@@ -80,6 +93,24 @@ fn an_index_that_does_not_match_its_pieces_is_rejected() {
     let error = BlobReader::open(&objects, id).unwrap().read_all().unwrap_err();
     assert!(matches!(error, GritError::Object { id, .. } if id == leaf));
     assert_eq!(error.as_str(), "object_broken_link");
+}
+
+#[test]
+fn a_piece_with_headers_or_of_a_wrong_level_is_rejected() {
+    use gritmesh_store::BlobBody::Index;
+    let object = |headers, body| Object::new(ObjectKind::Blob, Blob { headers, body }.encode());
+    let (mut objects, short) = stored(b"short");
+    let named = object(vec![("name".to_owned(), String::new())], Blob::of_data(b"short".to_vec()).body);
+    let indexed = object(Vec::new(), Index { level: 1, length: 5, pieces: vec![short] });
+    // Both have the right bytes, so they would give the blob a second id.
+    for piece in [named, indexed] {
+        let pieces = vec![short, piece.id()];
+        let index = object(Vec::new(), Index { level: 1, length: LEAF_BYTES as u64 + 5, pieces });
+        let id = index.id();
+        objects.extend([piece, index]);
+        let read = BlobReader::open(&objects, id).unwrap().read(LEAF_BYTES as u64, 5);
+        assert_eq!(read.unwrap_err().as_str(), "object_broken_link");
+    }
 }
 
 #[test]

@@ -131,6 +131,22 @@ fn only_the_new_objects_of_a_step_are_collected() {
 }
 
 #[test]
+fn the_messages_of_the_previous_step_are_not_collected_again() {
+    let History { mut objects, second, .. } = history();
+    let before = Step::decode(&objects.read(&second).unwrap()).unwrap();
+    let outbox = SortedMap::mailbox(&objects, before.outbox);
+    let Ok(Some(Value::Message { id: two, .. })) = outbox.get(b"bob") else { panic!("it has sent two") };
+    let three = Message { sequence: 3, previous: Some(two), ..message() };
+    let outbox = outbox.put(b"bob", Value::Message { sequence: 3, id: three.id() }).unwrap();
+    let third = Step { previous: Some(second), number: 3, outbox: outbox.root, journal: None, ..before };
+    objects.extend(outbox.new);
+    objects.extend([Object::new(ObjectKind::Message, three.encode()), step_object(&third)]);
+    let collected = collect_step(&objects, third.id(), true).unwrap();
+    let ids: BTreeSet<ObjectId> = collected.into_iter().map(|(id, _)| id).collect();
+    assert_eq!(ids, [third.id(), third.outbox.unwrap(), three.id()].into());
+}
+
+#[test]
 fn the_nesting_of_trees_is_limited() {
     let mut objects = MemoryObjects::new();
     let mut value = Value::Bytes(Vec::new());

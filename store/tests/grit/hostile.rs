@@ -60,6 +60,8 @@ fn every_error_has_its_code() {
     assert_eq!(indexed(index(0, 1)), "object_invalid");
     assert_eq!(indexed(index(1, 0)), "object_invalid");
     assert_eq!(indexed(index(1, LEAF_BYTES as u64 + 1)), "object_invalid");
+    assert_eq!(indexed(index(3, 1)), "ok");
+    assert_eq!(indexed(index(4, 1)), "object_too_deep");
     assert_eq!(indexed(index(9, 1)), "object_too_deep");
 }
 

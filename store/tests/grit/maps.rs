@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use gritmesh_store::{
     Changes, GritError, MapKind, MemoryObjects, NODE_BYTES_LIMIT, Object, ObjectError, ObjectId, ObjectKind,
-    Objects, Overlay, ReadError, SortedMap, Value, compare, diff,
+    Objects, ReadError, SortedMap, Value, compare, diff,
 };
 use proptest::prelude::*;
 
@@ -114,6 +114,13 @@ fn iterations_of_small_maps_end() {
 }
 
 #[test]
+fn the_empty_key_can_be_read_back() {
+    let mut objects = MemoryObjects::new();
+    let root = edit(&mut objects, None, Changes::from([(Vec::new(), bytes(b"value"))]));
+    assert_eq!(SortedMap::tree(&objects, root).get(b""), Ok(bytes(b"value")));
+}
+
+#[test]
 fn long_values_are_stored_as_blobs() {
     let mut objects = MemoryObjects::new();
     let values = [vec![1; 1024], vec![2; 1025], vec![3; 64 * 1024], vec![4; 200 * 1024]];
@@ -127,24 +134,6 @@ fn long_values_are_stored_as_blobs() {
     for at in 1..4 {
         assert!(matches!(map.get(&[at]), Ok(Some(Value::Blob(_)))));
     }
-}
-
-#[test]
-fn uncommitted_edits_stack_on_an_overlay() {
-    let below = MemoryObjects::new();
-    let mut overlay = Overlay::new(&below);
-    let mut root = None;
-    for n in 0..300_u32 {
-        let edited =
-            SortedMap::tree(&overlay, root).put(&n.to_be_bytes(), Value::Bytes(vec![0; 100])).unwrap();
-        root = edited.root;
-        overlay.extend(edited.new);
-    }
-    assert_eq!(SortedMap::tree(&overlay, root).len(), Ok(300));
-    assert!(matches!(
-        SortedMap::tree(&below, root).len(),
-        Err(GritError::Read(ReadError::Missing(missing))) if Some(missing) == root
-    ));
 }
 
 #[test]

@@ -141,6 +141,20 @@ fn a_large_collection_that_was_emptied_is_one_removed_part() {
 }
 
 #[test]
+fn the_leaves_that_a_collection_has_lost_are_not_read() {
+    let (mut old, mut new) = (MemoryObjects::new(), MemoryObjects::new());
+    let (full, half) = (numbered(&mut old, 2_000), numbered(&mut new, 1_000));
+    // Only the leaves contain the values. Without them, a read of any old leaf fails.
+    let mut upper = MemoryObjects::new();
+    upper.extend(old.iter().filter(|node| !node.bytes().windows(50).any(|value| value == [7; 50])).cloned());
+    let is_new = |id: &ObjectId| old.get(id).is_none();
+    let compared = occurrence_changes(&roots(&upper, full), &roots(&new, half), &is_new, usize::MAX);
+    let mut changes = compared.unwrap().unwrap();
+    while changes.subtract_next(&old).unwrap() {}
+    assert_eq!(nonzero(&changes), counts(&roots(&old, full), &roots(&new, half)));
+}
+
+#[test]
 fn collections_that_were_swapped_are_not_added_again() {
     let mut objects = MemoryObjects::new();
     let [one, other] = [1, 2].map(|value| {
@@ -163,6 +177,16 @@ fn collections_that_were_swapped_are_not_added_again() {
     assert!(changes.counts.keys().all(|id| new.contains(id)), "{} objects are added", changes.counts.len());
     while changes.subtract_next(&objects).unwrap() {}
     assert_eq!(nonzero(&changes), counts(&before, &after));
+}
+
+#[test]
+fn collections_that_changed_in_place_do_not_add_their_other_values_again() {
+    let mut objects = MemoryObjects::new();
+    // Each collection keeps a long value of its own, and a short value changes.
+    let state = |short| (0..3).map(|name| (name, [(0, 3 * name + 1), (1, short)].into())).collect::<State>();
+    let (before, after) = (core(&mut objects, &state(0)), core(&mut objects, &state(3)));
+    let changes = changes(&roots(&objects, before), &roots(&objects, after), 0);
+    assert_eq!(changes.counts.len(), 3, "only the leaf of each collection is new");
 }
 
 #[test]

@@ -57,6 +57,17 @@ fn a_connection_overrides_reports_about_the_member() {
     }
 }
 
+#[test]
+fn a_packet_of_the_member_overrides_reports_about_it_immediately() {
+    let mut bench = Bench::member(3);
+    bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
+    bench.receive(2, &observation(alive(later(3))));
+    bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
+    let effects = bench.receive_packet(3, bench.identity(), foca::Message::Gossip);
+    assert!(effects.contains(&Effect::AddPeer(info(3))), "{effects:?}");
+    assert_eq!(bench.machine.view().members[&info(3).node_id].info, info(3));
+}
+
 /// The report of a later incarnation may be false. Then the member still runs at its known address, where
 /// this node must contact it again.
 #[test]
@@ -90,6 +101,19 @@ fn invented_members_are_dialled_suspected_and_forgotten() {
         4,
         "the invented members are forgotten after a minute and a half"
     );
+}
+
+#[test]
+fn an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected() {
+    for (peers, state) in [(3, MemberState::Down), (31, MemberState::Unreachable)] {
+        let mut bench = Bench::without_probes(peers);
+        bench.receive(2, &observation(alive(info(100))));
+        // The member has three seconds to connect. Then the suspicion begins.
+        bench.advance(Duration::from_secs(5));
+        assert_eq!(bench.state(100), Some(state));
+        bench.advance(millis(500));
+        assert_eq!(bench.state(100), Some(MemberState::Down));
+    }
 }
 
 #[test]
@@ -155,6 +179,16 @@ fn a_report_with_very_many_renewals_is_rejected() {
         bench.receive(2, &message);
     }
     assert_eq!(bench.machine.view().members[&info(3).node_id].info.weight, 1);
+}
+
+#[test]
+fn a_member_may_raise_its_renewals_only_up_to_the_limit() {
+    for (renewals, weight) in [(swim::RENEWALS_JUMP_MAX, 0), (swim::RENEWALS_JUMP_MAX + 1, 1)] {
+        let mut bench = Bench::member(1);
+        let drained = Identity::new(NodeInfo { weight: 0, ..info(2) }).exceeding(renewals - 1).unwrap();
+        bench.receive(2, &observation(SwimMember::alive(drained)));
+        assert_eq!(bench.machine.view().members[&info(2).node_id].info.weight, weight);
+    }
 }
 
 #[test]

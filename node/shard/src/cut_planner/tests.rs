@@ -186,6 +186,26 @@ fn only_one_of_two_equal_cuts_happens() {
     assert_eq!(deleted, [outcome(Some(2)), outcome(None)]);
 }
 
+#[test]
+fn a_plan_is_refused_while_the_newest_step_was_not_searched() {
+    let mut shard = Shard::new();
+    // The newest step has the same object as the first one, so the cut must not delete it.
+    write(&mut shard, &[1, 2, 1]);
+    let (tables, kept) = (&*shard.replica.tables, KeptHistory { steps: Some(1), age: None });
+    let planner = CutPlanner::begin(tables, &alice(), &kept, 1_000, &LIMITS).unwrap().unwrap();
+    assert!(matches!(planner.finish(tables), Err(StateError::Malformed { .. })));
+}
+
+#[test]
+fn a_plan_says_whether_further_steps_may_be_cut() {
+    let mut shard = Shard::new();
+    write(&mut shard, &[1, 2, 3]);
+    let has_more = |steps| {
+        plan_cut(&*shard.replica.tables, &alice(), 1, &CutLimits { steps, ..LIMITS }).unwrap().has_more
+    };
+    assert_eq!([1, 2, 3].map(has_more), [true, false, false]);
+}
+
 /// The head of a history with ten steps.
 fn tenth_step() -> HeadRow {
     let id = ObjectId::from_bytes([1; 32]);
@@ -210,6 +230,13 @@ fn steps_go_by_number_and_by_age() {
     assert_eq!(kept(None, Some(5)), [7, 8, 9, 10]);
     assert_eq!(kept(Some(3), Some(5)), [8, 9, 10]);
     assert_eq!(kept(Some(0), Some(0)), [10], "the newest step always stays");
+}
+
+#[test]
+fn a_step_may_go_as_soon_as_it_is_older_than_the_kept_age() {
+    let step = IndexedStep { number: 1, time_unix_ms: 1_000, id: tenth_step().id, located: Vec::new() };
+    let kept = KeptHistory { steps: None, age: Some(Duration::from_secs(5)) };
+    assert_eq!([6_000, 6_001].map(|now| may_go(&step, &tenth_step(), &kept, now)), [false, true]);
 }
 
 #[test]

@@ -177,6 +177,15 @@ fn prunes_are_batched() {
 }
 
 #[test]
+fn rows_that_were_removed_before_their_acknowledgement_are_not_removed_again() {
+    let mut bench = Bench::new();
+    bench.commit(1..=3);
+    bench.prune(3);
+    assert_eq!(bench.delivery.next_deadline(), None);
+    assert!(!bench.delivery.contains(&bench.pair));
+}
+
+#[test]
 fn an_unconfirmed_prune_is_repeated() {
     let mut bench = Bench::new();
     bench.commit(1..=3);
@@ -264,6 +273,25 @@ fn a_new_route_is_tried_at_once_but_a_paused_receiver_is_not_retried() {
     bench.load(1);
     assert_eq!(bench.sent(), [1]);
     assert_eq!((bench.delivery.counters().paused, bench.delivery.counters().refused.len()), (1, 1));
+}
+
+#[test]
+fn pairs_try_a_new_route_in_groups() {
+    let group = LIMITS.route_burst;
+    for (mut earlier, groups) in [(group - 1, 0), (group, 1), (2 * group, 2)] {
+        let mut bench = Bench::new();
+        bench.commit([1]);
+        bench.sent();
+        bench.refuse(1, FailureCode::NotDelivered);
+        bench.delivery.handle_routes(bench.now, &mut earlier, &mut bench.out);
+        for _ in 0..groups {
+            bench.load(1);
+            assert_eq!(bench.sent(), NOTHING);
+            bench.advance_ms(10);
+        }
+        bench.load(1);
+        assert_eq!(bench.sent(), [1], "after {groups} groups");
+    }
 }
 
 #[test]
@@ -367,6 +395,20 @@ fn an_unanswered_message_is_resent_alone_at_growing_intervals() {
 }
 
 #[test]
+fn a_timeout_that_is_noticed_at_a_route_change_is_counted_once() {
+    let mut bench = Bench::new();
+    bench.commit([1]);
+    bench.refuse(1, FailureCode::NotDelivered);
+    bench.advance_ms(600);
+    bench.load(1);
+    // The routes change before the timer of the second attempt is handled.
+    bench.now += LIMITS.resend_min;
+    bench.routes_changed();
+    bench.advance_ms(1);
+    assert_eq!(bench.delivery.counters().unanswered, 1);
+}
+
+#[test]
 fn every_panic_is_reported_with_its_count() {
     let mut bench = Bench::new();
     bench.commit([1]);
@@ -419,6 +461,16 @@ fn a_backlog_is_read_from_disk_in_pages() {
     }
     assert_eq!(bench.delivery.pending(), 0);
     assert!(bench.delivery.counters().loads <= 20, "{:?}", bench.delivery.counters());
+}
+
+#[test]
+fn a_read_from_disk_only_fills_up_the_bodies_of_a_pair() {
+    let mut bench = Bench::new();
+    bench.commit(1..=300);
+    bench.acknowledge(40);
+    bench.acknowledge(80);
+    bench.load(300);
+    assert_eq!(bench.delivery.bodies_held(), LIMITS.bodies_per_pair);
 }
 
 #[test]

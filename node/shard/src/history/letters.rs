@@ -181,6 +181,16 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_large_letters_ends_at_its_limit() {
+        let mut shard = Shard::new();
+        let mut history = shard.open("account/bob");
+        // One page of the table cannot hold ten such letters.
+        assert!((1..=12).all(|sequence| refuse(&mut shard, &mut *history, sequence, 40_000)));
+        let listed = crate::all_dead_letters(&*shard.replica.tables, crate::scenario::ALL, 10).unwrap();
+        assert!(listed.iter().map(|letter| letter.sequence).eq(1..=10));
+    }
+
+    #[test]
     fn the_step_that_replays_a_letter_deletes_it() {
         let (mut shard, bob, alice) = (Shard::new(), address("account/bob"), address("account/alice"));
         let mut history = shard.open("account/bob");

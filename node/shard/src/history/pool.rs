@@ -162,3 +162,24 @@ impl Objects for ObjectPool {
         Ok(bytes)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Shard;
+
+    #[test]
+    fn objects_stay_in_memory_only_until_all_their_steps_are_on_disk() {
+        let mut shard = Shard::new();
+        (1..=2).for_each(|state| shard.step("account/alice", &[state]));
+        let actor = ActorKey::of(&"account/alice".parse().unwrap());
+        let limits = HistoryLimits { steps_before_look: 2, ..HistoryLimits::PRODUCTION };
+        let pool = ObjectPool::new(shard.replica.tables, shard.node, actor, limits);
+        // The disk has two steps but none of these objects, so only those in memory can be read.
+        let id = |number: u8| ObjectId::from_bytes([number; 32]);
+        for (step, objects) in [(1, [1, 2]), (2, [2, 3]), (3, [3, 4])] {
+            pool.add_step(step, objects.into_iter().map(|number| (id(number), Arc::from([number]))));
+        }
+        assert_eq!([1, 2, 3, 4].map(|number| pool.read(&id(number)).is_ok()), [false, false, true, true]);
+    }
+}

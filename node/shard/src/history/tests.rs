@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use gritmesh_actor::{
-    DedupResult, Draft, InvocationSource, MisfirePolicy, Outgoing, ReminderChange, ReminderInfo,
-    RetriedFiring,
+    DedupResult, Draft, InvocationSource, MisfirePolicy, Outgoing, REMINDERS_MAX, ReminderChange,
+    ReminderInfo, RetriedFiring,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Table};
 
@@ -186,6 +186,21 @@ fn a_message_is_processed_once_and_in_order() {
 }
 
 #[test]
+fn the_log_names_the_message_of_the_first_step_but_not_of_a_step_after_a_cut() {
+    let mut shard = Shard::new();
+    shard.open(BOB).commit(Some(Draft::new("deposit".into(), message(ALICE, 1))), on_commit().0);
+    shard.commit_proposals();
+    shard.step(BOB, b"rich");
+    let messages = |shard: &Shard| {
+        let log = crate::log(&*shard.replica.tables, &address(BOB), None, 10).unwrap();
+        log.into_iter().map(|step| step.from).collect::<Vec<_>>()
+    };
+    assert_eq!(messages(&shard), [None, Some((address(ALICE), 1))]);
+    shard.cut(1, &crate::CutLimits::PRODUCTION);
+    assert_eq!(messages(&shard), [None]);
+}
+
+#[test]
 fn a_receiver_waits_only_for_messages_that_the_sender_still_holds() {
     let mut shard = Shard::new();
     let mut history = shard.open(BOB);
@@ -323,6 +338,49 @@ fn a_reminder_fires_once_for_each_of_its_times() {
 }
 
 #[test]
+fn an_actor_with_the_most_reminders_can_replace_them_but_not_add_one() {
+    let mut shard = Shard::new();
+    let set = |number: usize| {
+        let (name, method, misfire) = (number.to_string(), "tick".to_owned(), MisfirePolicy::Once);
+        let reminder = ReminderInfo { name, due_unix_ms: 100, every_ms: None, misfire, method };
+        ReminderChange::Set { reminder, arguments: Vec::new() }
+    };
+    let mut change = |reminders| {
+        let (on_commit, result) = on_commit();
+        let draft = Draft { reminders, ..Draft::new("plan".into(), InvocationSource::Call) };
+        shard.open(ALICE).commit(Some(draft), on_commit);
+        shard.commit_proposals();
+        result.lock().take().unwrap().map_err(|failure| failure.code)
+    };
+    assert_eq!(change((0..REMINDERS_MAX).map(set).collect()), Ok(()));
+    assert_eq!(change(vec![set(REMINDERS_MAX)]), Err(FailureCode::BadArguments));
+    assert_eq!(change(vec![set(0)]), Ok(()));
+    assert_eq!(change(vec![ReminderChange::Cancel { name: "0".into() }, set(REMINDERS_MAX)]), Ok(()));
+}
+
+#[test]
+fn a_step_with_an_invalid_reminder_is_refused() {
+    let (mut shard, long) = (Shard::new(), "a".repeat(gritmesh_runtime::NAME_BYTES_MAX + 1));
+    for (name, method, every_ms) in [
+        ("", "tick", None),
+        (&*long, "tick", None),
+        ("\0daily", "tick", None),
+        ("daily", "", None),
+        ("daily", &*long, None),
+        ("daily", "tick", Some(0)),
+    ] {
+        let (name, method, misfire) = (name.to_owned(), method.to_owned(), MisfirePolicy::Once);
+        let reminder = ReminderInfo { name, due_unix_ms: 100, every_ms, misfire, method };
+        let reminders = vec![ReminderChange::Set { reminder, arguments: Vec::new() }];
+        let (on_commit, result) = on_commit();
+        let draft = Draft { reminders, ..Draft::new("plan".into(), InvocationSource::Call) };
+        shard.open(ALICE).commit(Some(draft), on_commit);
+        assert!(shard.commit_proposals().is_empty());
+        assert_eq!(result.lock().clone().unwrap().unwrap_err().code, FailureCode::BadArguments);
+    }
+}
+
+#[test]
 fn a_refused_firing_gets_a_reminder_of_its_own_if_the_recurring_one_goes_on() {
     let mut shard = Shard::new();
     let mut history = shard.open(ALICE);
@@ -374,6 +432,18 @@ fn a_message_that_cannot_be_processed_becomes_a_dead_letter() {
     shard.replica.commit(&[crate::Command::DropDeadLetter { receiver, sender, sequence: 1 }]);
     assert!(crate::dead_letters(&*shard.replica.tables, &address(BOB)).unwrap().is_empty());
     assert_eq!(shard.open(BOB).deduplicate(&message(ALICE, 1)), DedupResult::Duplicate);
+}
+
+/// `docs/format.md` says so, and the id of a step depends on it.
+#[test]
+fn only_a_state_of_more_than_one_kibibyte_is_an_object_of_its_own() {
+    for (length, objects) in [(1_024, 0), (1_025, 1)] {
+        let shard = Shard::new();
+        shard.open(ALICE).commit(Some(state_draft(&vec![7; length])), on_commit().0);
+        let command = shard.node.queue.lock().pop().unwrap().command;
+        let crate::Command::Step(step) = command else { panic!("{command:?}") };
+        assert_eq!(step.located.len(), objects, "{length} bytes");
+    }
 }
 
 #[test]

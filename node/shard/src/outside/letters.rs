@@ -207,7 +207,7 @@ pub(crate) fn without_arguments(row: ReminderRow, name: &[u8]) -> Result<Reminde
 
 #[cfg(test)]
 mod tests {
-    use gritmesh_runtime::{Instant, ShardId};
+    use gritmesh_runtime::{Change, Instant, ShardId};
 
     use super::*;
     use crate::scenario::{ALL, Replica};
@@ -261,6 +261,27 @@ mod tests {
         replica.commit(&[second.removal()]);
         assert_eq!(dead_letters(&*replica.tables, &alice()).unwrap(), letters[..1]);
         assert_eq!(replica.tables.rows_of(Table::Reminder), 2, "the first letter and the message that waits");
+    }
+
+    #[test]
+    fn a_replay_uses_the_key_of_the_client_unless_a_refusal_or_another_message_has_it() {
+        let mut replica = Replica::new();
+        let message = store(&mut replica, 1);
+        replica.commit(&[message.to_dead_letter(&refusal(), 1)]);
+        let letter = letter_from_outside(&*replica.tables, &alice(), 1).unwrap();
+        let key = || letter.key_of_replay(&*replica.tables).unwrap();
+        assert_eq!(key().as_deref(), Some("invoice 17"));
+        let record = ActorKey::of(&alice()).with(&keys::idempotency_suffix(b"invoice 17"));
+        for (method, answer, expected) in [
+            ("pay", Ok(vec![1]), Some("invoice 17")),
+            ("pay", Err(refusal()), None),
+            ("ask", Ok(vec![1]), None),
+        ] {
+            let request = Some(request_hash(None, method, &letter.arguments));
+            let row = IdempotencyRow { time_unix_ms: 1, request, answer };
+            replica.tables.apply(&[Change::put(Table::IdempotencyRecord, record.clone(), row.encode())]);
+            assert_eq!(key().as_deref(), expected, "{row:?}");
+        }
     }
 
     #[test]

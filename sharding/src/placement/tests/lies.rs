@@ -137,3 +137,13 @@ fn many_false_reports_are_answered_at_a_limited_rate_and_do_not_exhaust_the_term
     assert_eq!(leader.shard(0).leader, Some(node(1)));
     assert!(leader.shard(0).term < TERM_MAX / (1 << 16), "{}", leader.shard(0).term);
 }
+
+#[test]
+fn a_leader_that_is_elected_again_contradicts_no_older_report() {
+    let mut leader = Fixture::leading(1, &[1, 2, 3], &[1, 2, 3]);
+    leader.after(10_000);
+    leader.handle(Event::Descriptor(described(0, 2, 1, 2, &[1, 2, 3])));
+    leader.handle(Event::OwnReport(described(0, 3, 1, 1, &[1, 2, 3])));
+    assert_eq!(broadcasts(leader.after(10_000)), []);
+    assert_eq!(leader.shard(0).term, 3);
+}

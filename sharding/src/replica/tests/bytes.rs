@@ -8,13 +8,14 @@ use proptest::prelude::*;
 
 use super::super::member::{Reconfiguration, ReconfigureStep};
 use super::super::message::{Body, HeartbeatRound, LogEntry, Message};
+use super::super::record::{Field, put_field};
 use super::super::world::{SHARD, flip_bit, node};
 use super::super::{
     Config, Member, MemberRole, MessageError, MessageHeader, Replica, ReplicaId, ReplicaLimits,
     ReplicaOptions, ReplicaSetup, RestoreError, Stored, Tombstone, WholeCommands,
 };
 
-fn setup() -> ReplicaSetup {
+pub(super) fn setup() -> ReplicaSetup {
     ReplicaSetup {
         shard: SHARD,
         me: node(0),
@@ -25,7 +26,7 @@ fn setup() -> ReplicaSetup {
     }
 }
 
-fn at(millis: u64) -> Instant {
+pub(super) fn at(millis: u64) -> Instant {
     Instant::from_nanos(millis * 1_000_000)
 }
 
@@ -264,6 +265,61 @@ fn a_restored_replica_has_the_same_state() {
         (restored.config, restored.applied, restored.truncated)
     );
     assert!(Stored::read(&disk, ShardId(8), &WholeCommands).unwrap().is_none());
+}
+
+#[test]
+fn a_replica_that_has_only_joined_is_restored() {
+    let disk = MemoryDisk::default();
+    pump(&mut joined(), &disk, at(1));
+    assert_eq!(Stored::read(&disk, SHARD, &WholeCommands).unwrap().unwrap().replica(), ReplicaId(9));
+}
+
+#[test]
+fn a_restored_sole_voter_may_vote_immediately() {
+    let stored = Stored::read(&leading().1, SHARD, &WholeCommands).unwrap().unwrap();
+    assert!(Replica::restore(setup(), stored, at(50)).lease.may_vote(at(50), None));
+}
+
+#[test]
+fn an_applied_index_outside_of_the_log_is_detected() {
+    let (replica, disk) = leading();
+    let status = replica.status();
+    for applied in [status.truncated - 1, status.last + 1] {
+        disk.apply(&[put_field(SHARD, Field::Applied, |writer| writer.u64(applied).u64(status.term))]);
+        let read = Stored::read(&disk, SHARD, &WholeCommands);
+        assert!(matches!(read, Err(RestoreError::Inconsistent { .. })), "{applied}: {read:?}");
+    }
+}
+
+#[test]
+fn only_a_change_after_the_applied_entry_is_unapplied() {
+    // The last entry adds the learner.
+    let mut stored = Stored::read(&leading().1, SHARD, &WholeCommands).unwrap().unwrap();
+    assert!(!stored.has_unapplied_change());
+    stored.applied.0 -= 2;
+    assert!(stored.has_unapplied_change());
+    stored.entries.pop();
+    assert!(!stored.has_unapplied_change(), "the unapplied entry is a command");
+}
+
+#[test]
+fn a_snapshot_with_an_impossible_index_or_term_is_malformed() {
+    for (index, log_term, is_valid) in [(5, 4, true), (0, 4, false), (5, 0, false), (5, 5, false)] {
+        let body = Body::Snapshot { index, log_term, config: Config::bootstrap(node(0), SHARD) };
+        let bytes = Message::new(SHARD, Epoch(1), ReplicaId(1), ReplicaId(2), 4, body).encode();
+        assert_eq!(Message::decode(&bytes).is_ok(), is_valid, "{index} {log_term}");
+    }
+}
+
+/// Otherwise a short message could make the replica allocate memory for many entries.
+#[test]
+fn the_number_of_entries_is_checked_before_they_are_read() {
+    let entries = vec![LogEntry { term: 1, is_change: false, bytes: Vec::new() }; 3];
+    let body = Body::Append { index: 5, log_term: 1, commit: 5, entries };
+    let mut bytes = Message::new(SHARD, Epoch(1), ReplicaId(1), ReplicaId(9), 1, body).encode();
+    bytes.pop();
+    let refusal = MessageError::Malformed("it has fewer entries than it announces");
+    assert_eq!(joined().handle_message(at(5), node(1), &bytes), Err(refusal));
 }
 
 #[test]

@@ -1,0 +1,68 @@
+//! Tests of the lists of actor types: their limits, and how a node gets those of other members.
+
+use super::*;
+use crate::message::digest_of;
+
+/// The hello of a member that hosts one actor type.
+fn hosting(number: u16, name: &str) -> Hello {
+    let types = vec![name.to_owned()];
+    let info = NodeInfo { types: digest_of(&types).unwrap(), ..info(number) };
+    Hello { info, types, ..hello(number, Some(CLUSTER)) }
+}
+
+/// Lets a connected member announce the digest of another list, without the list itself.
+fn announce(bench: &mut Bench, number: u16, name: &str) {
+    let identity = Identity::new(info(number)).changed(hosting(number, name).info).unwrap();
+    bench.receive(number, &observation(SwimMember::alive(identity)));
+}
+
+fn types_of(bench: &Bench, number: u16) -> &[String] {
+    bench.machine.view().members[&info(number).node_id].types.as_deref().unwrap_or_default()
+}
+
+#[test]
+fn a_node_may_start_with_the_maximum_number_of_types_but_not_more() {
+    let validate = |count: usize| {
+        let types = (0..count).map(|number| format!("type-{number}")).collect();
+        Start { info: info(1), types, cluster: None, seeds: vec![], own_addresses: vec![] }.validate()
+    };
+    assert_eq!(validate(TYPES_MAX), Ok(()));
+    assert_eq!(validate(TYPES_MAX + 1), Err(OptionsError::Types { count: TYPES_MAX + 1 }));
+}
+
+#[test]
+fn a_missing_list_is_requested_with_growing_pauses_until_it_arrives() {
+    let mut bench = Bench::without_probes(2);
+    let requests = |bench: &mut Bench, duration, number| {
+        let request = (info(number).node_id, Message::TypesRequest);
+        sent(&bench.advance(millis(duration))).into_iter().filter(|it| *it == request).count()
+    };
+    // The second round shows that a finished search does not block the next one.
+    for (number, name) in [(2, "x"), (3, "y")] {
+        announce(&mut bench, number, name);
+        for pause in [50, 500, 1000] {
+            assert_eq!(requests(&mut bench, pause - 1, number), 0);
+            assert_eq!(requests(&mut bench, 1, number), 1);
+        }
+        bench.receive(number, &Message::Types(vec![name.into()]));
+        assert_eq!(types_of(&bench, number), [name]);
+        assert_eq!(requests(&mut bench, 5000, number), 0);
+    }
+}
+
+#[test]
+fn a_full_table_of_lists_drops_only_lists_that_no_member_uses() {
+    let mut bench = Bench::member(0);
+    // With this node's own list, the last one is the 257th.
+    for number in 2..=257 {
+        let hello = hosting(number, &format!("type-{number}"));
+        bench.handle(Event::Connected(&hello));
+        bench.receive(number, &introduce(hello.info));
+    }
+    assert_eq!(types_of(&bench, 256), ["type-256"]);
+    assert!(types_of(&bench, 257).is_empty());
+    assert_eq!(bench.machine.counters().overflowed, 1);
+    announce(&mut bench, 2, "type-3");
+    bench.receive(257, &Message::Types(vec!["type-257".into()]));
+    assert_eq!(types_of(&bench, 257), ["type-257"], "the former list of member 2 has made room");
+}
