@@ -20,6 +20,12 @@ use crate::process::limited;
 /// The environment variable with the number of the active bug.
 const CHOSEN: &str = "GRITMESH_PLANTED";
 
+/// The number that activates no bug.
+pub(crate) const NO_BUG: usize = 0;
+
+/// With [`NO_BUG`], a process writes this text and the number of a bug when it first reads the bug's switch.
+pub(crate) const REACHED: &str = "reached switch ";
+
 /// The file of the copy that gets the function [`SWITCH`]. All packages with bugs depend on the package of
 /// this file, so they can call the function.
 const SWITCH_FILE: &str = "runtime/src/lib.rs";
@@ -31,10 +37,16 @@ const OPT_LEVEL: &str = "3";
 /// The function that returns whether a bug is active in this process.
 const SWITCH: &str = r#"
 #[doc(hidden)]
-pub fn planted(number: u32) -> bool {
-    static CHOSEN: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
-    let chosen = || std::env::var("GRITMESH_PLANTED").ok().and_then(|text| text.parse().ok()).unwrap_or(0);
-    *CHOSEN.get_or_init(chosen) == number
+pub fn planted(number: usize) -> bool {
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+    static CHOSEN: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
+    static REACHED: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
+    let chosen = *CHOSEN.get_or_init(|| std::env::var("GRITMESH_PLANTED").ok()?.parse().ok());
+    if chosen == Some(0) && !REACHED[number].load(Relaxed) {
+        REACHED[number].store(true, Relaxed);
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("reached switch {number}\n").as_bytes());
+    }
+    chosen == Some(number)
 }
 "#;
 
@@ -116,10 +128,12 @@ impl SourceCopy {
         self.target().join("debug/examples/simulator")
     }
 
-    /// A command that runs a program of the copy with one active bug, or with none for number 0.
+    /// A command that runs a program of the copy with one active bug, or with [`NO_BUG`].
     pub(crate) fn program(&self, path: &Path, bug: usize, processor_time: Duration) -> Command {
         let mut command = limited(path, processor_time);
         command.env(CHOSEN, bug.to_string()).env_remove("RUST_BACKTRACE");
+        // Nobody reads the input that made a property test fail.
+        command.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
         command
     }
 

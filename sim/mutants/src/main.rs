@@ -6,13 +6,15 @@
 //! **Design.** The folder `bugs/` describes each bug as a replacement of text in one source file; [`rules`] generate
 //! further bugs from the code. A copy of all tracked files, under the target directory, includes all bugs, each behind
 //! a switch that a process reads at startup. For each bug, the tool runs the copy's simulator with the default seeds
-//! and the unit tests of the machines, with only this bug active, until one of them finds it. The result is a table in
+//! and the unit tests of the machines, with only this bug active, until one of them finds it. It skips
+//! those that never run the changed code. The result is a table in
 //! Markdown. The tool removes the copy at the end, unless `--keep` is given.
 //!
 //! **Deliberately absent.** Bugs in code that the simulator does not run: the network, the storage engine, the
 //! public interfaces.
 
 mod bug;
+mod check;
 mod copy;
 mod edit;
 mod process;
@@ -26,7 +28,6 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -39,7 +40,7 @@ use trial::{TestRunner, Trial};
 /// Plants bugs in a copy of the code and reports which tests find them
 #[derive(Debug, Parser)]
 #[command(
-    after_help = "Examples:\n  mutants                        all bugs, about half an hour\n  mutants --bug lease_counts_learners --keep\n  mutants --report docs/mutants.md\n  mutants --changes 50 --minutes 20 --seeds 30"
+    after_help = "Examples:\n  mutants                        all bugs, about two hours on two cores\n  mutants --bug lease_counts_learners --keep\n  mutants --report docs/mutants.md\n  mutants --changes 50 --minutes 20 --seeds 30"
 )]
 struct Arguments {
     /// Only this bug; can be repeated
@@ -91,25 +92,18 @@ fn main() -> Result<()> {
     let copy = SourceCopy::make(&all, arguments.keep)?;
     let runner = TestRunner::open(copy, &mut all, arguments.seeds, !arguments.only_simulator)?;
     let trials = Mutex::new(Vec::new());
-    let queue = Mutex::new(arguments.chosen(&all)?.into_iter().enumerate());
+    let chosen: Vec<(usize, &Bug)> = arguments.chosen(&all)?.into_iter().enumerate().collect();
     let ends = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-    let work = || -> Result<()> {
-        while ends.is_none_or(|ends| Instant::now() < ends) {
-            let next = queue.lock().unwrap_or_else(PoisonError::into_inner).next();
-            let Some((place, bug)) = next else { break };
-            let begun = Instant::now();
-            let trial = Trial { found: runner.find(bug)?, bug: bug.clone() };
-            let took = begun.elapsed().as_secs();
-            let mut trials = trials.lock().unwrap_or_else(PoisonError::into_inner);
-            trials.push((place, trial));
-            arguments.report(&trials, took)?;
+    process::on_all_cores(&chosen, |&(place, bug)| {
+        let begun = Instant::now();
+        if ends.is_some_and(|ends| begun >= ends) {
+            return Ok(());
         }
-        Ok(())
-    };
-    thread::scope(|scope| {
-        let workers: Vec<_> =
-            (0..thread::available_parallelism()?.get()).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("it does not panic"))
+        let trial = Trial { found: runner.find(bug)?, bug: bug.clone() };
+        let took = begun.elapsed().as_secs();
+        let mut trials = trials.lock().unwrap_or_else(PoisonError::into_inner);
+        trials.push((place, trial));
+        arguments.report(&trials, took)
     })?;
     let trials = trials.into_inner().unwrap_or_else(PoisonError::into_inner);
     let trials: Vec<Trial> = trials.into_iter().map(|(_, trial)| trial).collect();

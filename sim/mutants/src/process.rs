@@ -1,9 +1,11 @@
 //! Runs programs that may hang or use all available memory.
 
-use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::iter;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -34,59 +36,55 @@ pub(crate) fn limited(program: impl AsRef<std::ffi::OsStr>, processor_time: Dura
     command
 }
 
-/// The processor time of all programs that this process has started and that have ended.
-pub(crate) fn time_of_ended_programs() -> Result<Duration> {
-    /// The unit of the counters in milliseconds, on x86 and ARM.
-    const TICK_MS: u64 = 10;
-    let counters = fs::read_to_string("/proc/self/stat")?;
-    // The name in brackets may contain any character. After it, the fourteenth and fifteenth fields are the user and
-    // the system time of ended children.
-    let (_, counters) = counters.rsplit_once(')').context("the counters follow the name")?;
-    let ticks: Result<Vec<u64>, _> = counters.split_whitespace().skip(13).take(2).map(str::parse).collect();
-    Ok(Duration::from_millis(TICK_MS * ticks?.iter().sum::<u64>()))
-}
-
-/// Runs a program until it ends or `is_enough` accepts a line of its output. Returns `None` if the program
-/// runs longer than `limit`, or uses up its processor time.
-pub(crate) fn run(
-    mut command: Command,
-    limit: Duration,
-    is_enough: fn(&str) -> bool,
-) -> Result<Option<Output>> {
+/// Runs a program until it ends. Returns `None` if the program runs longer than `limit`, or uses up its processor time.
+pub(crate) fn run(mut command: Command, limit: Duration) -> Result<Option<Output>> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().with_context(|| format!("{:?} starts", command.get_program()))?;
-    let (out, mut errors) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
-    let reading_errors = thread::spawn(move || {
-        let mut bytes = Vec::new();
-        errors.read_to_end(&mut bytes).map(|_| bytes)
-    });
-    let (sender, receiver) = mpsc::channel();
-    let reading = thread::spawn(move || {
-        let mut text = String::new();
-        for line in BufReader::new(out).split(b'\n') {
-            let line = String::from_utf8_lossy(&line?).into_owned();
-            if is_enough(&line) {
-                let _ended_already = sender.send(());
-            }
-            text.push_str(&line);
-            text.push('\n');
-        }
-        Ok::<_, std::io::Error>(text)
-    });
-    // The channel closes when the program has closed its output. `Disconnected` thus means that it has ended
-    // by itself.
-    let received = receiver.recv_timeout(limit);
-    if received != Err(RecvTimeoutError::Disconnected) {
+    let (sender, receiver) = mpsc::channel::<()>();
+    let read = |mut pipe: Box<dyn Read + Send>, open: mpsc::Sender<()>| {
+        thread::spawn(move || {
+            let (mut bytes, _open) = (Vec::new(), open);
+            pipe.read_to_end(&mut bytes).map(|_| String::from_utf8_lossy(&bytes).into_owned())
+        })
+    };
+    let out = read(Box::new(child.stdout.take().expect("piped")), sender.clone());
+    let errors = read(Box::new(child.stderr.take().expect("piped")), sender);
+    // The channel closes when the program has closed both pipes, so when it has ended by itself.
+    let is_late = receiver.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
+    if is_late {
         child.kill()?;
     }
     let status = child.wait()?;
-    if received == Err(RecvTimeoutError::Timeout) || status.signal() == Some(OUT_OF_PROCESSOR_TIME) {
+    if is_late || status.signal() == Some(OUT_OF_PROCESSOR_TIME) {
         return Ok(None);
     }
-    let mut text = reading.join().expect("reading does not panic")?;
-    let errors = reading_errors.join().expect("reading does not panic")?;
-    text.push_str(&String::from_utf8_lossy(&errors));
-    Ok(Some(Output { success: received.is_err() && status.success(), text }))
+    let text =
+        out.join().expect("reading does not panic")? + &errors.join().expect("reading does not panic")?;
+    Ok(Some(Output { success: status.success(), text }))
+}
+
+/// Calls `work` for each item, on one thread per core. Returns the results in the order of the items.
+///
+/// # Errors
+/// An error of `work`. No further call begins after it.
+pub(crate) fn on_all_cores<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> Result<R> + Sync,
+) -> Result<Vec<R>> {
+    let next = AtomicUsize::new(0);
+    let worker = || -> Result<Vec<(usize, R)>> {
+        let places = iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        let taken = places.map_while(|place| Some((place, items.get(place)?)));
+        let done: Result<_> = taken.map(|(place, item)| Ok((place, work(item)?))).collect();
+        done.inspect_err(|_| next.store(items.len(), Ordering::Relaxed))
+    };
+    let cores = thread::available_parallelism()?.get();
+    let done: Result<Vec<_>> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(worker)).collect();
+        workers.into_iter().map(|worker| worker.join().expect("it does not panic")).collect()
+    });
+    let done: BTreeMap<usize, R> = done?.into_iter().flatten().collect();
+    Ok(done.into_values().collect())
 }
 
 #[cfg(test)]
@@ -96,7 +94,7 @@ mod tests {
     fn shell(script: &str, limit: Duration) -> Option<Output> {
         let mut command = limited("sh", Duration::from_secs(1));
         command.args(["-c", script]);
-        run(command, limit, |line| line == "enough").unwrap()
+        run(command, limit).unwrap()
     }
 
     #[test]
@@ -106,19 +104,14 @@ mod tests {
         assert!(ended.success);
         assert_eq!(ended.text, "a\nb\n");
         assert!(!shell("exit 3", hour).unwrap().success);
-        let stopped = shell("echo enough; exec sleep 3600", hour).unwrap();
-        assert_eq!((stopped.success, stopped.text.as_str()), (false, "enough\n"));
         assert!(shell("exec sleep 3600", Duration::from_millis(10)).is_none());
         assert!(shell("while :; do :; done", hour).is_none());
     }
 
     #[test]
-    fn processes_that_run_at_the_same_time_add_up() {
-        let before = time_of_ended_programs().unwrap();
-        // Each of the two loops ends at the limit of one second, which the kernel checks only now and then. One loop
-        // alone would take about half as long.
-        shell("for loop in 1 2; do (while :; do :; done) & done; wait", Duration::from_secs(3600));
-        let took = time_of_ended_programs().unwrap() - before;
-        assert!(took >= Duration::from_millis(1500), "{took:?}");
+    fn parallel_work_keeps_the_order_and_reports_an_error() {
+        let items: Vec<u32> = (0..100).collect();
+        assert_eq!(on_all_cores(&items, |item| Ok(*item)).unwrap(), items);
+        assert!(on_all_cores(&items, |item| item.checked_sub(1).context("zero")).is_err());
     }
 }

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use crate::bug::Bug;
 use crate::copy::SourceCopy;
 use crate::process::{Output, run};
-use crate::trial::RUN_TIME_MAX;
 
 /// Time limit for a build with an empty cache.
 const BUILD_LIMIT: Duration = Duration::from_secs(1800);
@@ -36,8 +35,6 @@ pub(crate) struct Tests {
     /// The folder of the package, in the copy of the code.
     pub(crate) folder: PathBuf,
     pub(crate) path: PathBuf,
-    /// The processor time that the tests may take.
-    pub(crate) limit: Duration,
 }
 
 /// A message from cargo about a build, reduced to the relevant fields.
@@ -87,13 +84,13 @@ pub(crate) fn build(copy: &SourceCopy, bugs: &mut Vec<Bug>, unit_tests: bool) ->
     };
     let tests = built.into_iter().filter_map(|report| {
         let folder = report.manifest_path.parent().map(Path::to_owned)?;
-        Some(Tests { folder, path: report.executable?, limit: RUN_TIME_MAX })
+        Some(Tests { folder, path: report.executable? })
     });
     Ok(tests.collect())
 }
 
 fn cargo(copy: &SourceCopy, arguments: &[&str]) -> Result<Vec<CargoMessage>> {
-    let Some(Output { text, success }) = run(copy.cargo(arguments), BUILD_LIMIT, |_| false)? else {
+    let Some(Output { text, success }) = run(copy.cargo(arguments), BUILD_LIMIT)? else {
         bail!("the build takes longer than {BUILD_LIMIT:?}")
     };
     let reports: Vec<CargoMessage> =

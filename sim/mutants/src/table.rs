@@ -18,7 +18,7 @@ const CHANGES: &str = "# Small changes
 
 `./run soak changes` changes one operator, one condition or the return value of one function, at random places in the code
 of the machines, and reports which test finds the change. First the unit tests of the package run, then the simulator, then
-the tests of the packages above. The last table lists each change that no test finds, with the reason.
+the tests of the other packages. The last table lists each change that no test finds, with the reason.
 ";
 
 /// The number of bugs, by the tests that found them.
@@ -36,10 +36,10 @@ impl Counts {
         for Trial { bug, found } in trials {
             counts.all += 1;
             *match found {
-                Found::Simulator { .. } | Found::Hang => &mut counts.by_simulator,
+                Found::Simulator { .. } => &mut counts.by_simulator,
                 Found::UnitTest(_) => &mut counts.by_unit_tests,
-                Found::NoTest if bug.excused.is_some() => &mut counts.excused,
-                Found::NoTest => &mut counts.not_found,
+                Found::NoTest { .. } if bug.excused.is_some() => &mut counts.excused,
+                Found::NoTest { .. } => &mut counts.not_found,
             } += 1;
         }
         counts
@@ -65,7 +65,7 @@ pub(crate) fn bugs(trials: &[&Trial], seeds: u64) -> String {
     text.push_str("\n| bug | kind | what it breaks | found by |\n|---|---|---|---|\n");
     for Trial { bug, found } in trials {
         let found = match (found, &bug.excused) {
-            (Found::NoTest, Some(why)) => format!("not found: {why}"),
+            (Found::NoTest { .. }, Some(why)) => format!("not found: {why}"),
             _ => found.to_string(),
         };
         let row = format!("| `{}` | {} | {} | {found} |", bug.name, bug.kind, bug.breaks);
@@ -88,7 +88,8 @@ pub(crate) fn changes(trials: &[&Trial], seeds: u64) -> String {
         writeln!(text, "{row}").expect("writing to a string cannot fail");
     }
     text.push_str("\n| where | change | reason |\n|---|---|---|\n");
-    let mut survivors: Vec<&&Trial> = trials.iter().filter(|trial| trial.found == Found::NoTest).collect();
+    let mut survivors: Vec<&&Trial> =
+        trials.iter().filter(|trial| matches!(trial.found, Found::NoTest { .. })).collect();
     survivors.sort_by_key(|trial| (&trial.bug.file, &trial.bug.name));
     for Trial { bug, .. } in survivors {
         let why = bug.excused.as_deref().unwrap_or("**no test finds it yet**");
