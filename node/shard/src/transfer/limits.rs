@@ -2,6 +2,8 @@
 
 use gritmesh_runtime::limits;
 
+use crate::command::COMMANDS_BYTES_MAX;
+
 limits! {
     /// Limits of transfers.
     pub struct TransferLimits in "transfer" {
@@ -11,8 +13,8 @@ limits! {
         chunk_bytes: usize = 256 * 1024, small ["1000", "4000", "16000"];
         /// Maximum number of heads in one request, up to [the limit of the encoding](WINDOW_HEADS_MAX).
         window_heads: usize = WINDOW_HEADS_MAX, small ["2", "5"];
-        /// Maximum number of rows in one read. Even with rows of the largest size, a read returns at most 64
-        /// MiB.
+        /// Maximum number of rows in one read. Even with rows of the largest size, a read returns less than
+        /// 256 MiB.
         scan_rows: usize = 64, small ["1", "2"];
         /// Number of object rows in the first read.
         first_objects: usize = 4, small ["1"];
@@ -27,10 +29,10 @@ limits! {
     }
 }
 
-/// Size limit of a received chunk: a full chunk and one row of the largest size.
-pub const CHUNK_BYTES_LIMIT: usize = TransferLimits::PRODUCTION.chunk_bytes + 2 * 1024 * 1024 + 64 * 1024;
+/// Size limit of a received chunk: one row that has filled a whole log entry, and the position after it.
+pub const CHUNK_BYTES_LIMIT: usize = COMMANDS_BYTES_MAX + 64 * 1024;
 /// Maximum number of heads in a request. They have about 100 KiB.
 pub const WINDOW_HEADS_MAX: usize = 1024;
 /// Maximum size of the rows that a replica keeps in memory until the end of a transfer. With more, the
-/// transfer fails. These rows are small, so a shard should never reach this limit.
+/// transfer fails. Nothing keeps a shard below this limit, so `docs/actors.md` names it.
 pub const ROWS_BYTES_MAX: usize = 1024 * 1024 * 1024;

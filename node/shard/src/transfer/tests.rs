@@ -228,12 +228,12 @@ fn the_leader_waits_for_a_new_request_at_the_end_of_a_window() {
 }
 
 #[test]
-fn a_message_from_outside_with_the_longest_names_is_transferred() {
+fn a_message_from_outside_with_the_longest_names_and_arguments_is_transferred() {
     let name = "a".repeat(gritmesh_runtime::NAME_BYTES_MAX);
     let actor = ActorKey::of(&format!("{name}:{name}/{name}").parse().unwrap());
     let principal = "p".repeat(256).parse().unwrap();
     let key = crate::key_with_principal(Some(&principal), "k".repeat(gritmesh_actor::KEY_BYTES_MAX));
-    let (method, arguments) = ("pay".into(), Bytes::new());
+    let (method, arguments) = ("pay".into(), vec![0; crate::COMMANDS_BYTES_MAX - 8 * 1024].into());
     let message = crate::OutsideMessage { arrived_ns: 1, key, delay_ms: 0, method, arguments };
     let (mut leader, replica) = (Shard::new().replica, MemoryDisk::default());
     leader.commit(&[message.keep(actor)]);
