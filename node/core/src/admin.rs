@@ -80,7 +80,7 @@ pub(crate) async fn answer(
         }
         ActorQuery::Letters => {
             let letters = gritmesh_shard::dead_letters(reads, address).map_err(failed)?;
-            write(&letters.iter().map(LetterStatus::of).collect::<Vec<_>>())
+            write(&LetterStatus::list(&letters))
         }
         ActorQuery::Letter { sender: None, number } => {
             let letter = letter_from_outside(reads, address, number).map_err(failed)?;

@@ -351,7 +351,7 @@ pub struct LetterStatus {
     pub method: String,
     /// The code of the failure.
     pub code: String,
-    /// The details of the failure.
+    /// The details of the failure. They may be shortened if the actor has more than 256 dead letters.
     pub detail: String,
 }
 

@@ -1,5 +1,6 @@
 //! Builds the status of one durable actor from the data of its shard.
 
+use gritmesh_runtime::frame::FRAME_BYTES_MAX;
 use gritmesh_shard::{HistoryProof, Horizon, LoggedStep, PendingMessage, StateAtStep, StoredDeadLetter};
 use gritmesh_store::ObjectId;
 
@@ -70,8 +71,13 @@ impl HistoryStatus {
 }
 
 impl LetterStatus {
-    pub(crate) fn of(letter: &StoredDeadLetter) -> Self {
-        let row = &letter.row;
+    /// The list travels in one frame. So the details of all failures share a quarter of a frame.
+    pub(crate) fn list(letters: &[StoredDeadLetter]) -> Vec<Self> {
+        letters.iter().map(|letter| Self::of(letter, FRAME_BYTES_MAX / 4 / letters.len())).collect()
+    }
+
+    fn of(letter: &StoredDeadLetter, detail_bytes: usize) -> Self {
+        let (row, detail) = (&letter.row, &letter.row.failure.detail);
         Self {
             sender: admin::sender_text(letter.sender.as_ref()),
             sequence: letter.sequence,
@@ -80,7 +86,7 @@ impl LetterStatus {
             time_unix_ms: row.time_unix_ms,
             method: row.method.clone(),
             code: row.failure.code.as_str().to_owned(),
-            detail: row.failure.detail.clone(),
+            detail: detail[..detail.floor_char_boundary(detail_bytes)].to_owned(),
         }
     }
 }
@@ -109,5 +115,34 @@ impl MessageStatus {
             key,
             principal: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gritmesh_runtime::{Failure, FailureCode};
+    use gritmesh_shard::DeadLetterRow;
+
+    use super::*;
+
+    #[test]
+    fn only_a_long_list_of_letters_has_shortened_details() {
+        let letter = |sequence| StoredDeadLetter {
+            receiver: "account/alice".parse().unwrap(),
+            sender: None,
+            sequence,
+            row: DeadLetterRow {
+                id: ObjectId::from_bytes([0; 32]),
+                time_unix_ms: 0,
+                method: "pay".to_owned(),
+                failure: Failure::new(FailureCode::ActorError, "ä".repeat(2_048)),
+                arguments: None,
+                reminder: None,
+            },
+        };
+        let letters: Vec<StoredDeadLetter> = (0..1_500).map(letter).collect();
+        assert_eq!(LetterStatus::list(&letters[..100])[0].detail, letters[0].row.failure.detail);
+        let bytes: usize = LetterStatus::list(&letters).iter().map(|letter| letter.detail.len()).sum();
+        assert!((FRAME_BYTES_MAX / 8..=FRAME_BYTES_MAX / 4).contains(&bytes), "{bytes}");
     }
 }
