@@ -16,7 +16,8 @@
 //! the node learns it from the first message of a leader or a candidate. That id must be newer than the one
 //! in the tombstone of the node's previous replica. If the tombstone or the quarantine record is damaged, the
 //! node accepts the id only from a leader, because a candidate may have an old configuration. Without a readable
-//! tombstone, the leader's epoch must also be at least the newest one that the node knows.
+//! tombstone, the leader's epoch must also be at least the newest one that the node knows. That is no proof:
+//! a deposed leader can still mislead a node whose routing table is as old as that leader's configuration.
 //!
 //! If a sole voter gave this promise, no other replica could continue the shard. So it gives the promise only
 //! after a leader or a candidate has contacted it, which proves that there are other voters.

@@ -96,11 +96,8 @@ impl Check {
         Ok(Self { subject: subject.clone(), reached, took: begun.elapsed() })
     }
 
-    /// Runs the subject with a bug, unless it does not reach the bug.
+    /// Runs the subject with a bug.
     pub(crate) fn find(&self, copy: &SourceCopy, bug: usize) -> Result<Option<Found>> {
-        if !self.reaches(bug) {
-            return Ok(None);
-        }
         let output = self.subject.run(copy, bug, SLOWDOWN_MAX * self.took + SLOWDOWN_MORE)?;
         let passes = output.as_ref().is_some_and(|output| output.success);
         Ok((!passes).then(|| self.subject.found(output.as_ref())))

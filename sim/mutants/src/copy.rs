@@ -132,6 +132,8 @@ impl SourceCopy {
     pub(crate) fn program(&self, path: &Path, bug: usize, processor_time: Duration) -> Command {
         let mut command = limited(path, processor_time);
         command.env(CHOSEN, bug.to_string()).env_remove("RUST_BACKTRACE");
+        // A property test must reach the same code with a bug as without one.
+        command.env("PROPTEST_RNG_SEED", "1");
         // Nobody reads the input that made a property test fail.
         command.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
         command

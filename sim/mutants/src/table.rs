@@ -18,7 +18,8 @@ const CHANGES: &str = "# Small changes
 
 `./run soak changes` changes one operator, one condition or the return value of one function, at random places in the code
 of the machines, and reports which test finds the change. First the unit tests of the package run, then the simulator, then
-the tests of the other packages. The last table lists each change that no test finds, with the reason.
+the tests of the other packages. The last table lists each change that no test finds, with the reason. Changes that
+`sim/mutants/harmless.toml` names are not tried again, and unit tests that take ten seconds or more are left out.
 ";
 
 /// The number of bugs, by the tests that found them.

@@ -28,7 +28,7 @@ pub(crate) enum Found {
     Simulator { invariant: String, seed: u64 },
     /// A unit test, with its name.
     UnitTest(String),
-    /// No test, although these many seeds and unit tests run the changed code.
+    /// No test, although this many seeds and unit tests have run the changed code.
     NoTest { seeds: usize, unit_tests: usize },
 }
 
@@ -63,17 +63,20 @@ impl TestRunner {
     /// quickly. A generated change that is known to be harmless is not tried.
     pub(crate) fn find(&self, bug: &Bug) -> Result<Found> {
         let file = self.copy.source().join(&bug.file);
+        if bug.is_by_rule() && bug.excused.is_some() {
+            return Ok(Found::NoTest { seeds: 0, unit_tests: 0 });
+        }
         let tests = self.unit_tests.iter().filter(|test| !bug.is_by_rule() || test.took() < SLOW_TEST);
+        let reaches = |check: &&Check| check.reaches(bug.number);
         let (first, last): (Vec<_>, Vec<_>) =
-            tests.partition(|test| bug.is_by_rule() && test.is_test_of(&file));
-        let is_harmless = bug.is_by_rule() && bug.excused.is_some();
-        for check in first.into_iter().chain(&self.seeds).chain(last).filter(|_| !is_harmless) {
+            tests.filter(reaches).partition(|test| bug.is_by_rule() && test.is_test_of(&file));
+        let seeds: Vec<&Check> = self.seeds.iter().filter(reaches).collect();
+        for check in first.iter().chain(&seeds).chain(&last) {
             if let Some(found) = check.find(&self.copy, bug.number)? {
                 return Ok(found);
             }
         }
-        let reaching = |checks: &[Check]| checks.iter().filter(|check| check.reaches(bug.number)).count();
-        Ok(Found::NoTest { seeds: reaching(&self.seeds), unit_tests: reaching(&self.unit_tests) })
+        Ok(Found::NoTest { seeds: seeds.len(), unit_tests: first.len() + last.len() })
     }
 }
 
@@ -83,7 +86,7 @@ impl fmt::Display for Found {
             Self::Simulator { invariant, seed } => write!(f, "simulator: {invariant}, seed {seed}"),
             Self::UnitTest(name) => write!(f, "unit test: {name}"),
             Self::NoTest { seeds, unit_tests } => {
-                write!(f, "not found; {seeds} seeds and {unit_tests} unit tests run the code")
+                write!(f, "not found; {seeds} seeds and {unit_tests} unit tests were tried")
             }
         }
     }

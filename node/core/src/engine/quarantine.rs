@@ -40,8 +40,8 @@ pub(super) struct Quarantine {
 }
 
 struct Quarantined {
-    /// The damaged replica. `None` if both its id and the tombstone of this node's previous replica are
-    /// unreadable. Then the node cannot report the replica as lost.
+    /// The damaged replica. `None` if it has started, and both its id and the tombstone of this node's previous
+    /// replica are unreadable. Then the node cannot report the replica as lost.
     replica: Option<QuarantinedReplica>,
     notify_at: Instant,
 }
