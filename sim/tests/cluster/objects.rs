@@ -161,7 +161,8 @@ fn pieces_follow_their_shards() {
 #[test]
 fn a_former_holder_keeps_a_piece_that_the_new_one_cannot_store() {
     // The shards move much faster than the pieces.
-    let options = NodeOptions { copy_rate: CopyRate::Limited(10_000), ..NodeOptions::default() };
+    let mut options = NodeOptions { copy_rate: CopyRate::Limited(10_000), ..NodeOptions::default() };
+    options.limits.objects.settled_after = Duration::from_secs(10);
     let mut cluster = Cluster::start(12, 4, options);
     cluster.0.drain_and_leave(1);
     assert!(cluster.0.run_until(Duration::from_secs(60), |sim| sim.node(1).is_none()));

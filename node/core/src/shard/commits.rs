@@ -464,6 +464,18 @@ mod tests {
         proposed
     }
 
+    /// An actor with an undecided step is not loaded again.
+    #[test]
+    fn a_step_that_the_log_refuses_is_decided() {
+        let mut commits = Commits::new(ShardId(0), 0, 1);
+        let actor = || ActorKey::of(&"t/a".parse().unwrap());
+        commits.queue(Commit::of(step("a", 2), None), None);
+        assert!(commits.has_unpersisted(actor));
+        let proposing = Proposing { entry_bytes: 1_000, answers_early: false };
+        commits.propose(proposing, |_| Err(ProposeError::Full), &mut Effects::new());
+        assert!(!commits.has_unpersisted(actor));
+    }
+
     #[test]
     fn the_oldest_refused_steps_are_forgotten_first() {
         for [old, new] in [["a", "b"], ["b", "a"]] {
