@@ -40,7 +40,7 @@ use trial::{TestRunner, Trial};
 /// Plants bugs in a copy of the code and reports which tests find them
 #[derive(Debug, Parser)]
 #[command(
-    after_help = "Examples:\n  mutants                        all bugs, about two hours on two cores\n  mutants --bug lease_counts_learners --keep\n  mutants --report docs/mutants.md\n  mutants --changes 50 --minutes 20 --seeds 30"
+    after_help = "Examples:\n  mutants                        all bugs; this takes long\n  mutants --bug lease_counts_learners --keep\n  mutants --report docs/mutants.md\n  mutants --changes 50 --minutes 20 --seeds 30"
 )]
 struct Arguments {
     /// Only this bug; can be repeated
