@@ -9,7 +9,7 @@
 //! a directory partition. The directory never calls an activation.
 //!
 //! **Deliberately absent.** The content of the state and its persistence: the layers above provide both
-//! through a [`Behaviour`](behaviour::Behaviour).
+//! through a [`Behaviour`].
 
 pub(crate) mod behaviour;
 pub(crate) mod commit_deadlines;

@@ -3,7 +3,7 @@
 //! **Problem.** Production limits are so high that a healthy system never reaches them. So no test reaches a
 //! limit either, not even in a simulated cluster, and the behaviour at the limit stays untested.
 //!
-//! **Design.** [`limits!`](crate::limits) declares the limits of one component as a struct. Each limit has
+//! **Design.** [`limits!`](macro@crate::limits) declares the limits of one component as a struct. Each limit has
 //! its reason, its production value, and small values for tests. Machines get the struct as an argument.
 //! [`LimitSet::each`] visits all limits by name, so the simulator can choose small values from its seed, and a
 //! file can set them.

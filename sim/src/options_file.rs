@@ -3,7 +3,7 @@
 //! **Problem.** A failing seed has dozens of faults, and one or two of them matter. To find these, a developer
 //! removes some faults and runs the others.
 //!
-//! **Design.** [`RunOptions::to_toml`] writes all values that the seed draws, one fault on a line. [`read`]
+//! **Design.** [`RunOptions::to_toml`] writes all values that the seed draws, one fault on a line. [`read()`]
 //! accepts files with missing values and draws these from the seed. If a class of faults is off, all its faults in
 //! the file are ignored. Invalid options are rejected with the name of the key.
 
@@ -23,7 +23,7 @@ use crate::faults::Plan;
 use crate::run::{ChosenLimit, RunOptions, parse_seed};
 
 impl RunOptions {
-    /// The options as TOML for [`read`], including all values that the seed draws.
+    /// The options as TOML for [`read()`], including all values that the seed draws.
     pub fn to_toml(&self) -> String {
         let plan = crate::run::plan(self);
         let mut text =
@@ -53,7 +53,7 @@ impl RunOptions {
         text
     }
 
-    /// The options as TOML for [`read`], in a few lines: without the faults, which the seed draws again.
+    /// The options as TOML for [`read()`], in a few lines: without the faults, which the seed draws again.
     pub(crate) fn to_short_toml(&self) -> String {
         let limits = self.limits.small(&parse_seed(&self.seed)).into_iter();
         let limits: BTreeMap<String, String> = limits.map(|limit| (limit.name, limit.value)).collect();

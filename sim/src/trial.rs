@@ -11,7 +11,7 @@
 //! A handler that blocks its thread cannot be stopped. Therefore the test's own thread waits for simulations with a
 //! timeout. After the timeout, the test fails, and the blocked thread keeps running until the process ends.
 //!
-//! Environment variables select one seed, a run from a file, or the search for a [smaller](smaller) run that still
+//! Environment variables select one seed, a run from a file, or the search for a [smaller] run that still
 //! fails.
 
 mod definition;

@@ -12,7 +12,7 @@ use crate::rows::{DeadLetterRow, IdempotencyRow};
 /// Finds idempotency records older than `before_unix_ms` in a range of tokens. The function scans the next
 /// `limit` rows, starting at a key: at most [`EXPIRED_RECORDS_MAX`] rows, and fewer if they are large.
 /// Returns the keys of old records for
-/// [`Command::ExpireIdempotencyRecords`](crate::Command::ExpireIdempotencyRecords), and the key to continue
+/// [`Command::ExpireIdempotencyRecords`], and the key to continue
 /// from, or `None` at the end.
 ///
 /// A leader scans all its records with this function, slowly and repeatedly. It must propose the deletion

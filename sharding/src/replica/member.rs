@@ -124,7 +124,7 @@ impl Config {
 
     /// The greatest value that a majority has reached. In a joint configuration, majorities of both sets of
     /// voters must have reached it. Quarantined voters do not count, but then half of an even number of
-    /// voters is enough. [`reduced_quorum`](super::consensus::reduced_quorum) explains why this is safe.
+    /// voters is enough. The module `consensus::reduced_quorum` explains why this is safe.
     pub(super) fn majority<T: Ord + Copy>(
         &self,
         quarantined: &BTreeSet<ReplicaId>,

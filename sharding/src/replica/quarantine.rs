@@ -7,7 +7,7 @@
 //! **Design.** The damaged records stay as they are. The replica first records durably that it will never
 //! vote or acknowledge again. After that it reports its quarantine, and sends nothing else. It reports to
 //! every leader or candidate that contacts it, and regularly to all members. The other voters then need fewer
-//! votes, see [`reduced_quorum`](super::consensus::reduced_quorum). The leader removes the replica with a
+//! votes, see the module `consensus::reduced_quorum`. The leader removes the replica with a
 //! configuration change, and may add the node again under a new replica id. When a message for the new
 //! replica arrives, the old records are deleted, and the new replica starts empty.
 //!

@@ -2,7 +2,7 @@
 //!
 //! **Problem.** A failing run has dozens of faults, and the failure needs one or two of them.
 //!
-//! **Design.** The passes of [`shrink`](crate::shrink) choose the smaller runs, and this module performs them. Two runs
+//! **Design.** The passes of [`shrink`](mod@crate::shrink) choose the smaller runs, and this module performs them. Two runs
 //! fail in the same way if their first panics come from the same line of code, and if they break the same invariant.
 //! The messages are not compared, because they contain values that differ between runs. The smallest run so far is
 //! always in a file, so that nothing is lost if the developer stops the search.
