@@ -215,7 +215,7 @@ impl Replica {
         if self.removal.is_removed() || self.installation.is_under_way() {
             return false;
         }
-        let is_fetched = self.consensus.leads() && self.offers.is_any_fetching(&self.consensus);
+        let is_fetched = self.consensus.leads() && self.offers.is_any_catching_up(&self.consensus);
         let Some((from, to)) = self.consensus.truncate_log(index, is_fetched) else { return false };
         let (shard, (base, term)) = (self.shard(), self.consensus.log().base());
         self.outbox.write(record::delete_entries(shard, from, to));

@@ -224,7 +224,7 @@ impl Engine {
         out.persist(write);
     }
 
-    /// Handles the result of a write: of a batch, or of a snapshot's objects.
+    /// Handles the result of a write: of a batch, or of a part of a snapshot.
     fn handle_write(&mut self, now: Instant, number: u64, result: Result<(), DiskError>, out: &mut Effects) {
         if !self.shared.writer.awaits(number) {
             return self.handle_loaded(now, number, result, out);
@@ -260,7 +260,7 @@ impl Engine {
         router.unpark_unpersisted(shards, context);
     }
 
-    /// Handles the result of writing objects of a snapshot.
+    /// Handles the result of writing a part of a snapshot.
     fn handle_loaded(&mut self, now: Instant, number: u64, result: Result<(), DiskError>, out: &mut Effects) {
         let mut context = Context { now, shared: &mut self.shared, out };
         match self.receivers.handle_loaded(number, result, &mut context) {

@@ -241,14 +241,14 @@ limits! {
         /// The maximum number of times that a follower repeats an unanswered request. Then it cancels the
         /// transfer, and the leader must offer a new snapshot.
         asks: u32 = 5, small ["1"];
-        /// The size at which received objects of a snapshot are written to the disk together. It is large
-        /// enough that the cost of file syncs is negligible.
+        /// The size at which received objects and rows of a snapshot are written to the disk together. It is
+        /// large enough that the cost of file syncs is negligible.
         load_bytes: usize = 8 << 20, small ["1000"];
-        /// The maximum size of received objects of snapshots that an engine holds until they are on the disk.
-        /// Above it, no more chunks are requested. The limit is high enough for a transfer to write objects
+        /// The maximum size of received objects and rows of snapshots that an engine holds until they are on the
+        /// disk. Above it, no more chunks are requested. The limit is high enough for a transfer to write objects
         /// while its next chunks arrive.
         held_bytes: usize = 4 * (8 << 20), small ["20000"];
-        /// The pause before a write of objects is retried on a full or overloaded disk.
+        /// The pause before a write of objects or rows is retried on a full or overloaded disk.
         load_again: Duration = Duration::from_millis(500), small ["10ms"];
     }
 }

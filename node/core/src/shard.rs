@@ -242,7 +242,7 @@ impl Shard {
         context.shared.agenda.advance(self.id);
     }
 
-    /// Installs a complete snapshot from the leader. The next write batch replaces all rows of the shard.
+    /// Installs a complete snapshot from the leader. The next write batch replaces the heads and the remaining rows.
     pub(crate) fn install(&mut self, received: Received, context: &mut Context<'_>) {
         let Received { meta, assembly, applied } = received;
         if applied != self.tables.applied_to() {

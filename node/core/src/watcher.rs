@@ -78,11 +78,13 @@ pub enum Mark {
     SplitsWrite,
     /// A reminder fires for the first time after a new leader has read the pending reminders of its shard.
     FiresAfterTakeover,
+    /// A follower replaces some of its rows with those of a snapshot that is not complete yet.
+    ReplacesRows,
 }
 
 impl Mark {
     /// Every rare event. New ones are added at the end, because faults aim at them by their index.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 36] = [
         Self::Votes,
         Self::Leads,
         Self::LeadsInJoint,
@@ -118,6 +120,7 @@ impl Mark {
         Self::GetsLateAnswer,
         Self::SplitsWrite,
         Self::FiresAfterTakeover,
+        Self::ReplacesRows,
     ];
 }
 

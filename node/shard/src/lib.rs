@@ -105,6 +105,6 @@ pub use rows::{DETAIL_BYTES_MAX, DeadLetterRow, HeadRow, IdempotencyRow, OutboxR
 pub use scrub::{CheckedPage, check_page};
 pub use state::{Applied, Outcome, ShardStateMachine, StateLimits};
 pub use transfer::{
-    CHUNK_BYTES_LIMIT, Chunk, Cursor, KnownHistory, NextPack, ROWS_BYTES_MAX, SnapshotAssembly,
+    CHUNK_BYTES_LIMIT, Chunk, Cursor, HEADS_BYTES_MAX, KnownHistory, NextPack, SnapshotAssembly,
     TransferLimits, TransferRequest, WINDOW_HEADS_MAX, next_chunk,
 };

@@ -26,6 +26,8 @@ pub(crate) const ALL: (Token, Token) = (Token(0), Token(u64::MAX));
 pub(crate) struct Replica {
     pub(crate) tables: Arc<MemoryDisk>,
     pub(crate) state: ShardStateMachine,
+    /// The commands of each entry that was committed.
+    pub(crate) log: Vec<Vec<Command>>,
 }
 
 impl Replica {
@@ -35,7 +37,11 @@ impl Replica {
 
     /// A replica whose tables contain the state after this entry.
     pub(crate) fn on(tables: Arc<MemoryDisk>, applied: u64) -> Self {
-        Self { tables, state: ShardStateMachine::at(applied, crate::StateLimits::PRODUCTION) }
+        Self {
+            tables,
+            state: ShardStateMachine::at(applied, crate::StateLimits::PRODUCTION),
+            log: Vec::new(),
+        }
     }
 
     /// Appends an entry: writes its objects and returns the stub, which is applied later.
@@ -53,6 +59,7 @@ impl Replica {
     }
 
     pub(crate) fn commit(&mut self, commands: &[Command]) -> Vec<Outcome> {
+        self.log.push(commands.to_vec());
         let stub = self.append(commands);
         let applied = self.apply(&stub);
         self.tables.apply(&applied.changes);

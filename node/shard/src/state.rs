@@ -6,6 +6,7 @@
 //! **Design.** [`ShardStateMachine`] turns an entry into changes of tables and reports the outcomes. A command
 //! depends on one thing only, the head of an actor: a step is a compare-and-set, and so is a cut of the history. Heads
 //! stay in memory until the engine reports that they are on disk. A limited number stays longer, which saves reads.
+//! No command may read another table, because an interrupted snapshot transfer leaves newer rows there.
 //!
 //! **Deliberately absent.** Writing. The caller puts the changes of an entry into one batch with the index of the
 //! last applied entry. That batch needs no sync of its own, because lost entries are applied again.

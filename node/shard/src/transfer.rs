@@ -12,8 +12,8 @@
 //!   replica                                     leader, on a snapshot of its disk
 //!   cursor, own heads of the window ──────────► known head: walk back to it │ unknown: all packs of the actor
 //!   checked packs: written at once  ◄────────── head, pack, pack, … head, pack …          ≤ 256 KiB, next cursor
-//!   rows: kept in memory            ◄────────── the rows of the other tables
-//!   end: one batch that empties the range and writes all rows
+//!   rows: replaced range by range   ◄────────── the rows of the other tables
+//!   end: one batch with all heads and the last range of rows
 //! ```
 //!
 //! The leader answers one request with a stream of chunks up to the end of the window. Each chunk continues where
@@ -21,8 +21,14 @@
 //! already received among its own heads.
 //!
 //! Packs are identified by their hashes, so the replica can write them at once, and keeps them if the transfer is
-//! interrupted. All other rows change in one batch, so the replica has either its old state or the new one. The
-//! steps between two heads must form a chain.
+//! interrupted. All heads change in one batch, together with the replica's position in the log. The steps between
+//! two heads must form a chain.
+//!
+//! The other rows can have any size, so they replace the replica's own rows in many batches. After an interruption,
+//! some rows are old and others are from the snapshot. That is harmless, as in ZooKeeper's fuzzy snapshots (Hunt et
+//! al., 2010, section 4.3). A row differs only if a committed entry that the replica has not applied changes it. No
+//! command reads these rows, so that entry has the same effect as on every other replica. And a replica applies all
+//! committed entries before it serves its shard or sends a snapshot.
 //!
 //! If the replica still has steps of an actor that were [cut](crate::Horizon) meanwhile, it gets the actor's
 //! whole history again with its loose objects, and deletes its other rows of the actor at the end.
@@ -36,12 +42,13 @@ mod chunk_builder;
 mod incoming;
 mod limits;
 mod request;
+mod row_replacement;
 mod wire;
 
 pub use assembly::SnapshotAssembly;
 pub use chunk::Chunk;
 pub use chunk_builder::next_chunk;
-pub use limits::{CHUNK_BYTES_LIMIT, ROWS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
+pub use limits::{CHUNK_BYTES_LIMIT, HEADS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
 pub use request::{Cursor, KnownHistory, NextPack, TransferRequest};
 
 #[cfg(test)]

@@ -236,7 +236,7 @@ impl Consensus {
 
     /// Truncates the log up to an entry. Entries that followers may need are kept, within the limits. Returns
     /// the indexes of the first and the last removed entry, or `None` if there were too few to truncate.
-    /// `is_fetched` tells whether a follower fetches a snapshot.
+    /// `is_fetched` tells whether a follower fetches a snapshot or the entries after it.
     pub(super) fn truncate_log(&mut self, index: u64, is_fetched: bool) -> Option<(u64, u64)> {
         let limits = self.setup.limits;
         let index = index.min(self.applied.0);

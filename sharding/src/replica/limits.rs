@@ -25,8 +25,8 @@ limits! {
         /// Maximum bytes of the applied entries that are kept for followers. 64 shards hold at most 256 MiB,
         /// and only while followers lag.
         kept_bytes: usize = 4 * 1024 * 1024, small ["400000"];
-        /// While a follower fetches a snapshot, `kept_entries` and `kept_bytes` are multiplied by this
-        /// number, so that the entries after the snapshot are still there.
+        /// Until a follower has fetched a snapshot and caught up, `kept_entries` and `kept_bytes` are multiplied
+        /// by this number, so that the entries after the snapshot are still there.
         kept_while_pulling: usize = 8, small ["1"];
         /// A log is truncated by at least this many entries at a time, because each truncation writes a
         /// record.

@@ -20,6 +20,8 @@ pub(super) struct Offers {
     wanted: BTreeSet<ReplicaId>,
     /// When each follower was last offered the snapshot.
     since: BTreeMap<ReplicaId, Instant>,
+    /// Followers that fetch a snapshot, or the entries that follow it.
+    catching_up: BTreeSet<ReplicaId>,
 }
 
 impl Offers {
@@ -70,6 +72,7 @@ impl Offers {
         if !consensus.leads() {
             self.since.clear();
             self.wanted.clear();
+            self.catching_up.clear();
             return consensus.log_mut().offer(None);
         }
         // Before the `raft` library repeats an offer, it waits for an answer of the follower. A follower that does not
@@ -96,9 +99,19 @@ impl Offers {
         self.wanted.contains(&replica) || self.is_fetching(replica, consensus)
     }
 
-    /// Whether any follower has been offered a snapshot that it has not installed yet.
-    pub(super) fn is_any_fetching(&self, consensus: &Consensus) -> bool {
-        consensus.config().members.iter().any(|member| self.is_fetching(member.replica, consensus))
+    /// Whether any follower still needs the entries after an offered snapshot. It needs them until it has caught up,
+    /// because they have piled up during its transfer.
+    pub(super) fn is_any_catching_up(&mut self, consensus: &Consensus) -> bool {
+        let enough = consensus.applied().0.saturating_sub(consensus.setup().limits.caught_up_entries);
+        let lags = |replica: &ReplicaId| {
+            let progress = consensus.raft().prs().get(replica.0);
+            progress.is_some_and(|it| it.matched < enough) && !is_behind_log(*replica, consensus)
+        };
+        let members = consensus.config().members.iter().map(|member| member.replica);
+        let catches_up =
+            |it: &ReplicaId| self.is_fetching(*it, consensus) || self.catching_up.contains(it) && lags(it);
+        self.catching_up = members.filter(catches_up).collect();
+        !self.catching_up.is_empty()
     }
 
     /// Whether a follower has been offered a snapshot that it has not installed yet. While the offer is being

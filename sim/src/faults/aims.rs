@@ -24,6 +24,12 @@ const FIRST_MARKS: u8 = 32;
 /// Share of the runs with aims in which one more fault is aimed at a mark after the first [`FIRST_MARKS`].
 const LATER_SHARE: f64 = 0.5;
 
+/// The number of marks from which the first two random generators draw. Each further mark has a generator of its own.
+const LATER_MARKS: u8 = 35;
+
+/// Share of the runs with aims in which a fault is aimed at such a further mark.
+const FURTHER_SHARE: f64 = 0.25;
+
 /// Longest duration of an aimed fault, in microseconds.
 const LASTS_MAX: u64 = 4_000_000;
 
@@ -105,7 +111,13 @@ pub(super) fn draw(seed: &Seed) -> Vec<Aim> {
     let mut aims: Vec<Aim> = (0..=rng.below(AIMS_MAX)).map(|_| draw_one(&mut rng, 0..FIRST_MARKS)).collect();
     let mut rng = seed.child("aim at a later mark").rng();
     if rng.chance(LATER_SHARE) {
-        aims.push(draw_one(&mut rng, FIRST_MARKS..Mark::ALL.len() as u8));
+        aims.push(draw_one(&mut rng, FIRST_MARKS..LATER_MARKS));
+    }
+    for mark in LATER_MARKS..Mark::ALL.len() as u8 {
+        let mut rng = seed.child(&format!("aim at mark {mark}")).rng();
+        if rng.chance(FURTHER_SHARE) {
+            aims.push(draw_one(&mut rng, mark..mark + 1));
+        }
     }
     aims
 }

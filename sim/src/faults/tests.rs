@@ -159,7 +159,11 @@ fn faults_aim_at_every_mark_and_newer_marks_change_no_older_aim() {
     for number in 0..1000 {
         let aims = plan(number).aims;
         let first = aims.iter().take_while(|aim| !aim.is_later()).count();
-        assert!(aims.len() <= first + 1 && (first > 0 || aims.is_empty()), "{aims:?}");
+        let are_later = aims[first..].iter().all(|aim| aim.is_later());
+        assert!(
+            are_later && aims[first..].is_sorted_by(|a, b| a.mark < b.mark) && (first > 0 || aims.is_empty()),
+            "{aims:?}"
+        );
         marks.extend(aims.iter().map(|aim| usize::from(aim.mark)));
     }
     assert!(marks.into_iter().eq(0..gritmesh_core::Mark::ALL.len()));

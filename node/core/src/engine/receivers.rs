@@ -5,8 +5,9 @@
 //!
 //! **Design.** The leader keeps a [snapshot](crate::shard) of its disk and tells the follower, through Raft,
 //! the last log entry that it includes. The follower requests it as a stream of chunks, with a few chunks in
-//! flight, and installs the whole snapshot with one batch. The engine only tracks the progress. Other tasks
-//! read and hash the chunks, and objects are written to the disk separately from the engine's batches.
+//! flight. The engine only tracks the progress. Other tasks read and hash the chunks. Objects and
+//! [ranges of rows](SnapshotAssembly::take_rows) are written to the disk separately from the engine's batches. One
+//! batch of the engine then installs the heads.
 //!
 //! ```text
 //!   leader                                         follower
@@ -32,7 +33,7 @@ use super::context::Context;
 use super::effect::{Effect, Metric, Report, StreamId};
 use super::inspection::SnapshotFetch;
 use crate::watcher::Mark;
-use loads::ObjectWrites;
+use loads::SnapshotWrites;
 use receiver::SnapshotReceiver;
 pub(crate) use receiver::{Checked, Offer, Received};
 
@@ -40,7 +41,7 @@ pub(crate) use receiver::{Checked, Offer, Received};
 #[derive(Default)]
 pub(crate) struct SnapshotReceivers {
     shards: BTreeMap<ShardId, SnapshotReceiver>,
-    loads: ObjectWrites,
+    loads: SnapshotWrites,
     /// The number of snapshot transfers so far.
     pulls: u64,
     /// The number of chunk streams requested so far.
@@ -135,27 +136,27 @@ impl SnapshotReceivers {
         Ok(())
     }
 
-    /// Writes a shard's checked objects to the disk if they are the last ones of their snapshot, if they are many,
-    /// or if all transfers together hold too many bytes in memory.
+    /// Writes a shard's checked objects and rows to the disk if they are the last ones of their snapshot, if they are
+    /// many, or if all transfers together hold too many bytes in memory.
     fn load(&mut self, shard: ShardId, all: bool, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits.pulls;
-        let is_due = |bytes| all || bytes >= limits.load_bytes || self.held_bytes() >= limits.held_bytes;
-        if self
-            .shards
-            .get(&shard)
-            .is_none_or(|it| !it.has_rows() || !it.has_newer() && !is_due(it.row_bytes()))
-        {
+        let is_full = self.held_bytes() >= limits.held_bytes;
+        let Some(receiver) = self.shards.get_mut(&shard) else { return };
+        if !all && !is_full && !receiver.has_newer() && receiver.held_bytes() < limits.load_bytes {
             return;
         }
-        if let Some(receiver) = self.shards.get_mut(&shard) {
-            let (pull, rows) = (receiver.pull(), receiver.take_rows());
-            self.loads.begin(shard, pull, rows, context);
+        if let Some(objects) = receiver.take_objects() {
+            self.loads.begin(shard, receiver.pull(), objects, context);
+        }
+        if let Some(rows) = receiver.take_rows() {
+            context.out.push(Effect::Reach(shard, Mark::ReplacesRows));
+            self.loads.begin(shard, receiver.pull(), rows, context);
         }
     }
 
-    /// The bytes of objects in memory that are not on the disk yet.
+    /// The bytes of objects and rows in memory that are not on the disk yet. Heads have a limit of their own.
     fn held_bytes(&self) -> usize {
-        self.shards.values().map(SnapshotReceiver::row_bytes).sum::<usize>() + self.loads.bytes()
+        self.shards.values().map(SnapshotReceiver::held_bytes).sum::<usize>() + self.loads.bytes()
     }
 
     /// Requests a new stream of chunks.
@@ -176,7 +177,7 @@ impl SnapshotReceivers {
         }
     }
 
-    /// Handles the result of writing objects. Returns their shard, and whether its transfer still runs.
+    /// Handles the result of writing a part of a snapshot. Returns its shard, and whether its transfer still runs.
     ///
     /// # Errors
     /// If the disk failed.
@@ -233,7 +234,7 @@ impl SnapshotReceivers {
     }
 
     /// Ends a transfer whose replica has applied further log entries. The snapshot no longer fits the replica's state,
-    /// and its objects could bring back steps that these entries have cut.
+    /// its objects could bring back steps that these entries have cut, and its rows could overwrite newer ones.
     pub(super) fn forget_if_overtaken(&mut self, shard: ShardId, applied: impl FnOnce() -> u64) {
         if self.shards.get(&shard).is_some_and(|receiver| receiver.applied() < applied()) {
             self.forget(shard);
@@ -245,7 +246,7 @@ impl SnapshotReceivers {
         self.shards.retain(|_, receiver| receiver.handle_tick(context));
     }
 
-    /// Retries writes of objects that the disk did not accept, unless their transfer has ended.
+    /// Retries writes that the disk did not accept, unless their transfer has ended.
     pub(super) fn retry_loads(&mut self, context: &mut Context<'_>) {
         let shards = &self.shards;
         let is_needed = |shard, pull| shards.get(&shard).is_some_and(|receiver| receiver.is_of(pull));
@@ -271,12 +272,12 @@ impl SnapshotReceivers {
     }
 }
 
-/// The outcome of writing objects of a snapshot to the disk.
+/// The outcome of writing a part of a snapshot to the disk.
 pub(super) enum Loaded {
-    /// No write of objects has this number, or the write will be retried.
+    /// No such write has this number, or the write will be retried.
     Unknown,
-    /// The objects are on the disk.
+    /// The part is on the disk.
     Fetching(ShardId),
-    /// The transfer of these objects has ended. Some of them may be on the disk.
+    /// The transfer of this part has ended. Some of its objects may be on the disk.
     Abandoned(ShardId),
 }

@@ -13,6 +13,7 @@ use gritmesh_shard::{
 };
 use gritmesh_store::ObjectId;
 
+use super::copies::Urgency;
 use super::{Node, copies, history_cuts, objects};
 use crate::engine::receivers::Checked;
 use crate::engine::{BulkTask, Event, StreamId};
@@ -96,15 +97,18 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
                     read_chunk(&node, to, stream_id, number, (&*snapshot, verify), (&request, &cursor));
                 // A node that stops can release its data directory only after the last snapshot is gone.
                 drop(snapshot);
-                copies::wait_to_send(&node, body.len()).await;
+                // The leader verifies objects only after an earlier attempt has failed.
+                let urgency = Urgency::of_chunk(verify && matches!(cursor, Cursor::Rows { .. }));
+                copies::wait_to_send(&node, body.len(), urgency).await;
                 node.peers.send(TrafficClass::Bulk, to, &body);
                 node.machines.tell_shard(stream_id.shard, ShardEvent::ChunkSent { to, sender, next });
             }
             BulkTask::Check { shard, pull, assembly, chunk } => {
-                let bytes = chunk.as_ref().map(Vec::len);
+                let (bytes, urgency) =
+                    (chunk.as_ref().map(Vec::len), Urgency::of_chunk(assembly.repeats_rows()));
                 let result = Box::new(check(*assembly, chunk, &*node.environment.disk));
                 if let Some(bytes) = bytes {
-                    copies::wait_to_receive(&node, bytes).await;
+                    copies::wait_to_receive(&node, bytes, urgency).await;
                 }
                 node.machines.tell_engine(shard, Event::Checked { shard, pull, result });
             }

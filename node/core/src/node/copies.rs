@@ -6,7 +6,8 @@
 //!
 //! **Design.** Each copy waits for its turn, before a node sends it and before a node continues with the next one that it
 //! receives. While a node serves calls, the turns are so far apart that the node stays within a rate. An idle node does
-//! not wait. An operator can set another rate, which then always applies.
+//! not wait, and neither does an [urgent](Urgency::High) copy. An operator can set another rate, which then always
+//! applies.
 //!
 //! ```text
 //!   shard's state   read a chunk ─► wait ─► send ······► check ─► wait ─► ask for more
@@ -31,18 +32,36 @@ use crate::options::CopyRate;
 use crate::status::CopyStatus;
 use pace::Pace;
 
+/// Whether a copy yields to calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Urgency {
+    Low,
+    /// The rows of a snapshot that are sent again. They must all arrive while the leader's log still has the entries
+    /// after the snapshot. At the rate that was too low before, the transfer would begin again forever.
+    High,
+}
+
+impl Urgency {
+    pub(super) const fn of_chunk(repeats_rows: bool) -> Self {
+        if repeats_rows { Self::High } else { Self::Low }
+    }
+}
+
 /// Waits until this node may send a copy of this size.
-pub(super) async fn wait_to_send(node: &Node, bytes: usize) {
-    wait(node, &node.transfers.copies.sending, bytes).await;
+pub(super) async fn wait_to_send(node: &Node, bytes: usize, urgency: Urgency) {
+    wait(node, &node.transfers.copies.sending, bytes, urgency).await;
     node.metrics.storage.copied_bytes.inc_by(bytes as u64);
 }
 
 /// Waits until this node may continue after it has received a copy of this size.
-pub(super) async fn wait_to_receive(node: &Node, bytes: usize) {
-    wait(node, &node.transfers.copies.receiving, bytes).await;
+pub(super) async fn wait_to_receive(node: &Node, bytes: usize, urgency: Urgency) {
+    wait(node, &node.transfers.copies.receiving, bytes, urgency).await;
 }
 
-async fn wait(node: &Node, pace: &Mutex<Pace>, bytes: usize) {
+async fn wait(node: &Node, pace: &Mutex<Pace>, bytes: usize, urgency: Urgency) {
+    if urgency == Urgency::High && node.options.copy_rate == CopyRate::Adaptive {
+        return;
+    }
     let (now, limit) = (node.environment.clock.now(), limit_per_second(node));
     let turn = pace.lock().reserve(now, bytes, limit);
     if turn > now {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gritmesh_runtime::{Disk, Instant, NodeId, ShardId, Snapshot, Token};
+use gritmesh_runtime::{Disk, Instant, NodeId, ShardId, Snapshot, Table, Token};
 use gritmesh_shard::{Cursor, StateError, TransferRequest};
 use gritmesh_sharding::{FollowerStatus, RestoreError, SnapshotMeta};
 
@@ -20,9 +20,9 @@ pub(crate) struct Snapshots {
     shard: ShardId,
     views: BTreeMap<NodeId, SnapshotView>,
     senders: BTreeMap<NodeId, SnapshotSender>,
-    /// For each follower that has requested a snapshot, the first token whose histories were not sent yet; `None` if
+    /// For each follower that has requested a snapshot, the [place](Cursor::place) of the next chunk; `None` if
     /// all were sent.
-    unsent: BTreeMap<NodeId, Option<Token>>,
+    unsent: BTreeMap<NodeId, Option<(Table, Token)>>,
     /// Whether an object was unreadable, so that others may be damaged too.
     objects_damaged: bool,
 }
@@ -146,7 +146,7 @@ impl Snapshots {
         view.until = context.now + limits.kept;
         view.verify |= view.begun.as_ref() == Some(&request.cursor);
         view.begun = Some(request.cursor.clone());
-        self.unsent.insert(from, request.cursor.token());
+        self.unsent.insert(from, Some(request.cursor.place()));
         let mut sender = SnapshotSender {
             index,
             stream,
@@ -189,7 +189,7 @@ impl Snapshots {
         let shard = self.shard;
         let sender = self.senders.get_mut(&to).filter(|sender| sender.number == number);
         let Some(sender) = sender else { return };
-        self.unsent.insert(to, next.as_ref().and_then(Cursor::token));
+        self.unsent.insert(to, next.as_ref().map(Cursor::place));
         match next.filter(|next| sender.request.covers(next)) {
             Some(next) => {
                 out.push(Effect::Reach(shard, Mark::SendsPart));
@@ -235,7 +235,7 @@ impl Snapshots {
     /// The progress of the followers with their snapshots.
     pub(super) fn followers(&self, followers: Vec<FollowerStatus>) -> Vec<Follower> {
         let follower = |FollowerStatus { node, needs_snapshot, .. }| {
-            let unsent = self.unsent.get(&node).copied().unwrap_or(Some(Token(0)));
+            let unsent = self.unsent.get(&node).copied().unwrap_or(Some(Follower::NOTHING_SENT));
             Follower { node, needs_snapshot, unsent }
         };
         followers.into_iter().map(follower).collect()
@@ -256,8 +256,13 @@ pub(crate) struct Follower {
     pub(crate) node: NodeId,
     /// Whether the follower lacks entries that the log no longer contains, so that it needs a snapshot.
     pub(crate) needs_snapshot: bool,
-    /// The first token whose histories were not sent yet; `None` if all were sent.
-    pub(crate) unsent: Option<Token>,
+    /// The [place](Cursor::place) of the next chunk; `None` if all were sent.
+    pub(crate) unsent: Option<(Table, Token)>,
+}
+
+impl Follower {
+    /// The place at which a transfer begins.
+    pub(crate) const NOTHING_SENT: (Table, Token) = (Table::Object, Token(0));
 }
 
 /// Takes a snapshot of the disk, with the metadata of the shard's state if there is one.

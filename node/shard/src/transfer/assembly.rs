@@ -9,8 +9,9 @@ use gritmesh_store::ObjectId;
 
 use super::chunk::{Chunk, Item, ROW_TABLES};
 use super::incoming::{IncomingActor, UNREQUESTED};
-use super::limits::{ROWS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
+use super::limits::{HEADS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest, is_within};
+use super::row_replacement::RowReplacement;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, FORMAT_LEVEL, check_level};
@@ -26,8 +27,12 @@ pub struct SnapshotAssembly {
     cursor: Option<Cursor>,
     /// The actor whose packs are arriving.
     current: Option<IncomingActor>,
-    rows: Vec<Change>,
-    rows_bytes: usize,
+    /// The heads, each followed by the changes of objects that must be written together with it, and their size.
+    heads: Vec<Change>,
+    heads_bytes: usize,
+    rows: RowReplacement,
+    /// Whether the transfer has begun with an earlier snapshot.
+    is_restarted: bool,
     /// The table and key of the last row. Rows must arrive in order and without duplicates.
     last: Option<(usize, Bytes)>,
     /// The newest [`IdempotencyRow::time_unix_ms`] among the received answers.
@@ -50,8 +55,10 @@ impl SnapshotAssembly {
             limits,
             cursor: Some(Cursor::first(tokens)),
             current: None,
-            rows: Vec::new(),
-            rows_bytes: 0,
+            heads: Vec::new(),
+            heads_bytes: 0,
+            rows: RowReplacement::new(tokens),
+            is_restarted: false,
             last: None,
             newest_answer_ms: None,
             complete_heads: BTreeMap::new(),
@@ -73,7 +80,7 @@ impl SnapshotAssembly {
         let unfinished = self.current.take().map(|current| current.actor);
         let mut complete_heads = self.complete_heads;
         let mut last = Vec::new();
-        for row in self.rows {
+        for row in self.heads {
             match row {
                 Change::Put { table: Table::Head, key, value } => {
                     if unfinished.as_ref().is_none_or(|actor| actor.as_bytes() != key) {
@@ -85,11 +92,11 @@ impl SnapshotAssembly {
                 }
                 // A change of the table Object waits here for the batch at the end of the transfer, which is
                 // never written now. So the actor is transferred again.
-                row if row.table() == Table::Object => drop(complete_heads.remove(&last)),
-                _ => {}
+                _ => drop(complete_heads.remove(&last)),
             }
         }
-        Self { complete_heads, ..Self::new(self.tokens, self.limits).supporting(self.supported_level) }
+        let new = Self::new(self.tokens, self.limits).supporting(self.supported_level);
+        Self { complete_heads, is_restarted: true, ..new }
     }
 
     /// Whether the leader needs a new request to continue.
@@ -198,16 +205,32 @@ impl SnapshotAssembly {
         self.newest_answer_ms
     }
 
-    /// The changes that replace all rows of the range, for one batch.
+    /// Whether the next chunk contains rows, after a [restart](Self::restart). Unlike packs, rows are all sent again.
+    pub const fn repeats_rows(&self) -> bool {
+        self.is_restarted && matches!(self.cursor, Some(Cursor::Rows { .. }))
+    }
+
+    /// The size of the changes that [`Self::take_rows`] would return, in bytes.
+    pub const fn row_bytes(&self) -> usize {
+        self.rows.bytes()
+    }
+
+    /// Takes the received rows of all tables except Head and Object, as changes for one batch. They replace a range
+    /// of the replica's own rows. The batch must precede that of [`Self::finish`], those of a
+    /// [restart](Self::restart), and the changes of any further log entry.
+    pub fn take_rows(&mut self) -> Vec<Change> {
+        self.rows.take()
+    }
+
+    /// The changes that replace all heads and the remaining rows, for one batch.
     ///
     /// # Panics
     /// If the transfer is not complete.
     pub fn finish(self) -> Vec<Change> {
         assert!(self.is_complete(), "only a complete transfer can be finished");
         let range = keys::token_range(self.tokens.0, self.tokens.1);
-        let tables = Table::OF_ACTORS.into_iter().filter(|table| *table != Table::Object);
-        let empty = |table| Change::DeleteRange { table, from: range.start.clone(), to: range.end.clone() };
-        tables.map(empty).chain(self.rows).collect()
+        let empty = Change::DeleteRange { table: Table::Head, from: range.start, to: range.end };
+        [empty].into_iter().chain(self.heads).chain(self.rows.finish()).collect()
     }
 
     fn head(
@@ -220,7 +243,9 @@ impl SnapshotAssembly {
         self.end_packs(written)?;
         let head = HeadRow::decode(row.clone())?;
         let known = self.known(&actor, reads)?;
-        self.keep(Table::Head, 0, Bytes::copy_from_slice(actor.as_bytes()), row)?;
+        self.check_order(0, Bytes::copy_from_slice(actor.as_bytes()))?;
+        self.add_bytes(actor.as_bytes().len() + row.len())?;
+        self.heads.push(Change::put(Table::Head, actor.as_bytes(), row.as_ref()));
         self.current = Some(IncomingActor::new(actor, head, known, reads, &self.limits)?);
         Ok(())
     }
@@ -231,7 +256,7 @@ impl SnapshotAssembly {
         let rows = current.end(written)?;
         // Each row has a key and at most a number, so it takes less than 100 bytes.
         self.add_bytes(rows.len() * 100)?;
-        self.rows.extend(rows);
+        self.heads.extend(rows);
         Ok(())
     }
 
@@ -251,27 +276,28 @@ impl SnapshotAssembly {
             }
         }
         let at = ROW_TABLES.iter().position(|other| *other == table).expect("the table was matched");
-        self.keep(table, at + 1, key, value)
+        self.check_order(at + 1, key.clone())?;
+        self.rows.add(table, &key, &value);
+        Ok(())
     }
 
-    fn keep(&mut self, table: Table, order: usize, key: Bytes, value: Bytes) -> Result<(), StateError> {
+    /// Checks that a key belongs to the shard and follows the last one. `order` is the position of its table.
+    fn check_order(&mut self, order: usize, key: Bytes) -> Result<(), StateError> {
         let range = keys::token_range(self.tokens.0, self.tokens.1);
         let is_in_range = *range.start <= *key && *key < *range.end;
         let is_next = self.last.as_ref().is_none_or(|(at, last)| (*at, last) < (order, &key));
         if !is_in_range || !is_next {
             return Err(StateError::Malformed { what: "the order of a shard's rows" });
         }
-        self.add_bytes(key.len() + value.len())?;
-        self.rows.push(Change::put(table, key.to_vec(), value.as_ref()));
         self.last = Some((order, key));
         Ok(())
     }
 
     fn add_bytes(&mut self, bytes: usize) -> Result<(), StateError> {
-        self.rows_bytes += bytes;
-        if self.rows_bytes > ROWS_BYTES_MAX {
-            let (what, bytes) = ("a shard's rows", self.rows_bytes);
-            return Err(StateError::TooLarge { what, bytes, limit: ROWS_BYTES_MAX });
+        self.heads_bytes += bytes;
+        if self.heads_bytes > HEADS_BYTES_MAX {
+            let (what, bytes) = ("a shard's heads", self.heads_bytes);
+            return Err(StateError::TooLarge { what, bytes, limit: HEADS_BYTES_MAX });
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use super::request::Cursor;
 use crate::keys::ActorKey;
 use crate::level::FIRST_LEVEL;
 
-/// The tables whose rows follow the heads, in this order.
+/// The tables whose rows follow the heads, in this order. No command may read them: see the [module](super).
 pub(super) const ROW_TABLES: [Table; 5] =
     [Table::Outbox, Table::Reminder, Table::IdempotencyRecord, Table::DeadLetter, Table::Paused];
 

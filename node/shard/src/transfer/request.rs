@@ -38,14 +38,15 @@ impl Cursor {
         Self::Heads { from: token_range(tokens.0, tokens.1).start }
     }
 
-    /// The token of the next actor. `None` if all histories were sent, and only rows of other tables are left.
-    pub fn token(&self) -> Option<Token> {
-        let key = match self {
-            Self::Heads { from } => from.as_slice(),
-            Self::Packs { actor, .. } => actor.as_bytes(),
-            Self::Rows { .. } => return None,
+    /// The table and the token at which the transfer continues. Heads travel with the table Object. The tables
+    /// follow each other in their own order.
+    pub fn place(&self) -> (Table, Token) {
+        let (table, key) = match self {
+            Self::Heads { from } => (Table::Object, from.as_slice()),
+            Self::Packs { actor, .. } => (Table::Object, actor.as_bytes()),
+            Self::Rows { table, from } => (*table, from.as_slice()),
         };
-        key.first_chunk().map(|token| Token(u64::from_be_bytes(*token)))
+        (table, Token(key.first_chunk().map_or(0, |token| u64::from_be_bytes(*token))))
     }
 }
 

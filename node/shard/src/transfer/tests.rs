@@ -11,10 +11,12 @@ use proptest::prelude::*;
 
 use super::chunk::Item;
 use super::*;
-use crate::scenario::{ALL, Shard};
+use crate::scenario::{ALL, Replica, Shard};
 use crate::{ActorKey, CutLimits, StateError};
 
 const LIMITS: TransferLimits = TransferLimits::PRODUCTION;
+/// A replica of these tests writes its rows when they have this size: a few rows, often of two tables.
+const ROW_BYTES_HELD: usize = 300;
 
 fn chunk_of(
     from: &MemoryDisk,
@@ -35,6 +37,10 @@ fn transfer(from: &MemoryDisk, to: &MemoryDisk, chunk_bytes: usize) -> Result<Ve
         let chunk = Chunk::decode(chunk.encode().into())?;
         let changes = assembly.take(chunk, to)?;
         to.apply(&changes);
+        if assembly.row_bytes() >= ROW_BYTES_HELD {
+            to.apply(&assembly.take_rows());
+            assert_eq!(assembly.row_bytes(), 0);
+        }
         written.extend(changes.into_iter().map(|change| match change {
             Change::Put { table: Table::Object, key, .. } => key,
             other => panic!("{other:?} is no object"),
@@ -131,6 +137,33 @@ proptest! {
         if is_complete {
             prop_assert!(rest <= all - whole, "received packs were sent again: {} of {}", rest, all);
         }
+    }
+
+    #[test]
+    fn the_log_completes_the_rows_of_an_interrupted_transfer(
+        steps in prop::collection::vec(any::<(u8, u16)>(), 1..60),
+        cuts in prop::collection::vec(any::<prop::sample::Index>(), 3),
+    ) {
+        let (old, mut shard) = (cuts[0].index(steps.len()), Shard::new());
+        let offered = old + cuts[1].index(steps.len() - old + 1);
+        steps[..old].iter().for_each(|(of, seed)| shard.varied_step(*of, *seed));
+        let (behind, applied) = (shard.replica.tables.copy(), shard.replica.log.len());
+        steps[old..offered].iter().for_each(|(of, seed)| shard.varied_step(*of, *seed));
+        let snapshot = shard.replica.tables.copy();
+        steps[offered..].iter().for_each(|(of, seed)| shard.varied_step(*of, *seed));
+
+        let (mut assembly, mut batches) = (SnapshotAssembly::new(ALL, LIMITS), Vec::new());
+        while let Some(request) = assembly.request(&behind).unwrap() {
+            let chunk = chunk_of(&snapshot, &request, &request.cursor, 1).unwrap();
+            behind.apply(&assembly.take(chunk, &behind).unwrap());
+            batches.push(assembly.take_rows());
+        }
+        batches.retain(|batch| !batch.is_empty());
+        batches[..cuts[2].index(batches.len() + 1)].iter().for_each(|batch| behind.apply(batch));
+
+        let mut replica = Replica::on(behind.into(), applied as u64);
+        shard.replica.log[applied..].iter().for_each(|commands| drop(replica.commit(commands)));
+        prop_assert_eq!(rows(&replica.tables), rows(&shard.replica.tables));
     }
 
     #[test]

@@ -121,6 +121,28 @@ fn a_leader_keeps_more_entries_only_while_a_follower_fetches_a_snapshot() {
 }
 
 #[test]
+fn a_leader_keeps_the_entries_after_a_snapshot_until_the_follower_has_them() {
+    let limits = ReplicaLimits {
+        kept_entries: 10,
+        kept_while_pulling: 20,
+        cut_entries: 1,
+        ..ReplicaLimits::default()
+    };
+    let mut leader = Fixture::leading(ReplicaLimits { caught_up_entries: 5, ..limits });
+    leader.commit_and_compact();
+    leader.handle(2, 2, heartbeat_answer(1));
+    let status = leader.replica.status();
+    leader.replica.handle_snapshot_taken(status.applied, status.term, status.config);
+    leader.commit_and_compact();
+    let has = |index| Body::AppendAnswer { index, commit: index, reject: false, hint: 0, log_term: 0 };
+    leader.handle(2, 2, has(status.applied));
+    assert_eq!(leader.commit_and_compact(), 100, "the follower has only the snapshot");
+    leader.handle(2, 2, has(leader.replica.status().last));
+    leader.replica.compact(u64::MAX);
+    assert_eq!(leader.commit_and_compact(), 10);
+}
+
+#[test]
 fn a_snapshot_is_requested_as_soon_as_a_follower_needs_one_and_again_after_a_failure() {
     let limits = ReplicaLimits { kept_entries: 10, cut_entries: 1, ..ReplicaLimits::default() };
     let mut leader = Fixture::leading(limits);

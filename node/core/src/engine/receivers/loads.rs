@@ -1,31 +1,56 @@
-//! Writes checked objects of snapshots separately from the engine's batches, so that no commit waits for them.
+//! Writes checked parts of snapshots separately from the engine's batches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, Instant, ShardId};
+use gritmesh_runtime::{Batch, Change, Instant, ShardId};
 
 use crate::engine::context::Context;
 use crate::engine::effect::Persist;
 
-/// Writes of snapshot objects that are in flight, or that wait to be retried.
+/// Writes of parts of snapshots that are in flight, or that wait to be retried.
 #[derive(Default)]
-pub(super) struct ObjectWrites {
-    under_way: BTreeMap<u64, ObjectWrite>,
+pub(super) struct SnapshotWrites {
+    under_way: BTreeMap<u64, SnapshotWrite>,
 }
 
-/// A write of objects that belong to a snapshot.
-pub(super) struct ObjectWrite {
+/// A write of a part of a snapshot.
+pub(super) struct SnapshotWrite {
     shard: ShardId,
-    /// The transfer that received the objects.
+    /// The transfer that received the part.
     pull: u64,
-    rows: Arc<[Change]>,
+    part: Part,
     bytes: usize,
     /// When to retry, if the disk was full or overloaded.
     retry_at: Option<Instant>,
 }
 
-impl ObjectWrite {
+/// A part of a snapshot.
+pub(super) enum Part {
+    /// Objects need no order, so no commit waits for them.
+    Objects(Arc<[Change]>),
+    /// A range of other rows. The disk writes it in order with the engine's batches, so it never overwrites the
+    /// changes of an entry that the replica applies after its transfer has ended.
+    Rows(Arc<Batch>),
+}
+
+impl SnapshotWrite {
+    /// Gives the part to the disk, or pauses. The disk would take a batch from its reserve, which the node's other
+    /// shards need. It refuses objects by itself.
+    fn attempt(&mut self, number: u64, context: &mut Context<'_>) {
+        let engine = context.shared.options.index;
+        let write = match &self.part {
+            Part::Objects(rows) => Persist::Load { engine, number, rows: Arc::clone(rows) },
+            Part::Rows(_) if !context.shared.options.disk.has_room() => return self.pause(context),
+            Part::Rows(batch) => Persist::Write { engine, number, batch: Arc::clone(batch) },
+        };
+        context.out.persist(write);
+    }
+
+    fn pause(&mut self, context: &Context<'_>) {
+        self.retry_at = Some(context.now + context.shared.options.limits.pulls.load_again);
+    }
+
     pub(super) const fn shard(&self) -> ShardId {
         self.shard
     }
@@ -35,18 +60,18 @@ impl ObjectWrite {
     }
 }
 
-impl ObjectWrites {
+impl SnapshotWrites {
     pub(super) fn begin(
         &mut self,
         shard: ShardId,
         pull: u64,
-        (rows, bytes): (Vec<Change>, usize),
+        (part, bytes): (Part, usize),
         context: &mut Context<'_>,
     ) {
-        let (engine, number) = (context.shared.options.index, context.shared.writer.next_number());
-        let rows: Arc<[Change]> = rows.into();
-        context.out.persist(Persist::Load { engine, number, rows: Arc::clone(&rows) });
-        self.under_way.insert(number, ObjectWrite { shard, pull, rows, bytes, retry_at: None });
+        let number = context.shared.writer.next_number();
+        let mut load = SnapshotWrite { shard, pull, part, bytes, retry_at: None };
+        load.attempt(number, context);
+        self.under_way.insert(number, load);
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -54,24 +79,22 @@ impl ObjectWrites {
     }
 
     /// Takes the write whose result the disk has reported.
-    pub(super) fn take(&mut self, number: u64) -> Option<ObjectWrite> {
+    pub(super) fn take(&mut self, number: u64) -> Option<SnapshotWrite> {
         self.under_way.remove(&number)
     }
 
     /// Schedules a write to be retried after a pause, because the disk did not accept it.
-    pub(super) fn postpone(&mut self, number: u64, load: ObjectWrite, context: &Context<'_>) {
-        let retry_at = Some(context.now + context.shared.options.limits.pulls.load_again);
-        self.under_way.insert(number, ObjectWrite { retry_at, ..load });
+    pub(super) fn postpone(&mut self, number: u64, mut load: SnapshotWrite, context: &Context<'_>) {
+        load.pause(context);
+        self.under_way.insert(number, load);
     }
 
     /// Retries writes whose pause is over. Drops paused writes whose transfer has ended.
     pub(super) fn retry(&mut self, is_needed: impl Fn(ShardId, u64) -> bool, context: &mut Context<'_>) {
         self.under_way.retain(|_, load| load.retry_at.is_none() || is_needed(load.shard, load.pull));
-        let engine = context.shared.options.index;
         for (number, load) in &mut self.under_way {
             if load.retry_at.take_if(|at| *at <= context.now).is_some() {
-                let (number, rows) = (*number, Arc::clone(&load.rows));
-                context.out.persist(Persist::Load { engine, number, rows });
+                load.attempt(*number, context);
             }
         }
     }

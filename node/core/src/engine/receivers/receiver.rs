@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, Instant, NodeId, ShardId, Token};
+use gritmesh_runtime::{Batch, Change, Instant, NodeId, ShardId, Token};
 use gritmesh_shard::{SnapshotAssembly, TransferRequest};
 use gritmesh_sharding::SnapshotMeta;
 
-use super::loads::bytes_of;
+use super::loads::{Part, bytes_of};
 use crate::engine::context::Context;
 use crate::engine::effect::{BulkTask, Effect, Run, StreamId};
 use crate::engine::inspection::SnapshotFetch;
@@ -37,9 +37,8 @@ pub(super) struct SnapshotReceiver {
     /// The part of the snapshot that has been received and checked. `None` while a chunk is being checked.
     assembly: Option<SnapshotAssembly>,
     stream: Stream,
-    /// Checked objects that are not being written yet, and their size in bytes.
-    rows: (Vec<Change>, usize),
-    /// The number of writes of objects in flight.
+    held: Held,
+    /// The number of writes in flight.
     loading: u32,
     /// A later snapshot that the leader has offered since this transfer started.
     newer: Option<(NodeId, SnapshotMeta)>,
@@ -54,6 +53,15 @@ pub(super) struct SnapshotReceiver {
     patience: u32,
     /// The number of accepted chunks, in all streams.
     chunks: u64,
+}
+
+/// What was checked and is not being written yet.
+#[derive(Default)]
+struct Held {
+    /// Objects, and their size in bytes.
+    objects: (Vec<Change>, usize),
+    /// The size of the other rows in bytes. The assembly has them.
+    row_bytes: usize,
 }
 
 /// The last requested stream of chunks.
@@ -96,7 +104,7 @@ impl SnapshotReceiver {
             pull,
             assembly: Some(assembly),
             stream: Stream::default(),
-            rows: (Vec::new(), 0),
+            held: Held::default(),
             loading: 0,
             newer: None,
             gone: false,
@@ -125,12 +133,12 @@ impl SnapshotReceiver {
     /// switched. The switch waits until the last chunk is checked and all received objects are on the disk. Then
     /// these objects are compared with the later snapshot, and those that the leader has cut since are deleted.
     pub(super) fn begin_newer(&mut self, context: &mut Context<'_>) -> bool {
-        if self.assembly.is_none() || self.has_rows() || self.loading > 0 {
+        if self.assembly.is_none() || self.has_objects() || self.loading > 0 {
             return false;
         }
         let Some((from, meta)) = self.newer.take() else { return false };
         (self.from, self.meta) = (from, meta);
-        (self.gone, self.asked) = (false, 0);
+        (self.gone, self.asked, self.held.row_bytes) = (false, 0, 0);
         self.end_stream();
         self.assembly = self.assembly.take().map(SnapshotAssembly::restart);
         context.out.push(Effect::Reach(self.shard, Mark::FetchesLaterState));
@@ -178,10 +186,11 @@ impl SnapshotReceiver {
         }
     }
 
-    pub(super) fn handle_checked(&mut self, assembly: SnapshotAssembly, rows: Vec<Change>) {
+    pub(super) fn handle_checked(&mut self, assembly: SnapshotAssembly, objects: Vec<Change>) {
+        self.held.row_bytes = assembly.row_bytes();
         self.assembly = Some(assembly);
-        self.rows.1 += bytes_of(&rows);
-        self.rows.0.extend(rows);
+        self.held.objects.1 += bytes_of(&objects);
+        self.held.objects.0.extend(objects);
     }
 
     /// Whether the leader no longer has the snapshot. If so, the transfer waits until a later one is offered.
@@ -266,28 +275,41 @@ impl SnapshotReceiver {
         self.stream.waiting.clear();
     }
 
-    pub(super) const fn has_rows(&self) -> bool {
-        !self.rows.0.is_empty()
+    const fn has_objects(&self) -> bool {
+        !self.held.objects.0.is_empty()
     }
 
-    pub(super) const fn row_bytes(&self) -> usize {
-        self.rows.1
+    /// The bytes of checked objects and rows that are not being written yet.
+    pub(super) const fn held_bytes(&self) -> usize {
+        self.held.objects.1 + self.held.row_bytes
     }
 
-    /// Takes the checked objects in order to write them.
-    pub(super) fn take_rows(&mut self) -> (Vec<Change>, usize) {
+    /// Takes the checked objects, if there are any, in order to write them.
+    pub(super) fn take_objects(&mut self) -> Option<(Part, usize)> {
+        let (objects, bytes) = self.has_objects().then(|| std::mem::take(&mut self.held.objects))?;
         self.loading += 1;
-        std::mem::take(&mut self.rows)
+        Some((Part::Objects(objects.into()), bytes))
+    }
+
+    /// Takes the other checked rows, if there are any, in order to write them. The last ones stay for the batch that
+    /// installs the snapshot, and those of a replaced snapshot are never written.
+    pub(super) fn take_rows(&mut self) -> Option<(Part, usize)> {
+        let is_needed = self.held.row_bytes > 0 && self.newer.is_none();
+        let assembly = self.assembly.as_mut().filter(|assembly| is_needed && !assembly.is_complete())?;
+        self.loading += 1;
+        // Without a sync, the next commit of another shard would wait for all rows that were written meanwhile.
+        let batch = Batch::synced(assembly.take_rows());
+        Some((Part::Rows(batch.into()), std::mem::take(&mut self.held.row_bytes)))
     }
 
     pub(super) const fn loaded(&mut self) {
         self.loading -= 1;
     }
 
-    /// Whether all chunks have been checked and their objects are on the disk.
+    /// Whether all chunks have been checked, and all parts that were written separately are on the disk.
     pub(super) fn is_complete(&self) -> bool {
         let is_complete = self.assembly.as_ref().is_some_and(SnapshotAssembly::is_complete);
-        is_complete && !self.has_rows() && self.loading == 0
+        is_complete && !self.has_objects() && self.loading == 0
     }
 
     pub(super) fn finish(self) -> Option<Received> {
@@ -320,7 +342,7 @@ impl SnapshotReceiver {
         let waits_for = match self.assembly {
             _ if self.gone => "a later snapshot, because the leader no longer keeps this one",
             None => "the check of a chunk",
-            Some(_) if self.loading > 0 => "the disk to write objects",
+            Some(_) if self.loading > 0 => "the disk to write a part",
             Some(_) => "the next chunk",
         };
         SnapshotFetch {

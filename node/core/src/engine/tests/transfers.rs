@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use gritmesh_runtime::{Change, DiskError, ShardId, Table};
+use gritmesh_actor::{Draft, InvocationSource};
+use gritmesh_runtime::{Batch, Change, DiskError, ShardId, Table};
 use gritmesh_shard::{Cursor, TransferRequest};
 use gritmesh_sharding::ReplicaLimits;
 
@@ -200,4 +201,97 @@ fn objects_written_after_the_removal_of_their_replica_are_deleted() {
     world.sites[2].writes.push_back(load);
     world.settle();
     assert_eq!(rows(&world, 2), BTreeSet::new(), "otherwise they would never be deleted");
+}
+
+/// The size at which the third node of [`lagging_with_answers`] writes rows: less than one chunk.
+const LOAD_BYTES: usize = 100_000;
+
+/// Three nodes. The third has just restarted, and lacks answers that fill many chunks. Its writes wait for the test.
+fn lagging_with_answers() -> World {
+    let mut world = World::three_with(ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() });
+    world.crash(2);
+    for actor in 0..ACTORS {
+        let source = InvocationSource::Keyed { key: b"key".as_slice().into(), request: None };
+        let answer = Some(Ok(vec![actor as u8; STATE_BYTES]));
+        let draft = Draft { answer, state: Some(vec![1]), ..Draft::new("set".into(), source) };
+        let (commit, results) = world.writer(0, &format!("a{actor}")).draft(draft);
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::Commit(commit))]);
+        assert_eq!(*results.lock(), [Ok(())]);
+    }
+    world.advance_ms(700);
+    (world.limits.pulls.load_bytes, world.limits.pulls.held_bytes) = (LOAD_BYTES, LOAD_BYTES);
+    world.writes = false;
+    world.restart(2);
+    world
+}
+
+fn answers_in(batch: &Batch) -> usize {
+    let is_answer = |change: &&Change| matches!(change, Change::Put { table: Table::IdempotencyRecord, .. });
+    batch.changes.iter().filter(is_answer).count()
+}
+
+/// Completes all writes until the next one of the third node contains answers. Returns their number, or `None` if no
+/// such write follows.
+fn next_answers(world: &mut World) -> Option<usize> {
+    for _ in 0..400 {
+        for site in [0, 1] {
+            while !world.sites[site].writes.is_empty() {
+                world.finish(site);
+            }
+        }
+        match world.sites[2].writes.front().map(|(_, batch)| answers_in(batch)) {
+            Some(0) => world.finish(2),
+            Some(answers) => return Some(answers),
+            None => world.advance_ms(10),
+        }
+    }
+    None
+}
+
+#[test]
+fn rows_are_written_while_they_arrive() {
+    let mut world = lagging_with_answers();
+    let chunk_answers = world.limits.shard.transfer.chunk_bytes / STATE_BYTES;
+    let mut written = 0;
+    while let Some(answers) = next_answers(&mut world) {
+        let waiting: usize = world.sites[2].writes.iter().map(|(_, batch)| answers_in(batch)).sum();
+        assert!(answers <= chunk_answers, "{answers} answers in one batch");
+        assert!(waiting <= chunk_answers * world.limits.pulls.parts as usize, "{waiting} answers in memory");
+        written += answers;
+        world.finish(2);
+    }
+    assert_eq!(written, ACTORS);
+    assert_arrived(&mut world);
+}
+
+#[test]
+fn rows_are_written_once_the_disk_has_room() {
+    let mut world = lagging_with_answers();
+    for error in [DiskError::Full, DiskError::Overloaded] {
+        next_answers(&mut world).expect("answers are being written");
+        world.complete(2, Err(error));
+    }
+    assert_arrived(&mut world);
+}
+
+#[test]
+fn rows_leave_the_reserve_of_the_disk_alone() {
+    let mut world = lagging_with_answers();
+    world.sites[2].disk.set_full(true);
+    assert_eq!(next_answers(&mut world), None);
+    world.sites[2].disk.set_full(false);
+    assert_arrived(&mut world);
+}
+
+#[test]
+fn a_crash_between_two_ranges_of_rows_is_harmless() {
+    let mut world = lagging_with_answers();
+    next_answers(&mut world).expect("answers are being written");
+    world.finish(2);
+    world.crash(2);
+    let tables: BTreeSet<Table> = rows(&world, 2).into_iter().map(|(table, _)| table).collect();
+    assert!(tables.contains(&Table::IdempotencyRecord) && !tables.contains(&Table::Head), "{tables:?}");
+    world.writes = true;
+    world.restart(2);
+    assert_arrived(&mut world);
 }

@@ -201,7 +201,8 @@ pub(super) struct World {
     /// The number of chunks sent.
     pub(super) chunks: usize,
     packets: VecDeque<(usize, usize, Packet)>,
-    limits: NodeLimits,
+    /// The limits with which a node starts next.
+    pub(super) limits: NodeLimits,
 }
 
 fn start(site: usize, disk: &MemoryDisk, limits: NodeLimits, format_level: u8) -> Engine {

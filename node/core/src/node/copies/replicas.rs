@@ -1,5 +1,6 @@
 //! Finds the replicas that other nodes lack, and how much of them must still be sent.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Disk, NodeId, ShardId, Table, Token};
@@ -8,6 +9,7 @@ use gritmesh_sharding::Move;
 
 use crate::engine::Engine;
 use crate::node::Node;
+use crate::shard::Follower;
 use crate::status::ReplicaCopy;
 
 /// The replicas that other nodes lack, of the shards that this node leads. Some of them wait until others are complete.
@@ -22,7 +24,7 @@ pub(in crate::node) fn missing_replicas(node: &Node) -> BTreeMap<ShardId, Vec<Re
         let Some(tokens) = node.cluster.tokens_of(shard) else { continue };
         let is_known = |to: NodeId| to == me || followers.iter().any(|follower| follower.node == to);
         let planned = moves.get(&shard).into_iter().flat_map(|one| one.to.iter().copied());
-        let planned = planned.filter(|to| !is_known(*to)).map(|to| (to, Some(Token(0))));
+        let planned = planned.filter(|to| !is_known(*to)).map(|to| (to, Some(Follower::NOTHING_SENT)));
         let lagging = followers.iter().filter(|follower| follower.needs_snapshot);
         let lagging = lagging.map(|follower| (follower.node, follower.unsent));
         let copy = |(to, unsent)| {
@@ -37,14 +39,46 @@ pub(in crate::node) fn missing_replicas(node: &Node) -> BTreeMap<ShardId, Vec<Re
     missing
 }
 
-/// How much of a shard was sent, in percent, and the size of the rest, which begins at the token `unsent`. The state is
-/// sent in the order of the tokens. Rows that follow the histories are small, so they do not count.
-fn left(disk: &dyn Disk, (first, last): (Token, Token), unsent: Option<Token>) -> (u8, u64) {
-    let Some(next) = unsent.map(|unsent| unsent.max(first)) else { return (100, 0) };
-    let (sent, all) = (next.0.saturating_sub(first.0), last.0 - first.0);
-    let percent = u128::from(sent) * 100 / (u128::from(all) + 1);
-    let range = token_range(next.min(last), last);
-    // An error is ignored here, because the other readers of the table report it.
-    let left_bytes = disk.range_bytes(Table::Object, &range.start..&range.end).unwrap_or(0);
-    (percent.min(100) as u8, left_bytes)
+/// How much of a shard was sent, in percent, and the size of the rest, which begins at `unsent`. The state is sent
+/// table by table, each in the order of the tokens.
+fn left(disk: &dyn Disk, (first, last): (Token, Token), unsent: Option<(Table, Token)>) -> (u8, u64) {
+    let Some((next_table, next)) = unsent else { return (100, 0) };
+    let bytes_from = |table: Table, token: Token| {
+        let range = token_range(token.clamp(first, last), last);
+        // An error is ignored here, because the other readers of the table report it.
+        disk.range_bytes(table, &range.start..&range.end).unwrap_or(0)
+    };
+    let (mut all_bytes, mut left_bytes) = (0, 0);
+    for table in Table::OF_ACTORS.into_iter().filter(|table| *table != Table::Head) {
+        let bytes = bytes_from(table, first);
+        all_bytes += bytes;
+        left_bytes += match table.cmp(&next_table) {
+            Ordering::Less => 0,
+            Ordering::Equal => bytes_from(table, next).min(bytes),
+            Ordering::Greater => bytes,
+        };
+    }
+    let percent = (all_bytes - left_bytes).saturating_mul(100).checked_div(all_bytes).unwrap_or(0);
+    (percent.min(99) as u8, left_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use gritmesh_runtime::Change;
+    use gritmesh_testkit::MemoryDisk;
+
+    use super::*;
+
+    #[test]
+    fn the_rows_after_the_histories_count() {
+        let disk = MemoryDisk::default();
+        let row =
+            |table, token: u64, bytes: usize| Change::put(table, token.to_be_bytes(), vec![0; bytes - 8]);
+        let answers = [1, 5].map(|token| row(Table::IdempotencyRecord, token, 400));
+        disk.apply(&[&[row(Table::Object, 1, 100), row(Table::Object, 5, 100)][..], &answers].concat());
+        let at = |table, token| left(&disk, (Token(0), Token(9)), Some((table, Token(token))));
+        assert_eq!([at(Table::Object, 0), at(Table::Object, 2)], [(0, 1000), (10, 900)]);
+        assert_eq!([at(Table::Outbox, 0), at(Table::IdempotencyRecord, 2)], [(20, 800), (60, 400)]);
+        assert_eq!(left(&disk, (Token(0), Token(9)), None), (100, 0));
+    }
 }

@@ -299,7 +299,7 @@ fn is_still_at(node: &Node, known: &Places, claim: &Claim) -> bool {
 async fn send(node: &Node, claim: &Claim, to: NodeId) -> bool {
     let Answer::Found { bytes, .. } = read(node, &claim.piece) else { return false };
     let size = bytes.len();
-    copies::wait_to_send(node, size).await;
+    copies::wait_to_send(node, size, copies::Urgency::Low).await;
     let write = Operation::Write { claim: claim.clone(), bytes, to: vec![to], quorum: 1 };
     let is_sent = node.machines.begin_operation(write).await == Ok(Outcome::Written);
     if is_sent {

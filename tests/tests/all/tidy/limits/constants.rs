@@ -42,7 +42,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("node/shard/src/rows.rs", "DETAIL_BYTES_MAX"),
             ("node/shard/src/transfer/limits.rs", "CHUNK_BYTES_LIMIT"),
             ("node/shard/src/transfer/limits.rs", "WINDOW_HEADS_MAX"),
-            ("node/shard/src/transfer/limits.rs", "ROWS_BYTES_MAX"),
+            ("node/shard/src/transfer/limits.rs", "HEADS_BYTES_MAX"),
             ("node/shard/src/transfer/wire.rs", "KEY_BYTES_MAX"),
             ("runtime/src/address.rs", "NAME_BYTES_MAX"),
             ("runtime/src/frame.rs", "FRAME_BYTES_MAX"),
