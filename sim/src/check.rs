@@ -21,7 +21,9 @@ mod one_cluster;
 mod one_history;
 mod one_leader;
 mod one_lease;
+pub(crate) mod outside_messages_kept;
 mod reached_is_served;
+mod reads_leased;
 mod reminders_kept;
 mod replicas_equal;
 mod replication_restored;
@@ -29,7 +31,7 @@ mod serves_again;
 mod single_activation;
 #[cfg(test)]
 pub(crate) mod testing;
-mod updates_refuse_nothing;
+pub(crate) mod updates_refuse_nothing;
 mod views_converge;
 mod violations;
 
@@ -63,7 +65,9 @@ pub(crate) fn all(history: &History, found: Found<'_>) {
         one_history::check,
         one_leader::check,
         one_lease::check,
+        outside_messages_kept::check,
         reached_is_served::check,
+        reads_leased::check,
         reminders_kept::check,
         replicas_equal::check,
         replication_restored::check,

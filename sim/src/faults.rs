@@ -112,6 +112,7 @@ impl World {
             Intervention::Heal => self.heal(),
             Intervention::CutPair { one, other, one_way } => self.cut_pair(*one, *other, *one_way),
             Intervention::MendPair { one, other } => self.mend_pair(*one, *other),
+            Intervention::Reset(node) => self.reset_connections(*node),
             Intervention::Crash(node) => self.kill(*node),
             Intervention::Restart(node) => return Some((*node, self.restart(*node))),
             Intervention::Reboot(node) if self.is_running(*node) => {

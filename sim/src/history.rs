@@ -7,6 +7,7 @@ pub(crate) mod claims;
 mod deployed_carts;
 mod edn;
 mod final_state;
+mod inventories;
 mod large_object;
 mod leadership;
 mod operation;
@@ -26,6 +27,7 @@ pub use final_state::{
     ActorFinalState, AlarmState, Deferred, FinalState, NotebookState, ReminderRecord, ReplicaRows, Rows,
     StepSeen, VaultState,
 };
+pub use inventories::Inventories;
 pub use large_object::{LargeObject, ObjectAnswer, ObjectRead};
 pub use leadership::{Lead, LeaseSpan};
 pub use operation::{Action, Behaviour, Fate, Operation};
@@ -95,6 +97,8 @@ pub struct History {
     pub build_marks: BTreeMap<BuildMark, u64>,
     /// Whether clients store large objects in this run.
     pub has_large_objects: bool,
+    /// How long a large object stays that nothing keeps.
+    pub objects_kept: Duration,
     /// The large objects, by number.
     pub large_objects: Vec<LargeObject>,
     /// How often each rare event that concerns large objects has happened.
@@ -107,6 +111,8 @@ pub struct History {
     pub sessions: Option<Sessions>,
     /// The actors whose builds are deployed during the run. `None` if the run has none.
     pub carts: Option<DeployedCarts>,
+    /// The actors whose whole state is in collections. `None` if the run has none.
+    pub inventories: Option<Inventories>,
     /// The final state. `None` if the cluster did not recover from the faults.
     pub final_state: Option<FinalState>,
 }
@@ -157,6 +163,10 @@ pub enum Violation {
     Paused,
     /// A node has stopped as planned, and a shard has lost its majority, or a replica that it could have kept.
     Restart,
+    /// A large object can be lost or was read wrongly, or a catalog has miscounted its objects.
+    Object,
+    /// A call was refused although the build of some node can run it.
+    Build,
 }
 
 /// A durable actor's report to the simulator that it has executed an operation. The actor sends the report as
@@ -253,12 +263,14 @@ impl History {
             dropped: BTreeSet::new(),
             build_marks: BTreeMap::new(),
             has_large_objects: false,
+            objects_kept: Duration::ZERO,
             large_objects: Vec::new(),
             object_marks: BTreeMap::new(),
             disk_is_replaced: false,
             not_restored: None,
             sessions: None,
             carts: None,
+            inventories: None,
             final_state: None,
         }
     }

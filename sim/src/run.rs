@@ -13,17 +13,22 @@
 //! 5. *Late repetitions*, in some runs: after minutes, calls are repeated under the same idempotency keys.
 //! 6. *Liveness*: every call must succeed, and all work must complete.
 //! 7. *Repair*, in runs with large objects or rotting data: all copies must be restored.
+//! 8. An upload and the *ageing* of large objects, and *mixed builds*, each in some runs.
 
+mod ageing;
 mod aiming;
 mod alone;
 mod blackout;
+mod bursts;
 mod carts;
 mod clocks;
 mod copies;
 mod departures;
 mod disks;
+mod extras;
 mod growth;
 mod idle_crash;
+mod inventories;
 mod large_objects;
 mod late_repeats;
 mod leaks;
@@ -58,7 +63,7 @@ use crate::check;
 use crate::cluster::Sim;
 use crate::faults::{Classes, Plan, SEED_NAME};
 use crate::history::claims::Claims;
-use crate::history::{DeployedCarts, History, Sessions};
+use crate::history::{DeployedCarts, History, Inventories, Sessions};
 use crate::options::TraceOptions;
 use crate::workload;
 
@@ -220,12 +225,14 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     let node_options = node_options(&options, &plan, limits);
     let history = History {
         answers_kept: node_options.answers_kept,
+        objects_kept: node_options.limits.objects.kept,
         clocks_jump: plan.classes.clock_jumps || plan.classes.great_clock_jumps,
         bits_flip: plan.classes.damages_data(),
         limits_are_small: !small.is_empty(),
         has_large_objects: load::has_large_objects(&parse_seed(&options.seed), plan.classes),
         sessions: plan.classes.deletions.then(Sessions::default),
         carts: plan.classes.deployments.then(DeployedCarts::default),
+        inventories: plan.classes.inventories.then(Inventories::default),
         ..History::new(options.nodes)
     };
     let history = Arc::new(Mutex::new(history));
@@ -336,7 +343,11 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
             phases.liveness();
             phases.read_desk();
             phases.read_carts();
+            phases.read_inventories();
             phases.restore_copies(plan);
+            phases.must_upload(&seed.child("ranges"));
+            phases.age_objects(&seed.child("ageing"));
+            phases.mix_builds(&seed.child("mixed builds"));
         }
     }
 }

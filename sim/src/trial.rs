@@ -188,6 +188,9 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         deletions: false,
         // Only the simulator's own load has builds to deploy.
         deployments: false,
+        resets: false,
+        bursts: false,
+        inventories: false,
         ..classes
     }
 }

@@ -7,6 +7,7 @@ mod cart;
 mod failure;
 mod faulty_actor;
 mod gallery;
+mod inventory;
 mod ledger;
 mod notebook;
 mod observer;
@@ -28,7 +29,8 @@ pub(crate) use alarm::{Alarm, AlarmStatement};
 pub(crate) use answer::{Answer, Ran};
 pub(crate) use cart::{CART, CART_BUILDS, cart_loaders};
 pub(crate) use faulty_actor::{FaultyActor, REFUSES, SENDS_REFUSED_EVERY};
-pub(crate) use gallery::Gallery;
+pub(crate) use gallery::{GALLERY_TYPE, Gallery};
+pub(crate) use inventory::{COMPLAIN, INVENTORY};
 pub(crate) use notebook::{RECALL, protest_of};
 pub(crate) use probe::{Probe, Relayed};
 pub(crate) use recorder::Recorder;
@@ -89,6 +91,11 @@ pub(crate) fn registry(
     if history.lock().sessions.is_some() {
         registry.register::<Session>().expect(DISTINCT);
         registry.register::<Desk>().expect(DISTINCT);
+    }
+    match (history.lock().inventories.is_some(), build == NEW_BUILD) {
+        (true, true) => registry.register::<inventory::new::Inventory>().expect(DISTINCT),
+        (true, false) => registry.register::<inventory::old::Inventory>().expect(DISTINCT),
+        (false, _) => {}
     }
     registry.provide(Arc::new(Observer { history: Arc::clone(history), node, notes }));
     registry

@@ -44,6 +44,9 @@ impl Regression {
             rotting_disks: drawn.classes.rotting_disks && has("rotting_disks"),
             deletions: drawn.classes.deletions && has("deletions"),
             deployments: drawn.classes.deployments && has("deployments"),
+            resets: drawn.classes.resets && has("resets"),
+            bursts: drawn.classes.bursts && has("bursts"),
+            inventories: drawn.classes.inventories && has("inventories"),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);

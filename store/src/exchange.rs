@@ -78,6 +78,8 @@ impl Exchange {
             }
             Event::Tick => self.step_all(now, out, Running::handle_tick),
         }
+        let is_write = |running: &&Running| matches!(running, Running::Write(_));
+        debug_assert_eq!(self.writes, self.running.values().filter(is_write).count(), "the count of writes");
     }
 
     /// The next deadline of any operation.

@@ -332,7 +332,7 @@ impl Stored {
     }
 }
 
-/// Checks the positions of a replica against each other and against its id.
+/// Checks the positions of a replica against each other, against its id and against its log.
 pub(super) fn check_positions(disk: &dyn Reads, shard: ShardId) -> Result<(), RestoreError> {
     let records = Records { disk, shard };
     let (base, applied) = (records.position(Field::Base)?, records.position(Field::Applied)?);
@@ -340,6 +340,8 @@ pub(super) fn check_positions(disk: &dyn Reads, shard: ShardId) -> Result<(), Re
         "the log is truncated beyond the last applied entry"
     } else if applied.0 > 0 && records.field(Field::Identity, |reader| reader.u64())?.is_none() {
         "there are applied entries but no replica"
+    } else if !disk.scan(Table::Log, &log_key(shard, 0)..&log_key(shard, base.0 + 1), 1)?.is_empty() {
+        "a truncated entry is still on the disk"
     } else {
         return Ok(());
     };

@@ -26,7 +26,7 @@ impl Stored {
     }
 
     /// Checks the few records that say which part of the log a replica has applied and truncated. Unlike
-    /// [`Self::read`], it does not read the log, so it is cheap enough to follow every write in the simulator.
+    /// [`Self::read`], it reads at most one entry, so it is cheap enough to follow every write in the simulator.
     ///
     /// # Errors
     /// If the disk returned an error, a record is damaged, or records contradict each other.

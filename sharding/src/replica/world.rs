@@ -20,6 +20,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Change, Instant, NodeId, Reads, Rng, Seed, ShardId, Table};
 use gritmesh_testkit::{MemoryDisk, SimulatedWorld, Timeline};
 
+use super::message::HeartbeatRound;
 use super::{
     QuarantinedReplica, Replica, ReplicaId, ReplicaLimits, ReplicaOptions, ReplicaSetup, SnapshotMeta,
     Tombstone, WholeCommands,
@@ -167,6 +168,9 @@ pub(super) struct Plan {
     pub(super) lying_disk: bool,
     pub(super) chaos: bool,
     pub(super) proposals: bool,
+    /// Whether there are periods without proposals. Only then does a replica that was cut off or stalled still have
+    /// all entries, so that it can win an election at the worst moment. Such runs also have rarer faults.
+    pub(super) idles: bool,
     /// Maximum number of commands that are proposed at once.
     pub(super) burst: u64,
     /// Maximum difference in speed between clocks, in millionths.
@@ -191,6 +195,7 @@ impl Default for Plan {
             lying_disk: false,
             chaos: true,
             proposals: true,
+            idles: false,
             burst: 3,
             drift_ppm: 500,
             loss: 0.01,
@@ -218,6 +223,8 @@ pub(super) struct Observations {
     pub(super) messages: u64,
     /// The newest term in which each replica has sent a message.
     pub(super) terms: BTreeMap<ReplicaId, u64>,
+    /// The newest heartbeat that each replica has accepted, and the end of its promise by its own clock.
+    promises: BTreeMap<ReplicaId, (HeartbeatRound, Instant)>,
     /// Replicas that have reported their quarantine.
     pub(super) quarantined: BTreeSet<ReplicaId>,
 }

@@ -19,8 +19,19 @@ const NODES: u16 = 3;
 const SECONDS: u64 = 20;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 8] =
-    ["flipped_bits", "lies", "names", "aims", "replaced_disks", "rotting_disks", "deletions", "deployments"];
+const OF_NODES: [&str; 11] = [
+    "flipped_bits",
+    "lies",
+    "names",
+    "aims",
+    "replaced_disks",
+    "rotting_disks",
+    "deletions",
+    "deployments",
+    "resets",
+    "bursts",
+    "inventories",
+];
 
 pub(crate) struct Options {
     pub(crate) actors: Vec<Type>,

@@ -9,8 +9,10 @@ use crate::trial::{Found, Trial};
 const BUGS: &str = "# Planted bugs
 
 `./run soak mutants` plants one bug at a time in a copy of the code, and reports which test finds it. First the simulator runs
-its default seeds. If it finds nothing, the unit tests of the machines run. The bugs are in `sim/mutants/bugs/`. The checkers
-were not written for these bugs.
+its default seeds. If it finds nothing, the unit tests of the machines run. The bugs are in `sim/mutants/bugs/`.
+
+The simulator has been improved after it had missed bugs of this table. So the table shows what stays found, and overstates what
+the simulator finds at first. [Blind trials](contributing.md#blind-trials) measure that.
 ";
 
 /// The introduction of the page about generated changes.

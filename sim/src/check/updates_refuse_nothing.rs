@@ -11,7 +11,7 @@ use crate::history::History;
 const CODE: &str = "updates_refuse_nothing";
 
 /// The number of voters of each shard.
-const REPLICAS: usize = 3;
+pub(crate) const REPLICAS: usize = 3;
 
 pub(crate) fn check(history: &History, found: Found<'_>) {
     if !history.is_updated || history.stopped.len() > REPLICAS {

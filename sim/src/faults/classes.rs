@@ -52,6 +52,12 @@ pub struct Classes {
     pub deletions: bool,
     #[serde(default)]
     pub deployments: bool,
+    #[serde(default)]
+    pub resets: bool,
+    #[serde(default)]
+    pub bursts: bool,
+    #[serde(default)]
+    pub inventories: bool,
 }
 
 impl Classes {
@@ -94,6 +100,9 @@ impl Classes {
             rotting_disks: on,
             deletions: on,
             deployments: on,
+            resets: on,
+            bursts: on,
+            inventories: on,
         }
     }
 
@@ -151,6 +160,9 @@ impl Classes {
         classes.deletions = seed.child("deletions").rng().chance(0.25);
         // If clocks jump by days, the bundle of a new build may expire before the build is activated.
         classes.deployments = !classes.great_clock_jumps && seed.child("deployments").rng().chance(0.25);
+        classes.resets = seed.child("resets").rng().chance(0.3);
+        classes.bursts = seed.child("bursts").rng().chance(0.35);
+        classes.inventories = seed.child("inventories").rng().chance(0.4);
         // Over slow links, answers may always come too late to found a cluster by host name.
         classes.slow_links &= !classes.names;
         classes

@@ -23,6 +23,7 @@ impl fmt::Display for Intervention {
                 write!(f, "cut {one} and {other} off from each other")
             }
             Self::MendPair { one, other } => write!(f, "restore the link between {one} and {other}"),
+            Self::Reset(node) => write!(f, "reset the connections of {node}"),
             Self::Crash(node) => write!(f, "crash {node}"),
             Self::Restart(node) => write!(f, "restart {node}"),
             Self::Reboot(node) => write!(f, "reboot {node}"),

@@ -35,6 +35,8 @@ pub enum Intervention {
         /// The node at the other end of the link.
         other: NodeIndex,
     },
+    /// Resets all connections of a process, as a firewall does that has lost its state. The links still work.
+    Reset(NodeIndex),
     /// Kills a process.
     Crash(NodeIndex),
     /// Restarts a killed process.
@@ -145,6 +147,7 @@ impl Intervention {
             Self::Partition(Partition::OneWay { .. }) => classes.one_way_partitions,
             Self::Heal => classes.partitions || classes.one_way_partitions,
             Self::CutPair { .. } | Self::MendPair { .. } => classes.cut_pairs,
+            Self::Reset(_) => classes.resets,
             Self::Crash(_) | Self::Restart(_) => classes.crashes,
             Self::FlipBits { .. } | Self::Reboot(_) => classes.flipped_bits,
             Self::Leave(_) | Self::Return(_) => classes.leaves,

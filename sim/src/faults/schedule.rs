@@ -48,7 +48,7 @@ pub(super) fn draw(
     if nodes == 0 || micros == 0 {
         return schedule;
     }
-    let kinds: [(bool, &str, Drawer); 16] = [
+    let kinds: [(bool, &str, Drawer); 17] = [
         (classes.partitions || classes.one_way_partitions, "partitions", draw_partitions),
         (classes.crashes, "crashes", draw_crashes),
         (classes.stalls, "stalls", draw_stalls),
@@ -65,6 +65,7 @@ pub(super) fn draw(
         (classes.late_joins, "late joins", draw_late_joins),
         (classes.updates, "updates", draw_updates),
         (classes.rotting_disks, "rotting disks", draw_rotting_disk),
+        (classes.resets, "resets", draw_resets),
     ];
     for (is_on, label, drawer) in kinds {
         if is_on {
@@ -153,6 +154,15 @@ fn draw_cut_pairs(draw: &mut Draw<'_>) {
         let one_way = draw.rng.chance(0.5);
         draw.plan(span.start, Intervention::CutPair { one, other, one_way });
         draw.plan(span.end, Intervention::MendPair { one, other });
+    }
+}
+
+fn draw_resets(draw: &mut Draw<'_>) {
+    for span in draw.spans(Duration::from_secs(1)) {
+        // The second reset may hit the connections that replace those of the first.
+        let node = draw.node();
+        draw.plan(span.start, Intervention::Reset(node));
+        draw.plan(span.end, Intervention::Reset(node));
     }
 }
 

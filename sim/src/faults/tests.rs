@@ -112,6 +112,7 @@ fn every_drawn_plan_can_be_carried_out_and_has_no_loose_ends() {
                 Intervention::JumpWallClock { .. }
                     | Intervention::Name(_)
                     | Intervention::Reboot(_)
+                    | Intervention::Reset(_)
                     | Intervention::Rot { .. }
             );
             assert!(alone, "{} has no end in\n{plan}", planned.intervention);

@@ -216,6 +216,7 @@ impl Intervention {
             Self::Name(nodes) => nodes.clone(),
             Self::Crash(node)
             | Self::Restart(node)
+            | Self::Reset(node)
             | Self::Reboot(node)
             | Self::Leave(node)
             | Self::ReplaceDisk(node)

@@ -66,6 +66,17 @@ impl State {
 
     /// Closes all connections of a dying process. Its peers learn of it if the links work.
     pub(crate) fn hang_up_all(&mut self, process: Process, reason: LossReason) {
+        self.close_all(process, reason);
+        let abandoned = self.network.attempts.extract_if(.., |_, attempt| attempt.dialler == process);
+        abandoned.for_each(drop);
+    }
+
+    /// Resets all connections of a process that continues to run.
+    pub(crate) fn reset_all(&mut self, process: Process) {
+        self.close_all(process, LossReason::Reset);
+    }
+
+    fn close_all(&mut self, process: Process, reason: LossReason) {
         let mut ended = Vec::new();
         for (id, connection) in &self.network.connections {
             let side = connection.ends.iter().position(|end| end.process == process);
@@ -80,7 +91,5 @@ impl State {
             self.close_end(id, side, reason);
             self.hang_up(id, side, reason);
         }
-        let abandoned = self.network.attempts.extract_if(.., |_, attempt| attempt.dialler == process);
-        abandoned.for_each(drop);
     }
 }

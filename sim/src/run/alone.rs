@@ -8,6 +8,8 @@
 //! simulation takes milliseconds. Therefore each run of a cluster also performs some of them, with seeds
 //! derived from its own.
 
+mod deployments;
+
 use std::panic::catch_unwind;
 
 use gritmesh_runtime::{Seed, panic_message};
@@ -23,7 +25,7 @@ struct World {
     play: fn(u64) -> Result<(), String>,
 }
 
-const WORLDS: [World; 5] = [
+const WORLDS: [World; 6] = [
     World { name: "replicas", runs: 8, play: gritmesh_sharding::worlds::play_replicas },
     World {
         name: "placement",
@@ -33,6 +35,7 @@ const WORLDS: [World; 5] = [
     World { name: "members", runs: 1, play: |seed| caught(gritmesh_membership::worlds::play, seed) },
     World { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
     World { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
+    World { name: "deployments", runs: 1, play: deployments::play },
 ];
 
 /// Runs all worlds, and returns the violations in each, with the seed of the failed run.

@@ -98,7 +98,7 @@ fn lacking_piece(sim: &Sim, pieces: &BTreeSet<Piece>, classes: Classes) -> Optio
         classes.flipped_bits || ObjectId::of(ObjectKind::Blob, bytes) == piece.id
     };
     let lacks = |piece: &Piece, node: NodeIndex| {
-        let copy = sim.world().disk_contents(node).get(Table::Piece, &key(piece));
+        let copy = sim.world().disk_contents(node).get(Table::Piece, &load::piece_key(piece));
         let copy = copy.expect("pieces can always be read in the simulator");
         !copy.is_some_and(|bytes| is_intact(piece, &bytes))
     };
@@ -108,11 +108,6 @@ fn lacking_piece(sim: &Sim, pieces: &BTreeSet<Piece>, classes: Classes) -> Optio
         let Piece { id, tenant } = piece;
         Some(format!("{node} has no intact copy of the piece {id} of {tenant}, and nobody sends it one"))
     })
-}
-
-/// The key of a piece, as `docs/format.md` describes it.
-fn key(piece: &Piece) -> Vec<u8> {
-    [&[0][..], piece.id.as_bytes(), piece.tenant.as_bytes()].concat()
 }
 
 /// Finds a damaged object of which another replica of its shard has an intact copy.

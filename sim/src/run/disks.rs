@@ -8,6 +8,7 @@ use gritmesh_store::{CHAIN_STEPS_MAX, ObjectId, walk};
 
 use super::load::{self, Kind};
 use super::partitions::{self, Voters};
+use crate::check::outside_messages_kept::complaint_in;
 use crate::check::{dead_letters_kept, everything_accounted};
 use crate::cluster::Sim;
 use crate::history::{FinalState, History, ReplicaRows, Rows, StepSeen};
@@ -144,7 +145,10 @@ pub(super) fn pending_work(replicas: &[ReplicaRows]) -> Option<String> {
         let is_from_outside = |key: &[u8]| {
             ActorKey::split(&key.to_vec().into()).is_ok_and(|(_, name)| name.first() == Some(&0))
         };
-        let waits = reminders.find(|(key, row)| is_from_outside(key) && !is_letter_from_outside(key, row));
+        // A refused complaint waits for as long as its shard has no room for another dead letter.
+        let waits = reminders.find(|(key, row)| {
+            is_from_outside(key) && !is_letter_from_outside(key, row) && complaint_in(row).is_none()
+        });
         if let Some((key, _)) = waits {
             let key = key.escape_ascii();
             return Some(format!(
@@ -198,7 +202,7 @@ pub(super) fn given_up(replicas: &[ReplicaRows]) -> Vec<String> {
                 Table::DeadLetter => {
                     dead_letters_kept::is_expected(value) || everything_accounted::protested(value).is_some()
                 }
-                Table::Reminder => !is_letter_from_outside(key, value),
+                Table::Reminder => !is_letter_from_outside(key, value) || complaint_in(value).is_some(),
                 _ => false,
             };
             if is_expected {

@@ -6,10 +6,13 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use gritmesh_core::LargeObjects;
+use gritmesh_runtime::Seed;
 
 use super::load;
-use super::phases::Phases;
-use crate::history::{ObjectAnswer, ObjectRead};
+use super::phases::{Phases, RECOVERY_LIMIT};
+use crate::cluster::Sim;
+use crate::history::{ObjectAnswer, ObjectRead, Violation};
 use crate::world::NodeIndex;
 
 /// Share of the clients' calls that are followed by the use of a large object.
@@ -23,7 +26,49 @@ const READ_LIMIT: Duration = Duration::from_secs(300);
 /// Time between two attempts to read an object.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
+/// The number of the object that is stored after all faults. It has several pieces, and no client reaches this number.
+const LAST_OBJECT: usize = 3_000_000;
+
+/// Maximum number of attempts to store that object. With small limits, some may be refused.
+const UPLOADS_MAX: u16 = 5;
+
+/// Number of ranges of that object that are read.
+const RANGES: u32 = 3;
+
 impl Phases<'_> {
+    /// Checks that an upload succeeds without faults, if the run has large objects. Then reads parts of it.
+    pub(super) fn must_upload(&mut self, seed: &Seed) {
+        if !self.history.lock().has_large_objects || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
+            return;
+        }
+        let mut wrong = String::new();
+        for attempt in 0..UPLOADS_MAX {
+            let Some(node) = self.sim.node(attempt % self.sim.len()) else { return };
+            let objects =
+                node.objects(load::tenants_of(LAST_OBJECT)[0]).expect("the tenants are valid names");
+            match self.sim.block_on(load::upload(&objects, LAST_OBJECT, false, || ())) {
+                Ok(Ok(())) => return self.read_ranges(&objects, seed),
+                Ok(Err(error)) => wrong = error.to_string(),
+                Err(error) => {
+                    wrong = error.to_string();
+                    break;
+                }
+            }
+            self.sim.advance(READ_AGAIN);
+        }
+        let wrong = format!("a large object cannot be stored without faults: {wrong}");
+        self.history.lock().not_served.push((self.sim.now(), wrong));
+    }
+
+    fn read_ranges(&mut self, objects: &LargeObjects, seed: &Seed) {
+        let mut rng = seed.rng();
+        for _ in 0..RANGES {
+            if let Ok(Some(wrong)) = self.sim.block_on(load::read_range(objects, LAST_OBJECT, &mut rng)) {
+                self.history.lock().violations.push((self.sim.now(), Violation::Object, wrong));
+            }
+        }
+    }
+
     /// Uses a large object with the probability [`USED_SHARE`], if the run has any.
     pub(super) fn use_large_object(&mut self) {
         let Some(mut rng) = self.extras.large_objects.clone() else { return };

@@ -29,6 +29,20 @@ const OFTEN_SMALL: [&str; 5] = [
     "cut.steps_kept",
 ];
 
+/// Limits that have little effect unless all of them are small. Each set is small as a whole in [`TOGETHER_SHARE`] of the
+/// runs with small limits.
+const SMALL_TOGETHER: [&[&str]; 4] = [
+    // Replicas need snapshots, which take many requests and writes.
+    &["replica.kept_entries", "replica.cut_entries", "transfer.window_heads", "pulls.load_bytes"],
+    // A new leader makes steps before it has read its pending messages and reminders.
+    &["engine.turn", "engine.turn_every", "engine.portion"],
+    // Pieces of large objects move and expire.
+    &["objects.kept", "objects.settled_after", "objects.check_every", "objects.round_again"],
+    // The log refuses steps.
+    &["replica.uncommitted_bytes", "engine.entry_bytes"],
+];
+const TOGETHER_SHARE: f64 = 0.3;
+
 /// A limit with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChosenLimit {
@@ -106,6 +120,9 @@ impl LimitChoice {
 fn drawn(seed: &Seed) -> Vec<ChosenLimit> {
     let mut rng = seed.child("limits").rng();
     let has_small = rng.below(PRODUCTION_ONE_OF) > 0;
+    let mut sets = seed.child("limits together").rng();
+    let together: Vec<&str> =
+        SMALL_TOGETHER.into_iter().filter(|_| sets.chance(TOGETHER_SHARE)).flatten().copied().collect();
     let (mut shares, mut small) = (BTreeMap::new(), Vec::new());
     NodeLimits::default().each(&mut |limit| {
         let room = limit.name.split('.').next().unwrap_or_default().to_owned();
@@ -115,7 +132,7 @@ fn drawn(seed: &Seed) -> Vec<ChosenLimit> {
         let is_often = OFTEN_SMALL.contains(&limit.name.as_str());
         let is_small = rng.chance(if is_often { 0.5 } else { share });
         let value = limit.small[rng.below(limit.small.len() as u64) as usize];
-        if has_small && is_small {
+        if has_small && (is_small || together.contains(&limit.name.as_str())) {
             small.push(ChosenLimit { name: limit.name, value: value.to_owned() });
         }
     });
@@ -169,6 +186,15 @@ mod tests {
         let without = without.count();
         assert!((50..100).contains(&without), "{without} of 200");
         assert!(never.is_empty(), "{never:?} of {all}");
+    }
+
+    #[test]
+    fn all_named_limits_exist() {
+        let mut known = Vec::new();
+        NodeLimits::default().each(&mut |limit| known.push(limit.name));
+        for name in SMALL_TOGETHER.into_iter().flatten().chain(&OFTEN_SMALL) {
+            assert!(known.iter().any(|known| known == name), "{name}");
+        }
     }
 
     #[test]

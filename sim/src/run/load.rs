@@ -14,10 +14,12 @@ use gritmesh_runtime::Rng;
 pub(super) use caller::{CallerNode, NewCall};
 pub(super) use carts::{CARTS, LAST_BUILDS, activate, orders_of, prune, take_order, use_cart};
 pub(super) use durable::{
-    Kind, answer_now, ask_in_bytes, call_notebook, drop_letters, members, repeat_answered, twin,
+    BurstTarget, Kind, answer_now, ask_in_bytes, call_in_burst, call_notebook, drop_letters, members,
+    repeat_answered, twin,
 };
 pub(super) use large_objects::{
-    has_large_objects, pieces_of, read_large_object, tenants_of, use_large_object,
+    has_large_objects, piece_key, pieces_of, read_large_object, read_range, release_object, store_object,
+    tenants_of, upload, use_large_object,
 };
 pub(super) use sessions::use_session;
 pub(super) use volatile::{PROBES, probe_now};

@@ -12,6 +12,7 @@ use gritmesh_runtime::Table;
 use super::disks;
 use super::phases::Phases;
 use super::quiesce::QUIESCE_LIMIT;
+use crate::check::outside_messages_kept::complaint_in;
 use crate::cluster::describe::causes;
 use crate::history::ReplicaRows;
 
@@ -53,6 +54,8 @@ impl Phases<'_> {
 fn under_way(replicas: &[ReplicaRows], tables: &[Table]) -> BTreeSet<Row> {
     let of_table = |replica: &ReplicaRows, table: Table| -> Vec<Row> {
         let rows = replica.tables.get(&table).into_iter().flat_map(BTreeMap::iter);
+        // A refused complaint stays, as a dead letter or until there is room for one.
+        let rows = rows.filter(|(_, row)| table != Table::Reminder || complaint_in(row).is_none());
         rows.map(|(key, value)| (replica.shard, table, key.to_vec(), value.to_vec())).collect()
     };
     replicas.iter().flat_map(|replica| tables.iter().flat_map(|table| of_table(replica, *table))).collect()

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::aiming::SharedAiming;
 use super::clocks::Clocks;
 use super::disks::Disks;
+use super::extras::Extras;
 use super::load::{self, NewCall};
 use super::partitions::{self, Voters};
 use super::storms::Storms;
@@ -53,18 +54,6 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The members and the shard table that all nodes agree on.
 type Agreement = (BTreeMap<NodeIndex, BTreeSet<NodeId>>, Vec<(u32, u64, Option<String>)>);
 
-/// Separate randomness for each part of the load that only some runs have. So all other calls are the same with and
-/// without that part.
-pub(super) struct Extras {
-    pub(super) notebooks: Rng,
-    /// `None` if the run has no large objects.
-    pub(super) large_objects: Option<Rng>,
-    /// `None` if the run has no actors that are deleted.
-    pub(super) sessions: Option<Rng>,
-    /// `None` if the run has no deployments.
-    pub(super) carts: Option<Rng>,
-}
-
 pub(super) struct Phases<'a> {
     pub(super) sim: &'a mut Sim,
     pub(super) history: &'a Arc<Mutex<History>>,
@@ -94,16 +83,7 @@ impl<'a> Phases<'a> {
         seed: Seed,
     ) -> Self {
         let (stalled_since, disks, voters) = (BTreeMap::new(), Disks::new(), Voters::new());
-        let (has_large_objects, has_sessions, has_carts) = {
-            let history = history.lock();
-            (history.has_large_objects, history.sessions.is_some(), history.carts.is_some())
-        };
-        let extras = Extras {
-            notebooks: seed.child("notebooks").rng(),
-            large_objects: has_large_objects.then(|| seed.child("large objects").rng()),
-            sessions: has_sessions.then(|| seed.child("sessions").rng()),
-            carts: has_carts.then(|| seed.child("carts").rng()),
-        };
+        let extras = Extras::new(&seed, &history.lock());
         let (rng, agreed) = (seed.rng(), None);
         let (fault_free_since, storms) = (sim.now(), Storms::new(sim));
         Self {
@@ -148,12 +128,7 @@ impl<'a> Phases<'a> {
                 // The disks are checked before every call, because a wrong head may exist only for a moment.
                 self.disks.check(self.sim, &mut self.history.lock());
                 self.call();
-                self.use_large_object();
-                self.use_session();
-                self.use_cart();
-                if plan.classes.updates {
-                    self.call_notebook();
-                }
+                self.call_extras(plan.classes);
                 next_call = now + call_every.mul_f64(self.rng.below(200) as f64 / 100.0);
             }
             if now >= next_check {
@@ -170,6 +145,7 @@ impl<'a> Phases<'a> {
             self.finish_updates();
         }
         self.let_all_load();
+        self.accept_complaints();
     }
 
     /// Injects the aimed faults that are due.
@@ -180,6 +156,7 @@ impl<'a> Phases<'a> {
 
     fn intervene(&mut self, intervention: &Intervention) {
         let now = self.sim.now();
+        self.extras.bursts.handle_fault(now);
         if let Intervention::Stall(node) = intervention {
             self.stalled_since.entry(*node).or_insert(now);
         }

@@ -168,6 +168,7 @@ fn without(fault: Intervention, gone: NodeIndex) -> Option<Intervention> {
         Intervention::MendPair { one, other } => {
             Intervention::MendPair { one: moved(one)?, other: moved(other)? }
         }
+        Intervention::Reset(node) => Intervention::Reset(moved(node)?),
         Intervention::Crash(node) => Intervention::Crash(moved(node)?),
         Intervention::Restart(node) => Intervention::Restart(moved(node)?),
         Intervention::Reboot(node) => Intervention::Reboot(moved(node)?),

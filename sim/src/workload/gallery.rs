@@ -6,6 +6,9 @@ use gritmesh_actor::{AttachmentError, Context, LargeBlob, Map, StateError, actor
 use gritmesh_runtime::FailureCode;
 use serde::{Deserialize, Serialize};
 
+/// The name of the actor type.
+pub(crate) const GALLERY_TYPE: &str = "gallery";
+
 /// Keeps the objects that clients have stored. The last digit of an object's id decides whether the object has a name,
 /// is in a plain field, or is in a collection.
 #[actor(idle_after = "1s", crate = gritmesh_actor)]

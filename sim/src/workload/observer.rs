@@ -30,6 +30,11 @@ impl Observer {
         *refusals <= 2
     }
 
+    /// Whether inventories accept complaints now.
+    pub(super) fn accepts_complaints(&self) -> bool {
+        self.history.lock().inventories.as_ref().is_some_and(|inventories| inventories.accept_complaints)
+    }
+
     /// Counts a rare event.
     pub(super) fn reach(&self, mark: BuildMark) {
         self.history.lock().reach(mark);

@@ -6,6 +6,7 @@ use gritmesh_actor::{Context, actor, handlers};
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Answer, Ran, count};
+use super::recorder::Recorder;
 use crate::history::Operation;
 
 /// Holds one value.
@@ -35,6 +36,16 @@ impl Register {
         }
         self.set(number);
         (number, 0)
+    }
+
+    /// Like `write`, but first calls the recorder with the last write. That write may not be committed yet when the
+    /// handler begins, and the call must wait for it.
+    async fn report_and_write(&mut self, number: u64, millis: u64, ctx: &mut Context<'_>) -> Answer {
+        if let Some(last) = self.ran.keys().copied().find(|last| Operation::written(*last) == self.value) {
+            // The write takes place even if the recorder cannot be reached.
+            let _ = ctx.actor::<Recorder>("w").hear(ctx.address().id().to_owned(), last).await;
+        }
+        self.write(number, millis, ctx).await
     }
 
     async fn swap(&mut self, number: u64) -> Answer {

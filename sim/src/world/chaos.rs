@@ -125,6 +125,15 @@ impl World {
         state.unblock_links(&unblocked);
     }
 
+    /// Resets all connections of a node. Its process and its links continue to work, so new connections can open at
+    /// once.
+    pub fn reset_connections(&mut self, node: NodeIndex) {
+        let mut state = self.shared.lock();
+        if let Some(process) = state.current(node) {
+            state.reset_all(process);
+        }
+    }
+
     /// Makes a node send false gossip from now on, also after a restart: `per_million` of a million frames
     /// are false.
     pub fn set_lies(&mut self, node: NodeIndex, per_million: u32) {

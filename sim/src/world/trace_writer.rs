@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use gritmesh_runtime::{ActorAddress, Instant};
+use gritmesh_runtime::{ActorAddress, Instant, Table};
 
 use super::finding::PANIC;
 use super::node::NodeIndex;
@@ -54,6 +54,11 @@ impl TraceWriter {
             let interrupt = &mut world.lock().interrupt;
             *interrupt = Some(interrupt.map_or(at, |before| before.min(at)));
         }
+    }
+
+    /// The number of disks in the world that have a record.
+    pub(crate) fn copies(&self, table: Table, key: &[u8]) -> usize {
+        self.world.upgrade().map_or(0, |world| world.lock().copies(table, key))
     }
 
     /// The current world time.

@@ -7,7 +7,7 @@ use raft::GetEntriesContext;
 use raft::prelude::EntryType;
 
 use super::{State, World, node, number_of};
-use crate::replica::message::{Body, Message};
+use crate::replica::message::{Body, HeartbeatRound, Message};
 use crate::replica::{Config, Member, MemberRole, Replica, ReplicaId, Role};
 
 impl World {
@@ -114,6 +114,36 @@ impl World {
         self.timeline.demand(2 * free <= of, || {
             format!("{free} of {of} voters may elect a leader before the lease of {holder} ends")
         });
+    }
+
+    /// Checks a replica that has just handled a message: it gives no vote while a leader may rely on its promise. The
+    /// promises follow from the messages alone, so they outlast a restart of the replica.
+    pub(super) fn check_vote(&mut self, at: usize, bytes: &[u8]) {
+        let (Some(replica), Ok(message)) = (&self.nodes[at].replica, Message::decode(bytes)) else { return };
+        let (raft, sender, now) = (replica.consensus.raft(), message.header.from.0, self.now(at));
+        if message.header.to != replica.id() || raft.term != message.term {
+            return;
+        }
+        match message.body {
+            Body::Heartbeat { round, .. } if raft.leader_id == sender => {
+                let promise = self.seen.promises.entry(replica.id()).or_default();
+                let round = HeartbeatRound { term: message.term, round };
+                *promise = (round.max(promise.0), now + self.plan.options.election_timeout());
+            }
+            Body::Vote { pre: false, transfer, .. } if raft.vote == sender => {
+                let Some((round, until)) = self.seen.promises.get(&replica.id()).copied() else { return };
+                // A promise to the candidate itself follows a vote that is only repeated now.
+                let is_released =
+                    round.term >= message.term || transfer.is_some_and(|transfer| transfer >= round);
+                self.timeline.demand(is_released || now >= until, || {
+                    format!(
+                        "node {at} votes in term {}, although a lease may rest on its promise in {round:?}",
+                        message.term
+                    )
+                });
+            }
+            _ => {}
+        }
     }
 
     /// Checks that a new voter has nearly all entries that its leader had when it proposed the promotion.

@@ -4,6 +4,7 @@ use gritmesh_runtime::NodeId;
 use gritmesh_testkit::MemoryDisk;
 
 use super::{MILLI, World, WorldEvent, damage, node};
+use crate::replica::message::{Body, Message};
 use crate::replica::{Config, MemberRole, Reconfigured};
 
 impl World {
@@ -42,6 +43,16 @@ impl World {
         // Before the first commit, a crash could lose the whole shard: its records may not be on disk yet.
         if self.plan.chaos && !self.seen.committed.is_empty() && self.rng.chance(0.1) {
             self.crash_soon(at);
+        }
+    }
+
+    /// May stall the receiver of a message that tells it to take over. It then begins its election when the leader
+    /// has given up the transfer.
+    pub(super) fn maybe_stall_successor(&mut self, to: usize, bytes: &[u8]) {
+        let is_transfer =
+            || matches!(Message::decode(bytes), Ok(Message { body: Body::TimeoutNow { .. }, .. }));
+        if self.plan.chaos && self.plan.idles && is_transfer() && self.rng.chance(0.5) {
+            self.nodes[to].stalled_until = self.time() + self.rng.below(2_000 * MILLI);
         }
     }
 
@@ -118,6 +129,9 @@ impl World {
         self.after(pause, WorldEvent::Chaos);
         if !self.plan.chaos {
             return;
+        }
+        if self.plan.idles && self.rng.chance(0.15) {
+            self.plan.proposals = !self.plan.proposals;
         }
         let count = self.nodes.len() as u64;
         let at = self.rng.below(count) as usize;

@@ -44,6 +44,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         },
         drift_ppm: [500, 4_500][draw(2, 2) as usize],
         bad_disk: (draw(3, 3) == 0).then(|| draw(4, 5) as usize),
+        idles: draw(8, 3) == 1,
         ..Plan::default()
     };
     // Some runs have faults from the start, so that the sole voter can crash while the first other replicas
@@ -85,11 +86,21 @@ fn simulate_from_bootstrap(seed: u64, plan: Plan) -> World {
 
 fn recover(world: &mut World) {
     world.heal();
+    world.rebalances = !world.plan.idles;
     // The limit covers the time without votes after a restart, the longest election timeout, and repeated
     // elections after split votes. With high latency, one of four elections has a split vote.
     let patience = Duration::from_secs(3) + 100 * world.plan.latency;
     let is_led = world.run_until(patience, World::is_led).is_some();
     world.timeline.demand(is_led, || "no leader after all faults have ended".into());
+    if !world.rebalances {
+        // Placement may want nothing from the new leader, so it must finish a change of the voters by itself.
+        let is_joint = |world: &World| {
+            world.leader().and_then(|at| world.replica(at)).is_none_or(|it| it.status().config.joint)
+        };
+        let has_left = world.run_until(2 * patience, |world| !is_joint(world)).is_some();
+        world.timeline.demand(has_left, || "the configuration stays joint".into());
+        world.rebalances = true;
+    }
     world.plan.proposals = false;
     let is_settled = world.run_until(Duration::from_secs(20), World::is_settled).is_some();
     world.timeline.demand(is_settled, || "the replicas did not converge".into());

@@ -44,6 +44,7 @@ impl World {
             self.timeline.violations.push(format!("node {to} refused a message of node {from}: {error}"));
         }
         self.seen.messages += 1;
+        self.check_vote(to, bytes);
         self.pump(to, Vec::new());
     }
 
@@ -228,6 +229,7 @@ impl World {
 
     pub(super) fn send(&mut self, from: usize, to: usize, bytes: Vec<u8>) {
         self.check_message(from, &bytes);
+        self.maybe_stall_successor(to, &bytes);
         let cut = self.cut.contains(&(from, to));
         if cut || self.nodes[from].isolated || self.nodes[to].isolated || self.rng.chance(self.plan.loss) {
             return;
@@ -252,8 +254,12 @@ impl World {
 
     pub(super) fn take_snapshot(&mut self, at: usize, wanted: NodeId) {
         let image = self.image(at);
+        let fails = self.plan.chaos && self.plan.idles && self.rng.chance(0.3);
         let replica = self.nodes[at].replica.as_mut().expect("only a replica requests a snapshot");
-        match SnapshotMeta::read(&image, SHARD).expect("the disk of a running replica is intact") {
+        match SnapshotMeta::read(&image, SHARD)
+            .expect("the disk of a running replica is intact")
+            .filter(|_| !fails)
+        {
             Some(meta) => {
                 replica.handle_snapshot_taken(meta.index, meta.term, meta.config.clone());
                 self.nodes[at].offered.insert(meta.index, (meta, read_state(&image)));

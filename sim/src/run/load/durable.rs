@@ -2,6 +2,7 @@
 //! idempotency keys.
 
 mod begin;
+mod bursts;
 mod draw;
 mod kind;
 mod late;
@@ -16,6 +17,7 @@ use gritmesh_runtime::{ActorAddress, Rng};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(crate) use bursts::{BurstTarget, call_in_burst};
 pub(crate) use kind::{Kind, members, twin};
 pub(crate) use late::repeat_answered;
 pub(crate) use notebooks::{call_notebook, drop_letters};

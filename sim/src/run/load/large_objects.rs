@@ -4,18 +4,22 @@
 //! third object has several pieces. The first piece is the same in all these objects. So when one object
 //! expires, nodes must not delete a piece that other objects still need.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use gritmesh_core::{BlobWriter, ExpectedRef, LargeObjectError, LargeObjects, Node, Object, ObjectId};
-use gritmesh_runtime::{BoxFuture, Failure, Rng, Seed};
+use gritmesh_runtime::{BoxFuture, Failure, Rng, Seed, Table};
 use gritmesh_store::LEAF_BYTES;
+use gritmesh_store::exchange::Piece;
+use parking_lot::Mutex;
 
 use super::caller::CallerNode;
 use crate::faults::Classes;
-use crate::history::{LargeObject, ObjectAnswer, ObjectRead};
+use crate::history::{History, LargeObject, ObjectAnswer, ObjectRead, Violation};
 use crate::workload::Gallery;
+use crate::world::TraceWriter;
 
 /// Share of the runs with large objects.
 const SHARE: f64 = 0.3;
@@ -52,10 +56,10 @@ pub(crate) fn use_large_object(caller: &CallerNode<'_>, rng: &mut Rng) {
     let any = rng.below(known as u64) as usize;
     let (is_resumed, is_foreign) = (rng.chance(0.5), rng.chance(FOREIGN));
     match rng.below(12) {
-        0..=4 => store(caller, known, is_resumed),
+        0..=4 => store_object(caller, known, is_resumed),
         _ if known == 0 => {}
-        5 => store(caller, any, is_resumed),
-        6 => release(caller, any),
+        5 => store_object(caller, any, is_resumed),
+        6 => release_object(caller, any),
         7 => read(caller, any, is_foreign),
         _ => read(caller, known - 1 - rng.below(NEWEST.min(known as u64)) as usize, is_foreign),
     }
@@ -91,11 +95,10 @@ fn patience(caller: &CallerNode<'_>) -> BoxFuture<()> {
 }
 
 /// Stores an object, and then lets a pin, a ref or an actor keep it.
-fn store(caller: &CallerNode<'_>, number: usize, is_resumed: bool) {
+pub(crate) fn store_object(caller: &CallerNode<'_>, number: usize, is_resumed: bool) {
     let [tenant, _] = tenants_of(number);
     let id = cut(&content(number)).0;
-    let shards = caller.node.shard_statuses();
-    let has_copies = !shards.is_empty() && shards.iter().all(|shard| shard.replicas.len() > 1);
+    let has_copies = is_replicated(caller.node);
     caller.notes.note(&format!("object {number} of {tenant} is stored, {id}"));
     let (kept_since, is_released, reads) = (None, false, Vec::new());
     let new = LargeObject { tenant, id, kept_since, is_released, has_copies: false, reads };
@@ -106,8 +109,14 @@ fn store(caller: &CallerNode<'_>, number: usize, is_resumed: bool) {
     }
     let (objects, patience) = (objects_of(caller, tenant), patience(caller));
     let node = Arc::clone(caller.node);
+    let (observer, disks) = (Arc::clone(caller.history), caller.notes.clone());
     let stored = Box::pin(async move {
-        upload(&objects, number, is_resumed).await?;
+        let on_stored = || {
+            if has_copies && is_replicated(&node) {
+                check_copies(number, &observer, &disks);
+            }
+        };
+        upload(&objects, number, is_resumed, on_stored).await?;
         set_kept(&node, &objects, number, true).await
     });
     caller.environment.spawn.spawn(Box::pin(async move {
@@ -120,15 +129,45 @@ fn store(caller: &CallerNode<'_>, number: usize, is_resumed: bool) {
     }));
 }
 
+/// Whether every shard has several replicas, as far as a node knows.
+fn is_replicated(node: &Node) -> bool {
+    let shards = node.shard_statuses();
+    !shards.is_empty() && shards.iter().all(|shard| shard.replicas.len() > 1)
+}
+
+/// Records a violation unless two disks have each piece of an object at this instant.
+fn check_copies(number: usize, history: &Mutex<History>, disks: &TraceWriter) {
+    for id in pieces_of(number) {
+        let copies =
+            disks.copies(Table::Piece, &piece_key(&Piece { id, tenant: tenants_of(number)[0].into() }));
+        let mut history = history.lock();
+        if copies < 2 && !history.has_bad_disk() {
+            let detail =
+                format!("object {number} is reported as stored while {copies} disks have its piece {id}");
+            history.violations.push((disks.now(), Violation::Object, detail));
+        }
+    }
+}
+
+/// The key of a piece, as `docs/format.md` describes it.
+pub(crate) fn piece_key(piece: &Piece) -> Vec<u8> {
+    [&[0][..], piece.id.as_bytes(), piece.tenant.as_bytes()].concat()
+}
+
 /// Uploads an object: all of it, or only the pieces that the cluster lacks, as a client does that continues
-/// an interrupted upload.
-async fn upload(objects: &LargeObjects, number: usize, is_resumed: bool) -> Result<(), LargeObjectError> {
+/// an interrupted upload. Calls `on_stored` as soon as the node has reported that all pieces are stored.
+pub(crate) async fn upload(
+    objects: &LargeObjects,
+    number: usize,
+    is_resumed: bool,
+    on_stored: impl FnOnce(),
+) -> Result<(), LargeObjectError> {
     let content = content(number);
     let (id, pieces) = cut(&content);
     if !is_resumed {
         let mut upload = objects.upload()?;
         upload.push(&content).await?;
-        return upload.finish(Some(id)).await.map(drop);
+        return upload.finish(Some(id)).await.map(|_| on_stored());
     }
     let upload = objects.new_upload();
     let missing = objects.missing(upload, pieces.iter().map(Object::id).collect()).await?;
@@ -139,6 +178,7 @@ async fn upload(objects: &LargeObjects, number: usize, is_resumed: bool) -> Resu
         }
     }
     sent.finish().await?;
+    on_stored();
     objects.complete(upload, id).await.map(drop)
 }
 
@@ -161,7 +201,7 @@ async fn set_kept(node: &Node, objects: &LargeObjects, number: usize, is_kept: b
 }
 
 /// Removes the pin, the ref or the attachment that prevents an object from expiring.
-fn release(caller: &CallerNode<'_>, number: usize) {
+pub(crate) fn release_object(caller: &CallerNode<'_>, number: usize) {
     caller.history.lock().large_objects[number].is_released = true;
     caller.notes.note(&format!("object {number} is released"));
     let (objects, patience) = (objects_of(caller, tenants_of(number)[0]), patience(caller));
@@ -190,17 +230,36 @@ fn read(caller: &CallerNode<'_>, number: usize, is_foreign: bool) {
 /// Reads a whole object, and compares it with the content that was stored.
 pub(crate) async fn read_large_object(objects: LargeObjects, number: usize) -> ObjectAnswer {
     let content = content(number);
-    match download(&objects, cut(&content).0).await {
+    match download(&objects, cut(&content).0, None).await {
         Ok(found) if found == content => ObjectAnswer::Right,
         Ok(found) => ObjectAnswer::Wrong(found.len()),
         Err(error) => ObjectAnswer::Failed(error.to_string()),
     }
 }
 
-async fn download(objects: &LargeObjects, id: ObjectId) -> Result<Vec<u8>, LargeObjectError> {
+async fn download(
+    objects: &LargeObjects,
+    id: ObjectId,
+    range: Option<Range<u64>>,
+) -> Result<Vec<u8>, LargeObjectError> {
     let (mut download, mut found) = (objects.open(id).await?, Vec::new());
+    range.map_or(Ok(()), |range| download.select(range))?;
     while let Some(part) = download.read().await? {
         found.extend(part);
     }
     Ok(found)
+}
+
+/// Reads a range that begins and ends near the boundary of a piece, or of the object. Returns what is wrong with the
+/// bytes. The read may fail.
+pub(crate) async fn read_range(objects: &LargeObjects, number: usize, rng: &mut Rng) -> Option<String> {
+    let content = content(number);
+    let mut near =
+        || ([0, LEAF_BYTES, content.len()][rng.below(3) as usize] + rng.below(7) as usize).saturating_sub(3);
+    let (one, other) = (near(), near());
+    let range = one.min(other)..one.max(other);
+    let found = download(objects, cut(&content).0, Some(range.start as u64..range.end as u64)).await.ok()?;
+    let expected = &content[range.start.min(content.len())..range.end.min(content.len())];
+    (found != expected)
+        .then(|| format!("the range {range:?} of object {number} has {} wrong bytes", found.len()))
 }

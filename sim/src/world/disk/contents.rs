@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, Snapshot, Table};
+use gritmesh_runtime::{Change, Reads, Snapshot, Table};
 
 use super::tables::Records;
+use crate::world::state::State;
 use crate::world::{NodeIndex, World};
 
 impl World {
@@ -23,5 +24,13 @@ impl World {
     /// Deletes a record from a node's disk, as if the disk had lost it.
     pub fn lose_record(&mut self, node: NodeIndex, table: Table, key: &[u8]) {
         self.shared.lock().host_mut(node).disk.tables.write(vec![Change::delete(table, key)], &[]);
+    }
+}
+
+impl State {
+    /// The number of disks that have completed the write of a record.
+    pub(crate) fn copies(&self, table: Table, key: &[u8]) -> usize {
+        let records = self.hosts.iter().map(|host| Reads::get(&**host.disk.tables.now(), table, key));
+        records.filter(|record| matches!(record, Ok(Some(_)))).count()
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn check(state: &mut State, node: NodeIndex, shards: BTreeSet<ShardId
     for shard in shards {
         let checked = Stored::check_positions(&**state.host(node).disk.tables.now(), shard);
         if let Err(error @ RestoreError::Inconsistent { .. }) = checked {
-            state.find(Some(node), CODE, format!("a crash now would damage a replica: {error}"));
+            state.find(Some(node), CODE, format!("the records of a replica contradict each other: {error}"));
         }
     }
 }

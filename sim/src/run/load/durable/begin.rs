@@ -31,8 +31,10 @@ pub(super) fn begin(
 ) -> u64 {
     let keyed = if operation.keyed { "keyed, " } else { "" };
     let what = format!("{:?}, operation {number}, {keyed}{style:?}", operation.action);
-    let (one_way, kept) =
-        (!matches!(style, CallStyle::Typed | CallStyle::Untyped), matches!(style, CallStyle::Keep { .. }));
+    let (one_way, kept) = (
+        !matches!(style, CallStyle::Typed | CallStyle::Slow | CallStyle::Untyped),
+        matches!(style, CallStyle::Keep { .. }),
+    );
     let (actor, operation_number) = (&*operation.actor, Some(number));
     let call = caller.begin(NewCall { actor, operation: operation_number, timeout, one_way, kept, what });
     let key = operation.keyed.then(|| key(&caller.history.lock(), number, &operation.actor));

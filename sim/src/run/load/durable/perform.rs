@@ -21,11 +21,16 @@ const VERY_SLOW_MAX: u64 = 700;
 /// Every n-th operation on an actor with slow handlers is slow.
 const SLOW_EVERY: u64 = 6;
 
+/// Every n-th write of the style [`CallStyle::Slow`] also calls another actor.
+const REPORTS_EVERY: u64 = 3;
+
 /// How a client calls an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallStyle {
     /// The client uses a typed reference.
     Typed,
+    /// Like [`Self::Typed`], but a register always takes long to write.
+    Slow,
     /// The client sends encoded arguments, as over HTTP. Operations that have no encoded form use
     /// [`Self::Typed`].
     Untyped,
@@ -74,7 +79,7 @@ pub(super) fn perform(
             of_vault(node, &id, number, operation.action.clone(), style, options)
         }
         Action::Read | Action::Fetch | Action::Write | Action::Swap | Action::CompareAndSet { .. } => {
-            of_register(node, &id, number, operation.action.clone(), options)
+            of_register(node, &id, number, operation.action.clone(), style, options)
         }
         Action::Increment
         | Action::Total
@@ -130,15 +135,20 @@ fn of_register(
     id: &str,
     number: u64,
     action: Action,
+    style: CallStyle,
     options: CallOptions,
 ) -> BoxFuture<CallResult> {
+    let millis = if style == CallStyle::Slow { MILLIS_MAX + number * 7 % MILLIS_MAX } else { slow(number) };
     let is_twin = id.starts_with(Kind::Twin.prefix());
     let register = if is_twin { twin(node, id) } else { node.actor::<Register>(id) };
     Box::pin(async move {
         match action {
             Action::Read => options.ask(register.read(number)).await,
             Action::Fetch => options.ask(register.fetch(number)).await,
-            Action::Write => options.ask(register.write(number, slow(number))).await,
+            Action::Write if style == CallStyle::Slow && number.is_multiple_of(REPORTS_EVERY) => {
+                options.ask(register.report_and_write(number, millis)).await
+            }
+            Action::Write => options.ask(register.write(number, millis)).await,
             Action::Swap => options.ask(register.swap(number)).await,
             Action::CompareAndSet { expected } => {
                 options.ask(register.compare_and_set(number, expected)).await

@@ -1,0 +1,95 @@
+//! In runs whose large objects expire soon, they get old at the end. Then the catalogs must still keep every object that
+//! a pin, a ref or an actor has, and must count only the objects that are left.
+//!
+//! In half of these runs the galleries are paused meanwhile, so that they cannot confirm their objects.
+
+use std::time::Duration;
+
+use gritmesh_core::{CATALOG_ID, Catalog, CatalogEntry, Node};
+use gritmesh_runtime::Seed;
+
+use super::load;
+use super::phases::{Phases, RECOVERY_LIMIT};
+use crate::cluster::Sim;
+use crate::history::Violation;
+use crate::workload::GALLERY_TYPE;
+
+/// The phase is skipped if objects are kept for longer.
+const KEPT_MAX: Duration = Duration::from_secs(60);
+
+/// Number of new objects. Each kind of keeper gets at least two.
+const NEW_OBJECTS: usize = 8;
+
+/// The time that a client has to store or release an object.
+const USED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The time that the nodes have for a round through their pieces.
+const ROUND_TIME: Duration = Duration::from_secs(15);
+
+/// Maximum number of objects in a catalog.
+const OBJECTS_MAX: usize = 1_000;
+
+impl Phases<'_> {
+    /// Stores and releases some objects, waits until they are old enough to expire, and checks the catalogs.
+    pub(super) fn age_objects(&mut self, seed: &Seed) {
+        let (known, kept, applies) = {
+            let history = self.history.lock();
+            (
+                history.large_objects.len(),
+                history.objects_kept,
+                history.has_large_objects && !history.bits_flip,
+            )
+        };
+        if !applies || kept > KEPT_MAX || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
+            return;
+        }
+        let (mut rng, nodes) = (seed.rng(), u64::from(self.sim.len()));
+        for number in known..known + NEW_OBJECTS {
+            let is_resumed = rng.chance(0.5);
+            self.at(rng.below(nodes) as u16, |caller| load::store_object(caller, number, is_resumed));
+            self.sim.advance(USED_WITHIN);
+        }
+        let stored = self.history.lock().large_objects.len() as u64;
+        self.at(0, |caller| load::release_object(caller, rng.below(stored) as usize));
+        self.sim.advance(USED_WITHIN);
+        let Some(node) = self.sim.node(0).cloned() else { return };
+        if rng.chance(0.5) {
+            // The checks hold whether or not the pause has begun.
+            drop(self.sim.block_on(node.pause_type(GALLERY_TYPE, None, "ageing")));
+        }
+        drop(node);
+        self.sim.advance(kept);
+        // A restart begins a round on all nodes. Otherwise the next one may be an hour away.
+        self.sim.restart(rng.below(nodes) as u16);
+        self.sim.advance(ROUND_TIME);
+        load::tenants_of(0).into_iter().for_each(|tenant| self.check_catalog(tenant));
+    }
+
+    fn check_catalog(&mut self, tenant: &'static str) {
+        let Some(node) = self.sim.node(0).cloned() else { return };
+        let Ok(Some((entries, used_bytes))) = self.sim.block_on(read_catalog(&node, tenant)) else { return };
+        let mut history = self.history.lock();
+        let bytes: u64 = entries.iter().map(|(_, entry)| entry.bytes).sum();
+        let miscount =
+            format!("the catalog of {tenant} counts {used_bytes} bytes, and its objects have {bytes}");
+        let mut wrong: Vec<String> = (bytes != used_bytes).then_some(miscount).into_iter().collect();
+        for (number, object) in history.large_objects.iter().enumerate() {
+            let is_kept =
+                |(id, entry): &(String, CatalogEntry)| *id == object.id.to_string() && entry.is_kept();
+            if object.tenant == tenant && object.must_exist(false) && !entries.iter().any(is_kept) {
+                wrong.push(format!("the catalog of {tenant} lets object {number} expire, {}", object.id));
+            }
+        }
+        let now = self.sim.now();
+        history.violations.extend(wrong.into_iter().map(|wrong| (now, Violation::Object, wrong)));
+    }
+}
+
+/// The objects of a tenant, and the size that its catalog has counted. `None` if the catalog does not answer, or changes
+/// meanwhile.
+async fn read_catalog(node: &Node, tenant: &str) -> Option<(Vec<(String, CatalogEntry)>, u64)> {
+    let catalog = node.tenant(tenant).actor::<Catalog>(CATALOG_ID);
+    let before = catalog.used_bytes().await.ok()?;
+    let entries = catalog.list(String::new(), None, OBJECTS_MAX).await.ok()?;
+    (catalog.used_bytes().await.ok()? == before).then_some((entries, before))
+}

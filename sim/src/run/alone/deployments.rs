@@ -1,0 +1,123 @@
+//! The world of the table of builds: operators make requests in any order, while nodes load builds at any speed. No
+//! actor may change its build unless a request explains it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gritmesh_core::{BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey};
+use gritmesh_runtime::{Rng, Seed};
+
+/// The name of the bundle and of its actor type.
+const NAME: &str = "shop";
+
+const BUILDS: u64 = 4;
+const NODES: u32 = 3;
+const ACTORS: usize = 10;
+const EVENTS: u64 = 60;
+
+/// What operators and nodes know without the table. A build is named by its object.
+#[derive(Default)]
+struct Model {
+    /// The times of the first and of the last request for each build.
+    requests: BTreeMap<String, (u64, u64)>,
+    /// The builds that most nodes have loaded.
+    loaded: BTreeSet<String>,
+}
+
+/// Simulates one table.
+///
+/// # Errors
+/// Describes the change of an actor's build that nobody has requested.
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = Seed::from_number(seed).rng();
+    let (mut table, mut model) = (BuildTable::default(), Model::default());
+    let mut before = builds_of_actors(&table);
+    for now in 0..EVENTS {
+        let event = draw(&mut rng);
+        let subject = table.handle(now, event.clone()).ok().map(|build| build.object);
+        subject.iter().for_each(|subject| model.record(now, &event, subject));
+        let after = builds_of_actors(&table);
+        for (from, to) in before.iter().zip(&after).filter(|(from, to)| from != to) {
+            if let Some(why) = model.objection(&event, subject.as_ref(), (from.as_ref(), to.as_ref())) {
+                return Err(format!("event {now}, {event:?}, moves an actor from {from:?} to {to:?}: {why}"));
+            }
+        }
+        before = after;
+    }
+    Ok(())
+}
+
+fn builds_of_actors(table: &BuildTable) -> Vec<Option<String>> {
+    let build_of = |actor: usize| table.choose(NAME, &actor.to_string()).map(|it| it.build.object.clone());
+    (0..ACTORS).map(build_of).collect()
+}
+
+fn draw(rng: &mut Rng) -> DeploymentEvent {
+    let (build, name) = (format!("b{}", rng.below(BUILDS)), NAME.to_owned());
+    let percent = if rng.chance(0.4) { 100 } else { rng.below(100) as u8 };
+    let request = match rng.below(16) {
+        0..=3 => DeploymentRequest::Activate {
+            types: vec![name.clone()],
+            name,
+            version: build.clone(),
+            object: build,
+            schema: String::new(),
+            ramp: Some(percent),
+            if_current: None,
+            take_over: false,
+        },
+        4..=6 => DeploymentRequest::Ramp { build, percent },
+        7 => DeploymentRequest::Promote { build },
+        8 => DeploymentRequest::Rollback { name, force: false },
+        9 => DeploymentRequest::Prune { build: Some(build), dry_run: false },
+        10 => return DeploymentEvent::Unloadable { build_id: build, reason: "corrupt".to_owned() },
+        11 => return DeploymentEvent::Surveyed { build_id: build, needs: Vec::new() },
+        _ => {
+            let loaded = 1 + rng.below(NODES.into()) as u32;
+            return DeploymentEvent::Loaded { build_id: build, loaded, nodes: NODES };
+        }
+    };
+    DeploymentEvent::Requested(request, DeploymentSurvey::default())
+}
+
+impl Model {
+    /// Records an event that the table has accepted. `subject` is the build that the table has answered with.
+    fn record(&mut self, now: u64, event: &DeploymentEvent, subject: &str) {
+        match event {
+            DeploymentEvent::Requested(DeploymentRequest::Prune { .. }, _) => {
+                self.loaded.remove(subject);
+            }
+            DeploymentEvent::Requested(..) => {
+                self.requests.entry(subject.to_owned()).or_insert((now, now)).1 = now
+            }
+            DeploymentEvent::Loaded { loaded, nodes, .. } if 2 * loaded > *nodes => {
+                self.loaded.insert(subject.to_owned());
+            }
+            _ => {}
+        }
+    }
+
+    /// Why an event must not move an actor between two builds. `subject` is `None` if the table has refused the event.
+    fn objection(
+        &self,
+        event: &DeploymentEvent,
+        subject: Option<&String>,
+        (from, to): (Option<&String>, Option<&String>),
+    ) -> Option<&'static str> {
+        let Some(subject) = subject else { return Some("the event was refused") };
+        if !to.is_some_and(|to| self.loaded.contains(to)) {
+            return Some("most nodes do not have that build");
+        }
+        match event {
+            DeploymentEvent::Requested(DeploymentRequest::Rollback { .. }, _) => None,
+            DeploymentEvent::Requested(DeploymentRequest::Prune { .. }, _)
+            | DeploymentEvent::Unloadable { .. }
+            | DeploymentEvent::Surveyed { .. } => Some("such an event moves no actor"),
+            _ if from == Some(subject) => Some("only a rollback takes actors from the build that it names"),
+            DeploymentEvent::Requested(..) => None,
+            DeploymentEvent::Loaded { .. } => {
+                let is_overtaken = self.requests.get(from?)?.0 > self.requests.get(subject)?.1;
+                is_overtaken.then_some("its former build was requested later")
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The parts of the load that only some runs have.
+
+use gritmesh_runtime::{Rng, Seed};
+
+use super::bursts::Bursts;
+use super::load;
+use super::phases::Phases;
+use crate::faults::Classes;
+use crate::history::History;
+
+/// Separate randomness for each part. So all other calls are the same with and without that part.
+pub(super) struct Extras {
+    pub(super) notebooks: Rng,
+    /// `None` if the run has no large objects.
+    pub(super) large_objects: Option<Rng>,
+    /// `None` if the run has no actors that are deleted.
+    pub(super) sessions: Option<Rng>,
+    /// `None` if the run has no deployments.
+    pub(super) carts: Option<Rng>,
+    pub(super) inventories: Rng,
+    pub(super) bursts: Bursts,
+}
+
+impl Extras {
+    pub(super) fn new(seed: &Seed, history: &History) -> Self {
+        Self {
+            notebooks: seed.child("notebooks").rng(),
+            large_objects: history.has_large_objects.then(|| seed.child("large objects").rng()),
+            sessions: history.sessions.is_some().then(|| seed.child("sessions").rng()),
+            carts: history.carts.is_some().then(|| seed.child("carts").rng()),
+            inventories: seed.child("inventories").rng(),
+            bursts: Bursts::new(&seed.child("bursts")),
+        }
+    }
+}
+
+impl Phases<'_> {
+    /// Makes the calls that follow one call of the usual load.
+    pub(super) fn call_extras(&mut self, classes: Classes) {
+        self.use_large_object();
+        self.use_session();
+        self.use_cart();
+        if classes.updates {
+            self.call_notebook();
+        }
+        if classes.inventories {
+            self.use_inventory();
+        }
+        if classes.bursts {
+            self.continue_burst();
+        }
+    }
+
+    /// Makes one call of the present burst, if there is one.
+    fn continue_burst(&mut self) {
+        let Some((target, mut rng)) = self.extras.bursts.handle_call(self.sim.now()) else { return };
+        let running: Vec<u16> = self.sim.running().map(|(node, _)| node.0).collect();
+        if let Some(through) = running.get(rng.below(running.len() as u64) as usize) {
+            self.at(*through, |caller| load::call_in_burst(caller, target, &mut rng));
+        }
+    }
+}
