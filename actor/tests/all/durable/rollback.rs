@@ -134,3 +134,16 @@ fn rolling_back_an_actor_keeps_its_pending_commits() {
     world.settle();
     assert_eq!((waiting.take(), next.take()), (Some(Ok(1)), Some(Ok(2))), "the newest step was loaded");
 }
+
+#[test]
+fn an_eviction_after_a_rollback_does_not_deactivate_the_outdated_state() {
+    let (world, host) = world();
+    let ledger = host.actor::<Ledger>("a");
+    let _running = world.begin(async move { ledger.slow(2, 10).await });
+    host.activation("ledger/a").unwrap().roll_back();
+    host.activation("ledger/a").unwrap().close(None);
+    world.advance(10 * MS);
+    let ledger = host.actor::<Ledger>("a");
+    let total = world.block_on(async move { ledger.total().await }).unwrap();
+    assert!(total <= 2, "`deactivate` has changed the total to {total}");
+}

@@ -347,3 +347,14 @@ fn a_reminder_that_is_not_due_yet_waits_again() {
     bench.advance_ms(400);
     assert_eq!(bench.fired(), [fire("r", 0)]);
 }
+
+#[test]
+fn a_reminder_that_is_set_again_for_the_same_time_fires_again() {
+    let first = reminder(1, "r", WALL);
+    let mut again = first.clone();
+    again.row.set_by = ObjectId::from_bytes([9; 32]);
+    let mut bench = Bench::new([first]);
+    assert_eq!(bench.fired(), [fire("r", 0)]);
+    bench.reminders.set(bench.now, again, &mut bench.out);
+    assert_eq!(bench.fired(), [fire("r", 0)]);
+}

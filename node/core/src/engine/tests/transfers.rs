@@ -295,3 +295,15 @@ fn a_crash_between_two_ranges_of_rows_is_harmless() {
     world.restart(2);
     assert_arrived(&mut world);
 }
+
+/// Unlike a lost pack, a lost row leaves no trace in the chunks that follow.
+#[test]
+fn a_lost_chunk_of_rows_is_sent_again() {
+    let mut world = lagging_with_answers();
+    assert_arrived(&mut world);
+    let chunks = u32::try_from(world.chunks).unwrap();
+    let mut world = lagging_with_answers();
+    world.lost_chunk = Some(chunks - 3);
+    assert_arrived(&mut world);
+    assert_eq!(world.lost_chunk, None, "the chunk was lost");
+}

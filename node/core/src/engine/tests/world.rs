@@ -200,6 +200,8 @@ pub(super) struct World {
     pub(super) bulk: Option<Vec<Bulk>>,
     /// The number of chunks sent.
     pub(super) chunks: usize,
+    /// The first chunk with this number is lost.
+    pub(super) lost_chunk: Option<u32>,
     packets: VecDeque<(usize, usize, Packet)>,
     /// The limits with which a node starts next.
     pub(super) limits: NodeLimits,
@@ -257,6 +259,7 @@ impl World {
             detours: BTreeMap::new(),
             bulk: None,
             chunks: 0,
+            lost_chunk: None,
             packets: VecDeque::new(),
             limits,
         }
@@ -555,6 +558,9 @@ impl World {
             Bulk::More { shard, index, stream, up_to } => {
                 let stream_id = StreamId { shard: ShardId(shard), index, stream };
                 Event::Shard(stream_id.shard, ShardEvent::ChunksRequested { from, stream_id, up_to })
+            }
+            Bulk::Chunk { number, .. } if self.lost_chunk.take_if(|lost| *lost == number).is_some() => {
+                return None;
             }
             Bulk::Chunk { shard, index, stream, number, chunk } => Event::Chunk {
                 from,

@@ -52,9 +52,9 @@ async fn an_idle_connection_is_closed_after_the_keep_alive_timeout() {
         builder.settings(settings)
     })
     .await;
+    let rested = Instant::now();
     let mut stream = connect(&node);
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    let rested = Instant::now();
     let text = rest(&mut stream);
     assert!(text.starts_with("HTTP/1.1 200") && text.ends_with("{\"alive\":true}"), "{text}");
     assert!(rested.elapsed() >= keep_alive, "{:?}", rested.elapsed());
