@@ -136,14 +136,16 @@ fn rolling_back_an_actor_keeps_its_pending_commits() {
 }
 
 #[test]
-fn an_eviction_after_a_rollback_does_not_deactivate_the_outdated_state() {
+fn an_eviction_after_a_rollback_lets_no_query_read_the_outdated_state() {
     let (world, host) = world();
     let ledger = host.actor::<Ledger>("a");
     let _running = world.begin(async move { ledger.slow(2, 10).await });
     host.activation("ledger/a").unwrap().roll_back();
     host.activation("ledger/a").unwrap().close(None);
-    world.advance(10 * MS);
     let ledger = host.actor::<Ledger>("a");
-    let total = world.block_on(async move { ledger.total().await }).unwrap();
-    assert!(total <= 2, "`deactivate` has changed the total to {total}");
+    let query = world.begin(async move { ledger.total().await });
+    world.advance(MS);
+    assert_eq!(query.take(), None, "the query waits for the next activation");
+    world.advance(10 * MS);
+    assert!(matches!(query.take(), Some(Ok(_))));
 }

@@ -303,7 +303,8 @@ fn a_lost_chunk_of_rows_is_sent_again() {
     assert_arrived(&mut world);
     let chunks = u32::try_from(world.chunks).unwrap();
     let mut world = lagging_with_answers();
-    world.lost_chunk = Some(chunks - 3);
+    // The rows fill the last nine chunks. `chunks` also counts those that were sent when the shard got its replicas.
+    world.lost_chunk = Some(chunks - 6);
     assert_arrived(&mut world);
     assert_eq!(world.lost_chunk, None, "the chunk was lost");
 }
