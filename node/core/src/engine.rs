@@ -38,7 +38,7 @@ pub(crate) mod options;
 mod outputs;
 mod quarantine;
 pub(crate) mod receivers;
-mod recovery;
+pub(crate) mod recovery;
 mod replicas;
 mod returned_peers;
 mod routed_call;

@@ -21,6 +21,15 @@ use crate::limits::EngineLimits;
 /// The fixed cost of a read, as a number of rows. It is added to the rows that the read returns.
 const READ: usize = 8;
 
+/// The number of bytes that take as long to read as a small row.
+const ROW_BYTES: usize = 4096;
+
+/// The cost of a row with arguments of this size, as a number of small rows. Otherwise a turn could read hundreds of
+/// megabytes, and the engine would miss its heartbeats.
+pub(crate) const fn rows_worth(argument_bytes: usize) -> usize {
+    1 + argument_bytes / ROW_BYTES
+}
+
 /// The pending reads of all shards that are led here.
 #[derive(Debug)]
 pub(crate) struct RecoveryTurns {

@@ -14,6 +14,7 @@ use gritmesh_shard::{
 use super::commits::Commit;
 use super::unread::{Page, Unread};
 use crate::engine::context::Context;
+use crate::engine::recovery::rows_worth;
 use cuts::PlannedCuts;
 
 /// The pending messages and reminders of a shard that is served here.
@@ -143,7 +144,7 @@ impl Outputs {
                 self.delivery.add_backlog(now, pairs, &mut shared.deliveries);
             }
             Page::Reminders { rows, are_last } => {
-                shared.recovery.spend(rows.len());
+                shared.recovery.spend(rows.iter().map(|it| rows_worth(it.row.arguments.len())).sum());
                 if !rows.is_empty() {
                     shared.recovery.read_reminders(shard);
                 }

@@ -177,3 +177,27 @@ fn a_step_that_is_committed_after_a_failed_transfer_sends_its_messages() {
     world.advance_ms(1_000);
     assert_eq!(sent_numbers(&mut world).first(), Some(&1));
 }
+
+#[test]
+fn large_reminders_are_read_in_many_turns() {
+    const LARGE: usize = 200;
+    let mut world = World::alone(1);
+    let row = ReminderRow {
+        due_unix_ms: u64::MAX / 2,
+        every_ms: None,
+        misfire: MisfirePolicy::Once,
+        set_by: ObjectId::from_bytes([1; 32]),
+        method: "ring".into(),
+        arguments: vec![0; 100_000].into(),
+    };
+    let put =
+        |number| Change::put(Table::Reminder, keys::reminder(&key(&format!("a{number}")), "r"), row.encode());
+    world.sites[0].disk.apply(&(0..LARGE).map(put).collect::<Vec<_>>());
+    world.crash(0);
+    world.restart(0);
+    while world.leader().is_none() {
+        world.advance_ms(10);
+    }
+    assert!(is_reading(&world), "20 MB take more than two turns");
+    read_all(&mut world);
+}
