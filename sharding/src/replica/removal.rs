@@ -50,9 +50,10 @@ impl Removal {
     }
 
     /// The tombstone for this replica. The tombstone of a replica without any data contains no id, so that
-    /// the same replica can still join.
+    /// the same replica can still join. Such a replica does not know the epoch in which it was added, so it may have
+    /// believed a member that does not know it yet.
     pub(super) fn tombstone(&self, consensus: &Consensus) -> Tombstone {
-        let (replica, epoch) = match is_blank(consensus) {
+        let (replica, epoch) = match has_no_data(consensus) {
             true => (ReplicaId(0), Epoch(0)),
             false => (consensus.id(), consensus.members().epoch()),
         };
@@ -139,6 +140,11 @@ pub(super) fn answer_former_member(
 /// Whether a replica knows no members, has no log and has not voted. Such a replica can be dropped without a
 /// loss.
 fn is_blank(consensus: &Consensus) -> bool {
+    consensus.members().all().next().is_none() && has_no_data(consensus)
+}
+
+/// Whether a replica has no log and has not voted.
+fn has_no_data(consensus: &Consensus) -> bool {
     let raft = consensus.raft();
-    consensus.members().all().next().is_none() && raft.raft_log.last_index() == 0 && raft.vote == 0
+    raft.raft_log.last_index() == 0 && raft.vote == 0
 }
