@@ -140,8 +140,10 @@ impl Alarm {
         let call = other.tally(own, number).deadline(TALLY_TIMEOUT);
         // An error would complete the firing. A panic makes the runtime retry it.
         let Ok(tally) = call.await else { panic_quietly("the other actor does not answer") };
+        // A firing that is retried for longer than answers are kept may run its call again.
         if tally != rings
             && let Some(observer) = ctx.resource::<Observer>()
+            && (tally < rings || !observer.may_have_forgotten_answers())
         {
             let detail = format!(
                 "reminder {number} of {} rang {rings} times, and {tally} calls of it ran",

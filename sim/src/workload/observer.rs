@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use gritmesh_actor::{ActivationError, Context};
+use gritmesh_runtime::Instant;
 use parking_lot::Mutex;
 
 use crate::history::{BuildMark, History, Violation};
@@ -33,6 +34,11 @@ impl Observer {
     /// Whether inventories accept complaints now.
     pub(super) fn accepts_complaints(&self) -> bool {
         self.history.lock().inventories.as_ref().is_some_and(|inventories| inventories.accept_complaints)
+    }
+
+    /// Whether the run has lasted for as long as nodes keep the answers of idempotency keys.
+    pub(super) fn may_have_forgotten_answers(&self) -> bool {
+        self.notes.now() - Instant::ZERO >= self.history.lock().answers_kept
     }
 
     /// Counts a rare event.
