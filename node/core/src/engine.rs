@@ -381,11 +381,11 @@ impl Engine {
         let after = self.shards.range((Bound::Excluded(self.last_expired), Bound::Unbounded));
         let turns = after.chain(self.shards.range(..=self.last_expired));
         let due = turns.filter(|(_, shard)| shard.may_expire(now)).map(|(id, _)| *id);
-        for id in due.take(context.shared.options.limits.engine.looks_per_second).collect::<Vec<_>>() {
+        let mut limits = context.shared.options.limits.engine;
+        for id in due.take(limits.looks_per_second).collect::<Vec<_>>() {
             self.last_expired = id;
-            if let Some(shard) = self.shards.get_mut(&id) {
-                expire(shard, unix.0, context);
-            }
+            let Some(shard) = self.shards.get_mut(&id) else { continue };
+            expire(shard, unix.0, &mut limits.further_looks, context);
         }
     }
 }

@@ -179,9 +179,11 @@ limits! {
         portion: usize = 256, small ["1", "2"];
         /// The maximum number of shards that an engine scans each second for expired answers of calls with
         /// idempotency keys, and for expired dead letters. With `rows_per_look` rows in each scan, the answers take
-        /// about two milliseconds, and at most two thousand are removed. If more expire each second, they are kept
-        /// longer.
+        /// about two milliseconds.
         looks_per_second: usize = 8, small ["1"];
+        /// The maximum number of further scans each second in shards where many answers have expired. They take up to
+        /// 20 ms, and remove more answers than an engine can make steps.
+        further_looks: usize = 80, small ["0", "2"];
         /// The number of rows in each scan for expired answers or dead letters.
         rows_per_look: usize = 256, small ["1", "3"];
     }

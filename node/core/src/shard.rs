@@ -161,7 +161,7 @@ impl Shard {
             self.time.stamp_answer(now, self.id, &mut commit.command, &*options.disk);
             self.time.date_letter(now, self.id, &mut commit.command, &*options.disk);
         }
-        let room = context.shared.lacks_room(now, &self.config);
+        let room = context.shared.lacks_room(now, &self.config, commit.frees_space);
         if let Some(failure) = self.refusal(context).or(room) {
             return notify(commit.on_commit, Err(failure), context.out);
         }
@@ -333,7 +333,7 @@ impl Shard {
     /// Advances the shard's clock. Must be called every second.
     pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
         let note = self.time.store_if_due(context.now, self.id, wall_ms, context.shared.options.answers_kept);
-        context.shared.writer.write_behind(note.into_iter().collect());
+        context.shared.writer.write_soon(context.now, note);
         self.rebalance(context);
     }
 

@@ -65,9 +65,17 @@ limits! {
         /// Number of unneeded objects that are read before other tasks can run. They are blobs, and nodes of about 4
         /// KiB.
         searched_objects: usize = 250, small ["1", "7"];
-        /// Maximum number of histories of one shard that are cut at the same time. The leader keeps a list of new steps for
-        /// each of them.
+        /// Maximum number of long histories of one shard that are cut at the same time. The leader keeps a list of new steps
+        /// for each of them.
         planned: usize = 16, small ["1"];
+        /// The same for short histories, such as those of most deleted actors. A cut takes about a second, and the
+        /// histories that a node checks in this time may all belong to one shard.
+        planned_short: usize = 512, small ["1"];
+        /// Maximum number of steps of a short history. All short cuts together delete no more steps than the long ones.
+        short_steps: u64 = 32, small ["0", "3"];
+        /// Size limit of the command that cuts a short history. With a larger one, the history counts as long. So all
+        /// short cuts together are no larger than the long ones.
+        short_bytes: usize = 8 * 1024, small ["0", "600"];
         /// Maximum number of steps that an actor makes while a cut of its history is planned. With more, the plan is
         /// discarded, because the lists of their objects need memory.
         steps_meanwhile: usize = 10_000, small ["0", "3"];

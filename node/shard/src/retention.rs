@@ -9,11 +9,14 @@ use crate::keys;
 use crate::page::{ReadLimits, read_page};
 use crate::rows::{DeadLetterRow, IdempotencyRow};
 
+/// The key at which a scan continues; `None` at the end.
+type NextKey = Option<Vec<u8>>;
+
 /// Finds idempotency records older than `before_unix_ms` in a range of tokens. The function scans the next
 /// `limit` rows, starting at a key: at most [`EXPIRED_RECORDS_MAX`] rows, and fewer if they are large.
 /// Returns the keys of old records for
-/// [`Command::ExpireIdempotencyRecords`], and the key to continue
-/// from, or `None` at the end.
+/// [`Command::ExpireIdempotencyRecords`], the key to continue
+/// from, or `None` at the end, and the number of scanned rows.
 ///
 /// A leader scans all its records with this function, slowly and repeatedly. It must propose the deletion
 /// before it handles any other event, so that no idempotency key is used again between the scan and the
@@ -28,14 +31,15 @@ pub fn expired_idempotency_records(
     before_unix_ms: u64,
     limit: usize,
     limits: &ReadLimits,
-) -> Result<(Vec<Bytes>, Option<Vec<u8>>), StateError> {
+) -> Result<(Vec<Bytes>, NextKey, usize), StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) =
         read_page(reads, Table::IdempotencyRecord, rows, limit.clamp(1, EXPIRED_RECORDS_MAX), limits)?;
     let is_old = |row: &[u8]| IdempotencyRow::time_of(row).is_none_or(|time| time < before_unix_ms);
+    let scanned = rows.len();
     let old = rows.into_iter().filter(|(_, row)| is_old(row)).map(|(key, _)| key.into());
-    Ok((old.collect(), next))
+    Ok((old.collect(), next, scanned))
 }
 
 /// Finds dead letters that were made before `before_unix_ms`, in a range of tokens. The function scans the next `limit`
@@ -54,7 +58,7 @@ pub fn expired_dead_letters(
     before_unix_ms: u64,
     limit: usize,
     limits: &ReadLimits,
-) -> Result<(Vec<Command>, Option<Vec<u8>>), StateError> {
+) -> Result<(Vec<Command>, NextKey), StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) = read_page(reads, Table::DeadLetter, rows, limit.max(1), limits)?;
@@ -101,7 +105,7 @@ mod tests {
         let tables = tables(1_000, 10);
         let (mut found, mut from, mut looks) = (Vec::new(), None, 0);
         loop {
-            let (old, next) =
+            let (old, next, _) =
                 expired_idempotency_records(&tables, ALL, from.as_deref(), 700, 256, &LIMITS).unwrap();
             assert!(old.len() <= 256);
             found.extend(old);
@@ -119,7 +123,7 @@ mod tests {
     #[test]
     fn a_page_of_large_records_ends_early() {
         let tables = tables(100, 100 * 1024);
-        let (old, next) =
+        let (old, next, _) =
             expired_idempotency_records(&tables, ALL, None, 1_000, EXPIRED_RECORDS_MAX, &LIMITS).unwrap();
         assert_eq!(old.len(), LIMITS.rows_at_first);
         assert!(next.is_some());

@@ -251,6 +251,25 @@ fn a_tenant_stores_no_more_than_its_limit() {
 }
 
 #[test]
+fn uploads_that_never_end_have_a_limit_and_those_that_end_have_none() {
+    let limit_bytes = 2 * OBJECT_BYTES as u64;
+    let mut options = NodeOptions { tenant_objects_bytes: Some(limit_bytes), ..NodeOptions::default() };
+    let limits = &mut options.limits.objects;
+    (limits.kept, limits.upload_time) = (Duration::from_secs(60), Duration::from_secs(30));
+    let mut cluster = Cluster::start(17, 3, options);
+    for _ in 0..10 {
+        cluster.store(0, 1);
+    }
+    let objects = cluster.objects(0);
+    let mut abandon =
+        |number| cluster.0.block_on(async { objects.upload()?.push(&content(number)).await }).unwrap();
+    let refusals: Vec<_> = (2..8).filter_map(|number| abandon(number).err()).collect();
+    assert!(matches!(refusals[..], [LargeObjectError::TooManyUnfinished { .. }, _]), "{refusals:?}");
+    cluster.0.advance(Duration::from_secs(60));
+    cluster.store(0, 2);
+}
+
+#[test]
 fn an_object_whose_index_lies_is_not_completed() {
     let mut cluster = Cluster::start(19, 3, NodeOptions::default());
     let objects = cluster.objects(0);

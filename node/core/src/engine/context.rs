@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, Failure, FailureCode, Instant, NodeId, ShardId, Table, Token};
+use gritmesh_runtime::{Change, DiskSpace, Failure, FailureCode, Instant, NodeId, ShardId, Table, Token};
 use gritmesh_shard::keys::token_range;
 use gritmesh_shard::{DeliveryEffect, ReminderEffect, WallClock};
 use gritmesh_sharding::{Config, Tombstone};
@@ -99,8 +99,16 @@ impl Shared {
         self.writer.changes(ranges);
     }
 
-    /// Returns a failure if full disks prevent a shard that this node leads from accepting writes.
-    pub(crate) fn lacks_room(&self, now: Instant, config: &Config) -> Option<Failure> {
+    /// Returns a failure if full disks prevent a shard that this node leads from accepting a write. A write that
+    /// `frees_space` may use a part of the reserve.
+    pub(crate) fn lacks_room(&self, now: Instant, config: &Config, frees_space: bool) -> Option<Failure> {
+        // Commands of the node itself, which delete the data, need the rest of the reserve.
+        let has_reserve = |space: DiskSpace| space.free_bytes >= space.reserve_bytes / 8 * 5;
+        let disk = &self.options.disk;
+        if frees_space && !self.writer.is_full() && disk.space().map_or_else(|| disk.has_room(), has_reserve)
+        {
+            return None;
+        }
         if self.writer.is_full() || !self.options.disk.has_room() {
             return Some(disk_full("the disk of the node that leads the shard is full"));
         }

@@ -131,7 +131,7 @@ pub(crate) enum BulkTask {
     Check { shard: ShardId, pull: u64, assembly: Box<SnapshotAssembly>, chunk: Option<Vec<u8>> },
     /// Plan the next cut of an actor's history, then report `ShardEvent::CutPlanned`. `now_unix_ms` is the
     /// time at which the age of the steps is measured.
-    PlanCut { shard: ShardId, actor: ActorKey, kept: KeptHistory, now_unix_ms: u64 },
+    PlanCut { shard: ShardId, actor: ActorKey, steps: u64, kept: KeptHistory, now_unix_ms: u64 },
 }
 
 /// An update of a metric.

@@ -139,6 +139,14 @@ impl Writer {
         self.behind.add(changes);
     }
 
+    /// Like [`Self::write_behind`], for a change that must also be written if the log does not grow.
+    pub(crate) fn write_soon(&mut self, now: Instant, change: Option<Change>) {
+        if let Some(change) = change {
+            self.behind.add(vec![change]);
+            self.behind.start_delay(now);
+        }
+    }
+
     /// Records that the changes in write-behind now include those of the shard's log entries up to `to`.
     pub(crate) fn applied(&mut self, shard: ShardId, to: u64) {
         self.behind.applied(shard, to);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use gritmesh_actor::{
-    DeadLetter, DedupResult, Draft, Envelope, Header, InvocationSource, OnCommit, Persistence,
+    Actor, DeadLetter, DedupResult, Draft, Envelope, Header, InvocationSource, OnCommit, Persistence,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads, Token};
 use gritmesh_shard::{ActorKey, Damage, Histories, Proposal, Proposer, newest_build};
@@ -13,6 +13,7 @@ use super::{Node, counts, deployments, pausing};
 use crate::admin;
 use crate::deployments::BuildMark;
 use crate::engine::Metric;
+use crate::objects::Catalog;
 use crate::shard::{Commit, ShardEvent};
 use crate::watcher::Mark;
 
@@ -104,7 +105,7 @@ pub(super) fn skip_unloaded(
 
 impl Proposer for Node {
     fn propose(&self, proposal: Proposal) {
-        let Proposal { token, command, caused_by, volatile, on_commit } = proposal;
+        let Proposal { token, command, caused_by, volatile, frees_space, on_commit } = proposal;
         if self.options.sabotage.confirms_only(&command) {
             return on_commit(Ok(()));
         }
@@ -112,11 +113,15 @@ impl Proposer for Node {
         match self.cluster.shard_of(token) {
             Some(shard) => {
                 let on_commit = counts::timed(self, on_commit);
-                let commit = Commit { command, caused_by, volatile, on_commit: Some(on_commit) };
+                let commit = Commit { command, caused_by, volatile, frees_space, on_commit: Some(on_commit) };
                 self.machines.tell_shard(shard, ShardEvent::Commit(commit));
             }
             None => on_commit(Err(no_shards())),
         }
+    }
+
+    fn frees_space(&self, actor: &ActorAddress, method: &str) -> bool {
+        actor.actor_type() == Catalog::TYPE && Catalog::RELEASING.contains(&method)
     }
 
     fn observe(&self, token: Token, _: &ActorKey, on_commit: OnCommit) {

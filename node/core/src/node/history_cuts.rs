@@ -116,8 +116,11 @@ impl Round {
             kept = KeptHistory::FOREVER;
         }
         if let Some(shard) = node.cluster.shard_of(actor.token()) {
-            let actor = actor.clone();
-            node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, kept, due_unix_ms, wall_ms });
+            // Objects that earlier cuts have left are as much work as a long history.
+            let (actor, steps) =
+                (actor.clone(), if head.remainder.is_some() { u64::MAX } else { head.steps() });
+            node.machines
+                .tell_shard(shard, ShardEvent::BeginCut { actor, steps, kept, due_unix_ms, wall_ms });
         }
         Ok(())
     }
@@ -175,11 +178,11 @@ fn kept_history(node: &Node, address: &ActorAddress) -> KeptHistory {
 }
 
 /// Plans the next cut of a history and waits until it is committed. `now_unix_ms` is the time of the clock that
-/// the replicas of the shard share, see `shard::time`.
+/// the replicas of the shard share, see `shard::time`. `steps` is the length of the history.
 pub(super) async fn cut(
     weak: Weak<Node>,
     shard: ShardId,
-    actor: ActorKey,
+    (actor, steps): (ActorKey, u64),
     kept: KeptHistory,
     now_unix_ms: u64,
 ) {
@@ -208,6 +211,11 @@ pub(super) async fn cut(
     let Some(PlannedCut { command, bytes, has_more }) = planned.filter(may_begin) else {
         return node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, cut: None });
     };
+    // Many short histories are cut at once, so large commands of them would fill the log.
+    if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
+        node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), cut: None });
+        return begin_long(&node, shard, actor, kept);
+    }
     let (steps, (sender, committed)) = (command.steps.len() as u64, oneshot::channel());
     // If the node has stopped, nobody waits for the result.
     let on_commit: OnCommit = Box::new(move |result| drop(sender.send(result)));
@@ -220,10 +228,15 @@ pub(super) async fn cut(
         node.metrics.cut_bytes.inc_by(bytes);
         counts::reach(&node, Some(shard), Mark::CutsHistory);
         if has_more {
-            let wall_ms = node.now_unix_ms();
-            node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, kept, due_unix_ms: 0, wall_ms });
+            begin_long(&node, shard, actor, kept);
         }
     }
+}
+
+/// Requests a cut that is due, and that counts as one of a long history.
+fn begin_long(node: &Node, shard: ShardId, actor: ActorKey, kept: KeptHistory) {
+    let (wall_ms, steps) = (node.now_unix_ms(), u64::MAX);
+    node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, steps, kept, due_unix_ms: 0, wall_ms });
 }
 
 /// Plans a cut in portions, so that other tasks can run.

@@ -12,6 +12,7 @@ mod room;
 mod rounds;
 mod serving;
 pub(super) mod transfers;
+mod unfinished;
 mod upload;
 mod verification;
 
@@ -38,6 +39,13 @@ impl LargeObjects {
     /// If too many uploads and downloads run on this node.
     pub fn upload(&self) -> Result<Upload, LargeObjectError> {
         Ok(Upload::new(self.upload_pieces(self.new_upload())?))
+    }
+
+    /// Like [`Self::upload`], for a handler. A handler may keep its upload for minutes without writing, so it begins one
+    /// only while half of the node's transfers are free for clients and deployments.
+    fn upload_of_actor(&self) -> Result<Upload, LargeObjectError> {
+        let transfer = self.node.transfers.begin(self.limits().transfers.div_ceil(2))?;
+        Ok(Upload::new(PieceUpload::new(self.clone(), self.new_upload(), transfer)))
     }
 
     /// Opens an object for reading.
@@ -121,7 +129,13 @@ impl LargeObjects {
         // for this object alone.
         let own = self.new_upload();
         claim_all(self, own, id, is_new).await?;
-        self.add(own, StoredObject { id, bytes: length }).await
+        let stored = self.add(own, StoredObject { id, bytes: length }).await?;
+        // A client could complete a known object again and again, whatever pieces it has sent.
+        if is_new {
+            // The only piece of a small object is larger than its content.
+            self.node.transfers.unfinished.lock().finish(&self.tenant, length.max(root.len() as u64));
+        }
+        Ok(stored)
     }
 
     /// Pins an object, so that it never expires, or removes the pin.

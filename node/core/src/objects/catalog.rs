@@ -344,6 +344,9 @@ impl Catalog {
 }
 
 impl Catalog {
+    /// The methods that an object must pass before its pieces are deleted. They run on full disks, too.
+    pub(crate) const RELEASING: [&str; 4] = ["pin", "name", "detach", "expire"];
+
     fn count_bytes(&self) -> Result<u64, StateError> {
         let (mut bytes, mut after) = (0_u64, None);
         loop {

@@ -27,6 +27,17 @@ pub enum LargeObjectError {
         /// The size that all objects of the tenant may have together.
         limit_bytes: u64,
     },
+    /// The tenant has sent too many pieces through this node that belong to no object.
+    #[error(
+        "the tenant has sent {unfinished_bytes} bytes through this node in uploads that have not ended, which is more than \
+         twice its limit of {limit_bytes} bytes; the node accepts pieces again within a day"
+    )]
+    TooManyUnfinished {
+        /// The size of these pieces.
+        unfinished_bytes: u64,
+        /// The size that all objects of the tenant may have together.
+        limit_bytes: u64,
+    },
     /// This node already runs the maximum number of uploads and downloads.
     #[error("this node already runs {limit} uploads and downloads")]
     Busy {
@@ -83,7 +94,9 @@ impl From<LargeObjectError> for Failure {
             LargeObjectError::Missing { .. } => FailureCode::NotFound,
             LargeObjectError::NoQuorum => FailureCode::NoQuorum,
             LargeObjectError::Full => FailureCode::DiskFull,
-            LargeObjectError::QuotaExceeded { .. } => FailureCode::TooLarge,
+            LargeObjectError::QuotaExceeded { .. } | LargeObjectError::TooManyUnfinished { .. } => {
+                FailureCode::TooLarge
+            }
             LargeObjectError::Busy { .. } => FailureCode::Overloaded,
             LargeObjectError::Unavailable { .. } => FailureCode::NoAnswer,
             LargeObjectError::Expired

@@ -49,8 +49,8 @@ pub(crate) enum ShardEvent {
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
     /// A part of an actor's history may be deleted once the shard's clock shows `due_unix_ms`. `wall_ms` is the time of
-    /// the wall clock.
-    BeginCut { actor: ActorKey, kept: KeptHistory, due_unix_ms: u64, wall_ms: u64 },
+    /// the wall clock, and `steps` the length of the history.
+    BeginCut { actor: ActorKey, steps: u64, kept: KeptHistory, due_unix_ms: u64, wall_ms: u64 },
     /// The next cut of an actor's history is planned. `None` if nothing is to be deleted.
     CutPlanned { actor: ActorKey, cut: Option<(Box<CutCommand>, OnCommit)> },
 }
@@ -120,8 +120,8 @@ impl ShardEvent {
                     outputs.handle_not_due(&reminder, context);
                 }
             }
-            Self::BeginCut { actor, kept, due_unix_ms, wall_ms } => {
-                begin_cut(shard, actor, kept, due_unix_ms, wall_ms, context);
+            Self::BeginCut { actor, steps, kept, due_unix_ms, wall_ms } => {
+                begin_cut(shard, (actor, steps), kept, due_unix_ms, wall_ms, context);
             }
             Self::CutPlanned { actor, cut } => cut_planned(shard, &actor, cut, context),
         }
@@ -162,7 +162,7 @@ fn fired(
 /// days behind the wall clock, and each plan would find nothing during that time.
 fn begin_cut(
     shard: &mut Shard,
-    actor: ActorKey,
+    (actor, steps): (ActorKey, u64),
     kept: KeptHistory,
     due_unix_ms: u64,
     wall_ms: u64,
@@ -177,9 +177,9 @@ fn begin_cut(
     let is_due = due_unix_ms == 0 || (kept.age.is_some() && due_unix_ms <= now_unix_ms);
     if is_due
         && let Some(outputs) = &mut shard.outputs
-        && outputs.cuts().begin(&actor)
+        && outputs.cuts().begin(&actor, steps)
     {
-        let task = BulkTask::PlanCut { shard: shard.id, actor, kept, now_unix_ms };
+        let task = BulkTask::PlanCut { shard: shard.id, actor, steps, kept, now_unix_ms };
         context.out.push(Run::Bulk(Box::new(task)));
     }
 }

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use gritmesh_runtime::{Instant, Token};
 use gritmesh_shard::{Command, expired_dead_letters, expired_idempotency_records};
 
@@ -24,14 +25,25 @@ use crate::engine::options::Options;
 /// expired row, so the row is kept too long by at most the interval between two scans and the duration of a scan.
 const ROUNDS: u32 = 24;
 
-/// Proposes to remove some of the answers and dead letters that have expired.
-pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, context: &mut Context<'_>) {
+/// If at least one in this many scanned answers has expired, the scan is behind, and continues at once.
+const BEHIND: usize = 4;
+
+/// Proposes to remove some of the answers and dead letters that have expired. `further_looks` is the number of reads that
+/// the engine can still spend on scans that are behind.
+pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, further_looks: &mut usize, context: &mut Context<'_>) {
     let (now, options) = (context.now, &context.shared.options);
     let time_ms = shard.time.at(now, shard.id, wall_ms, &*options.disk);
     let (Some(time_ms), Some(tokens)) = (time_ms, context.shared.tokens(shard.id)) else { return };
-    let answers = expired_answers(shard, now, (tokens, time_ms), options);
+    let mut answers = Vec::new();
+    while let Some((keys, is_behind)) = expired_answers(shard, now, (tokens, time_ms), options) {
+        answers.push(Command::ExpireIdempotencyRecords { keys });
+        if !is_behind || *further_looks == 0 {
+            break;
+        }
+        *further_looks -= 1;
+    }
     let letters = expired_letters(shard, now, (tokens, time_ms), options);
-    if let Some(command) = answers {
+    for command in answers {
         shard.commit_in_background(Commit::of(command, None), context);
     }
     if !letters.is_empty() && shard.refusal(context).is_none() && !context.shared.writer.is_full() {
@@ -43,21 +55,27 @@ pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, context: &mut Context<'_>)
     }
 }
 
+/// The keys of some expired answers, and whether the scan is behind.
 fn expired_answers(
     shard: &mut Shard,
     now: Instant,
     (tokens, time_ms): ((Token, Token), u64),
     options: &Options,
-) -> Option<Command> {
+) -> Option<(Vec<Bytes>, bool)> {
     if !shard.expiry.is_due(now) {
         return None;
     }
     let (kept, rows) = (options.answers_kept, options.limits.engine.rows_per_look);
     let (before_ms, limits) = (before(time_ms, kept), &options.limits.shard.read);
+    let mut scanned = 0;
     let keys = shard.expiry.scan(shard.id, now + kept / ROUNDS, |from| {
-        expired_idempotency_records(&*options.disk, tokens, from, before_ms, rows, limits)
+        let (keys, next, read) =
+            expired_idempotency_records(&*options.disk, tokens, from, before_ms, rows, limits)?;
+        scanned = read;
+        Ok((keys, next))
     });
-    (!keys.is_empty()).then_some(Command::ExpireIdempotencyRecords { keys })
+    let is_behind = keys.len() * BEHIND >= scanned && shard.expiry.from.is_some();
+    (!keys.is_empty()).then_some((keys, is_behind))
 }
 
 /// The commands that delete some of the expired dead letters. They are the same as those of an operator.

@@ -45,6 +45,10 @@ const NEAR_MS: u64 = 1_000;
 /// period by at most the interval between two stores.
 const STORES: u32 = 24;
 
+/// The longest interval between two stores, in milliseconds. The clock never catches up with the time that a restart has
+/// lost, and histories may be kept for much less time than answers.
+const UNSTORED_MS: u64 = 10_000;
+
 /// A shard's clock may start from a wall clock that is wrong. For at most this time after such a start, in
 /// milliseconds, no step is deleted because of its age.
 const DOUBTED_MS: u128 = 60 * 60 * 1_000;
@@ -186,7 +190,7 @@ impl ShardTime {
 }
 
 fn pause_ms(answers_kept: Duration) -> u64 {
-    u64::try_from((answers_kept / STORES).as_millis()).unwrap_or(u64::MAX)
+    u64::try_from((answers_kept / STORES).as_millis()).map_or(UNSTORED_MS, |pause| pause.min(UNSTORED_MS))
 }
 
 /// The key of the shard's stored time.

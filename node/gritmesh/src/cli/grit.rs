@@ -15,6 +15,7 @@ use std::path::Path;
 use gritmesh_core::BlobWriter;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use super::arguments::{GetArguments, GritVerb, ListArguments, ObjectArguments, PutArguments};
 use super::output::{CommandError, Output};
@@ -93,21 +94,38 @@ fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
     if file == Path::new(STANDARD_STREAM) {
         return download(&client, &object, &mut io::stdout().lock(), unwritable);
     }
-    // The file gets its name only after the whole download, so no program reads an incomplete file.
-    let folder = match file.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    };
-    let mut part = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(folder)
-        .map_err(unwritable)?;
-    download(&client, &object, &mut part, unwritable)?;
-    part.persist(file).map_err(|error| unwritable(error.error))?;
+    match file.metadata().ok() {
+        // A device or a pipe must stay what it is.
+        Some(existing) if !existing.is_file() => {
+            let mut stream = File::options().write(true).open(file).map_err(unwritable)?;
+            download(&client, &object, &mut stream, unwritable)?;
+        }
+        None if file.is_symlink() => {
+            download(&client, &object, &mut File::create(file).map_err(unwritable)?, unwritable)?;
+        }
+        existing => {
+            // The file gets its name only after the whole download, so no program reads an incomplete file.
+            let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+            let mut part = part_beside(&target, existing.map(|it| it.permissions())).map_err(unwritable)?;
+            download(&client, &object, &mut part, unwritable)?;
+            part.persist(target).map_err(|error| unwritable(error.error))?;
+        }
+    }
     if output.is_json() {
         output.json(&json!({ "id": object.id, "bytes": object.bytes }));
     }
     Ok(())
+}
+
+/// Creates a temporary file that can replace another one. `permissions` are those of that file, if it exists.
+fn part_beside(file: &Path, permissions: Option<Permissions>) -> io::Result<NamedTempFile> {
+    let folder =
+        file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+    let first = permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
+    let part = tempfile::Builder::new().permissions(first).tempfile_in(folder)?;
+    // The umask has removed some of them.
+    permissions.map_or(Ok(()), |permissions| part.as_file().set_permissions(permissions))?;
+    Ok(part)
 }
 
 /// Downloads an object, writes its content to `to`, and verifies that the content matches the object's id.

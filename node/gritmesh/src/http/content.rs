@@ -14,7 +14,7 @@ use axum::http::header::{
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures::stream::poll_fn;
-use gritmesh_core::{Download, LargeObjects, ObjectId, StoredObject};
+use gritmesh_core::{Download, LargeObjectError, LargeObjects, ObjectId, StoredObject};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -110,6 +110,10 @@ pub(super) async fn load_object(
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
+    // A client that learns of an object may omit its upload. So the pieces of an upload that has not ended do not count.
+    if method == Method::HEAD && objects.list(id.to_string(), None, 1).await?.is_empty() {
+        return Err(LargeObjectError::Missing { id: id.to_string() }.into());
+    }
     let mut download = objects.open(id).await?;
     let length = download.length();
     let tag = format!("\"{id}\"");

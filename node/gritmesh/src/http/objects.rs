@@ -61,6 +61,9 @@ impl From<LargeObjectError> for Problem {
                 let problem = Self::new(HttpCode::QuotaExceeded, detail);
                 problem.with("used_bytes", used_bytes).with("limit_bytes", limit_bytes)
             }
+            LargeObjectError::TooManyUnfinished { limit_bytes, .. } => {
+                Self::new(HttpCode::QuotaExceeded, detail).with("limit_bytes", limit_bytes)
+            }
             LargeObjectError::Busy { .. } => Self::new(HttpCode::Busy, detail),
             // A download changes nothing, so it can be repeated.
             LargeObjectError::Unavailable { .. } => failure(FailureCode::NoAnswer),

@@ -374,11 +374,14 @@ impl Persistence for ActorHistory {
             InvocationSource::Message { from, .. } if !draft.sends.is_empty() => Some(ActorKey::of(from)),
             _ => None,
         };
+        let deletes_state = draft.deletes && (self.state.is_some() || self.core.len() > 1);
+        let frees_space = deletes_state || self.pool.proposer.frees_space(&self.address, &draft.method);
         match self.build_step(draft) {
             Ok((step, volatile)) => {
                 let (token, command) = (self.pool.token, Command::Step(Box::new(step)));
                 let on_commit = self.track_outcome(on_commit);
-                self.pool.proposer.propose(Proposal { token, command, caused_by, volatile, on_commit });
+                let proposal = Proposal { token, command, caused_by, volatile, frees_space, on_commit };
+                self.pool.proposer.propose(proposal);
             }
             Err(failure) => {
                 // The handler's changes are in the activation's memory but in no step, so no later step may

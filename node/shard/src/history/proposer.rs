@@ -23,6 +23,11 @@ pub trait Proposer: Send + Sync {
         None
     }
 
+    /// Whether the steps of a method lead to the deletion of other data, so that a full disk must still accept them.
+    fn frees_space(&self, _actor: &ActorAddress, _method: &str) -> bool {
+        false
+    }
+
     /// Whether this node holds the lease of the token's shard. If so, it knows every committed step of the
     /// shard.
     fn holds_lease(&self, token: Token) -> bool;
@@ -74,6 +79,8 @@ pub struct Proposal {
     pub caused_by: Option<ActorKey>,
     /// Messages to volatile actors. They are sent once when the step is committed, and dropped if it is refused.
     pub volatile: Vec<Outgoing>,
+    /// Whether the step leads to the deletion of other data. It may then use the reserve of a full disk.
+    pub frees_space: bool,
     /// Called when the step is committed or refused.
     pub on_commit: OnCommit,
 }

@@ -251,7 +251,7 @@ fn a_repeated_key_gets_the_recorded_answer() {
         }
         assert!(matches!(history.deduplicate(&keyed(&[1; 10_000])), DedupResult::CachedReply(Err(_))));
     }
-    let (old, next) =
+    let (old, next, _) =
         crate::expired_idempotency_records(&*shard.replica.tables, ALL, None, 1, 100, &READ).unwrap();
     assert_eq!((old.len(), next), (40, None));
     shard.replica.commit(&[crate::Command::ExpireIdempotencyRecords { keys: old }]);

@@ -65,6 +65,12 @@ fn a_disk_that_the_node_fills_refuses_changes_at_once_and_nothing_hangs() {
     cluster.nodes[0].start();
     cluster.until_whole();
     cluster.add_one(0, "counter/a");
+    cluster.add_one(0, "counter/b");
+    let address = cluster.nodes[0].web.address().to_owned();
+    let folder = cluster.folder.path().to_owned();
+    let run = |words: &[&str]| finish(&folder, [words, &["--node", &address]].concat());
+    fs::write(folder.join("file"), "content").unwrap();
+    let object = run(&["grit", "put", "file", "--pin"]).succeeded();
     mount.leave(130);
     let web = cluster.nodes[0].web.clone();
     let (mut sum, started) = (1, Instant::now());
@@ -97,6 +103,9 @@ fn a_disk_that_the_node_fills_refuses_changes_at_once_and_nothing_hangs() {
     assert!(readiness.status == 200 && readiness.text.contains("the disk is full"), "{readiness:?}");
     assert_eq!(web.metric("gritmesh_disk_full") as u64, 1);
     cluster.nodes[0].process().logs("the disk is full: changes are refused until there is free space");
+    // Changes that lead to free space still succeed.
+    run(&["grit", "rm", object.trim()]).succeeded();
+    run(&["actor", "delete", "counter/b"]).succeeded();
     fs::remove_file(mount.ballast()).unwrap();
     assert_eq!(web.call("counter/a", "add", &json!([1])), Ok(json!(sum + 1)), "at once");
     until("the node says so", || (web.metric("gritmesh_disk_full") as u64 == 0).then_some(()));

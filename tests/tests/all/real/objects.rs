@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use serde_json::Value;
 
@@ -49,8 +50,13 @@ fn an_object_is_read_through_every_node_after_one_was_killed() {
     // The killed node comes back, and serves the object as the others do.
     cluster.nodes[1].start();
     cluster.until_whole();
-    grit(&cluster, 1, &["get", id, "copy"]);
-    assert!(fs::read(cluster.folder.path().join("copy")).unwrap() == content);
+    let [copy, link] = ["copy", "link"].map(|name| cluster.folder.path().join(name));
+    fs::write(&copy, "older content").unwrap();
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).unwrap();
+    symlink(&copy, &link).unwrap();
+    grit(&cluster, 1, &["get", id, "link"]);
+    assert!(fs::read(&copy).unwrap() == content && link.is_symlink());
+    assert_eq!(copy.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     let verified = grit(&cluster, 1, &["fsck", id]);
     assert_eq!((&verified["bytes"], &verified["unverified"]), (&stored["bytes"], &Value::from(0)));
     assert_eq!(verified["copies"].as_u64(), verified["pieces"].as_u64().map(|pieces| 3 * pieces));

@@ -112,14 +112,16 @@ fn a_letter_from_a_clock_that_is_behind_does_not_expire_early() {
 #[test]
 fn a_scan_is_short_and_the_next_one_continues_from_its_end() {
     let mut world = World::alone(1);
-    answer(&mut world, 0, "alice", 600);
+    world.limits.engine.further_looks = 1;
+    world.restart(0);
+    answer(&mut world, 0, "alice", 1_200);
     world.now += ANSWERS_KEPT;
-    let left = [344, 88, 0].map(|_| {
+    let left = [688, 176, 0].map(|_| {
         let shown = wall(&world);
         second(&mut world, shown);
         answers(&world, 0)
     });
-    assert_eq!(left, [344, 88, 0]);
+    assert_eq!(left, [688, 176, 0]);
 }
 
 #[test]
@@ -227,4 +229,14 @@ fn the_first_answer_is_written_together_with_its_time() {
     let shown = wall(&world) + 5 * KEPT_MS;
     second(&mut world, shown);
     assert_eq!(answers(&world, leader), 3, "although its wall clock is far ahead");
+}
+
+#[test]
+fn expiry_keeps_up_with_a_busy_actor() {
+    let mut world = World::three();
+    answer(&mut world, 0, "alice", 2_000);
+    world.now += ANSWERS_KEPT;
+    let shown = wall(&world);
+    second(&mut world, shown);
+    assert_eq!(answers(&world, 0), 0);
 }

@@ -150,9 +150,9 @@ impl ActorWriter {
     pub(super) fn draft(&mut self, draft: Draft) -> (Commit, Results) {
         let (on_commit, results) = on_commit();
         self.history.commit(Some(draft), on_commit);
-        let Proposal { command, caused_by, volatile, on_commit, .. } =
+        let Proposal { command, caused_by, volatile, frees_space, on_commit, .. } =
             self.proposals.0.lock().pop().expect("a step is proposed");
-        (Commit { command, caused_by, volatile, on_commit: Some(on_commit) }, results)
+        (Commit { command, caused_by, volatile, frees_space, on_commit: Some(on_commit) }, results)
     }
 }
 
@@ -487,7 +487,7 @@ impl World {
                 let result = Box::new(check(*assembly, chunk, &self.sites[site].disk));
                 next.push(Event::Checked { shard, pull, result });
             }
-            BulkTask::PlanCut { shard, actor, kept, now_unix_ms } => {
+            BulkTask::PlanCut { shard, actor, kept, now_unix_ms, .. } => {
                 let (disk, limits) = (&self.sites[site].disk, NodeLimits::default().cut);
                 let planner = CutPlanner::begin(disk, &actor, &kept, now_unix_ms, &limits);
                 let cut = planner.expect("the history can be read").map(|mut planner| {

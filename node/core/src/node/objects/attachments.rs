@@ -65,7 +65,7 @@ struct ActorObjects {
 
 impl ObjectAccess for ActorObjects {
     fn upload(&self) -> Result<Box<dyn ObjectUpload>, Failure> {
-        Ok(Box::new(ActorUpload(self.objects.upload()?)))
+        Ok(Box::new(ActorUpload(self.objects.upload_of_actor()?)))
     }
 
     fn attach(&self, id: String) -> BoxFuture<'_, Result<Attachment, Failure>> {

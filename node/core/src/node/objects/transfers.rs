@@ -8,6 +8,7 @@ use gritmesh_runtime::{Instant, Rng};
 use gritmesh_store::exchange::Piece;
 use parking_lot::Mutex;
 
+use super::unfinished::UnfinishedUploads;
 use crate::limits::ObjectLimits;
 use crate::node::copies::state::Copies;
 use crate::objects::{LargeObjectError, PieceCache};
@@ -21,6 +22,7 @@ pub(in crate::node) struct Transfers {
     pub(super) repairs: Mutex<BTreeSet<Piece>>,
     /// For each tenant, when this node may ask the actors again which attachments they have.
     pub(super) reviews: Mutex<BTreeMap<Arc<str>, Instant>>,
+    pub(super) unfinished: Mutex<UnfinishedUploads>,
     /// Randomness for the ids of uploads.
     pub(super) rng: Mutex<Rng>,
 }
@@ -40,7 +42,7 @@ impl Transfers {
         let cache = Mutex::new(PieceCache::new(limits.cache_bytes));
         let (repairs, reviews) = (Mutex::default(), Mutex::default());
         let (copies, running, rng) = (Copies::default(), Arc::default(), Mutex::new(rng));
-        Self { copies, cache, running, repairs, reviews, rng }
+        Self { copies, cache, running, repairs, reviews, unfinished: Mutex::default(), rng }
     }
 
     pub(super) fn begin(&self, limit: usize) -> Result<Transfer, LargeObjectError> {

@@ -65,14 +65,17 @@ impl Upload {
             return Err(LargeObjectError::BrokenUpload);
         };
         let (id, rest) = writer.finish();
+        // A client that knows the id could read the object as soon as its root is stored.
+        if expected.is_some_and(|expected| expected != id) {
+            return Err(LargeObjectError::OtherContent { found: id });
+        }
         for piece in rest {
             pieces.write(piece).await?;
         }
         pieces.finish().await?;
-        if expected.is_some_and(|expected| expected != id) {
-            return Err(LargeObjectError::OtherContent { found: id });
-        }
-        pieces.objects.add(pieces.upload, StoredObject { id, bytes }).await
+        let stored = pieces.objects.add(pieces.upload, StoredObject { id, bytes }).await?;
+        pieces.uncount();
+        Ok(stored)
     }
 }
 
@@ -88,20 +91,22 @@ pub struct PieceUpload {
     upload: UploadId,
     /// The pieces that are being written, oldest first.
     running: VecDeque<(ObjectId, oneshot::Receiver<Outcome>)>,
+    /// The size of the pieces that count as unfinished.
+    counted_bytes: u64,
     /// `None` only while the upload is dropped.
     transfer: Option<Transfer>,
 }
 
 impl PieceUpload {
     pub(super) const fn new(objects: LargeObjects, upload: UploadId, transfer: Transfer) -> Self {
-        Self { objects, upload, running: VecDeque::new(), transfer: Some(transfer) }
+        Self { objects, upload, running: VecDeque::new(), counted_bytes: 0, transfer: Some(transfer) }
     }
 
     /// Stores a piece. Waits while too many others are on their way to the nodes that hold them.
     ///
     /// # Errors
-    /// If the bytes are not the canonical encoding of a blob, an earlier piece could not be stored, or the upload takes
-    /// too long.
+    /// If the bytes are not the canonical encoding of a blob, an earlier piece could not be stored, the tenant has too
+    /// many unfinished uploads, or the upload takes too long.
     pub async fn push(&mut self, bytes: Vec<u8>) -> Result<(), LargeObjectError> {
         let piece = Object::check(ObjectKind::Blob, bytes.into()).map_err(GritError::Argument)?;
         self.write(piece).await
@@ -120,6 +125,7 @@ impl PieceUpload {
 
     async fn write(&mut self, object: Object) -> Result<(), LargeObjectError> {
         self.objects.check_time(self.upload)?;
+        self.count(object.bytes().len() as u64)?;
         while self.running.len() >= self.objects.limits().window {
             self.finish_oldest().await?;
         }
@@ -132,13 +138,36 @@ impl PieceUpload {
         Ok(())
     }
 
+    /// Counts a piece as unfinished, if tenants have a limit.
+    fn count(&mut self, bytes: u64) -> Result<(), LargeObjectError> {
+        let LargeObjects { node, tenant, .. } = &self.objects;
+        let Some(limit_bytes) = node.options.tenant_objects_bytes else { return Ok(()) };
+        let period = (node.environment.clock.now(), self.objects.limits().kept);
+        node.transfers.unfinished.lock().add(period, tenant, bytes, limit_bytes)?;
+        self.counted_bytes += bytes;
+        Ok(())
+    }
+
+    /// Stops counting the pieces so far as unfinished.
+    fn uncount(&mut self) {
+        let LargeObjects { node, tenant, .. } = &self.objects;
+        node.transfers.unfinished.lock().finish(tenant, std::mem::take(&mut self.counted_bytes));
+    }
+
     async fn finish_oldest(&mut self) -> Result<(), LargeObjectError> {
         let Some((id, written)) = self.running.front_mut() else { return Ok(()) };
         let (id, outcome) = (*id, written.await);
         self.running.pop_front();
         match outcome {
             Ok(Outcome::Written) => Ok(()),
-            Ok(Outcome::Failed(error)) => Err(LargeObjectError::of_piece(error, id)),
+            Ok(Outcome::Failed(error)) => {
+                let error = LargeObjectError::of_piece(error, id);
+                // Otherwise, attempts on full disks would lock the tenant out after there is room again.
+                if error == LargeObjectError::Full {
+                    self.uncount();
+                }
+                Err(error)
+            }
             // The node is stopping.
             _ => Err(LargeObjectError::of_piece(ExchangeError::Unavailable, id)),
         }

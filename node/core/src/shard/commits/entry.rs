@@ -22,6 +22,8 @@ pub(crate) struct Commit {
     pub(crate) caused_by: Option<ActorKey>,
     /// Messages sent once after the commit. They are dropped if the commit fails.
     pub(crate) volatile: Vec<Outgoing>,
+    /// Whether the command leads to the deletion of other data. It may then use the reserve of a full disk.
+    pub(crate) frees_space: bool,
     /// Called with the outcome: committed, not committed, or unknown.
     pub(crate) on_commit: Option<OnCommit>,
 }
@@ -29,7 +31,7 @@ pub(crate) struct Commit {
 impl Commit {
     /// Creates the commit of a command that is not a step of an actor.
     pub(crate) fn of(command: Command, on_commit: Option<OnCommit>) -> Self {
-        Self { command, caused_by: None, volatile: Vec::new(), on_commit }
+        Self { command, caused_by: None, volatile: Vec::new(), frees_space: false, on_commit }
     }
 }
 

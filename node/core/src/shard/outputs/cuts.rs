@@ -8,7 +8,7 @@
 //! the command that makes the cut finds a newer head than it expects and changes nothing, and the cut is
 //! planned again later. See [`CutPlanner`](gritmesh_shard::CutPlanner) for the proof.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gritmesh_shard::{ActorKey, CutCommand, CutLimits, StepCommand};
 use gritmesh_store::ObjectId;
@@ -18,6 +18,8 @@ use gritmesh_store::ObjectId;
 pub(in crate::shard) struct PlannedCuts {
     limits: CutLimits,
     actors: BTreeMap<ActorKey, Vec<NewerStep>>,
+    /// The actors among them whose histories are long.
+    long: BTreeSet<ActorKey>,
 }
 
 /// A step that was proposed since the plan of a cut began.
@@ -32,15 +34,21 @@ struct NewerStep {
 
 impl PlannedCuts {
     pub(super) const fn new(limits: CutLimits) -> Self {
-        Self { limits, actors: BTreeMap::new() }
+        Self { limits, actors: BTreeMap::new(), long: BTreeSet::new() }
     }
 
     /// Starts to collect the steps of an actor. Returns false if a cut of its history is already being
-    /// planned, or if too many other cuts are.
-    pub(in crate::shard) fn begin(&mut self, actor: &ActorKey) -> bool {
-        if self.actors.len() >= self.limits.planned || self.actors.contains_key(actor) {
+    /// planned, or if too many other cuts are. `steps` is the length of the history.
+    pub(in crate::shard) fn begin(&mut self, actor: &ActorKey, steps: u64) -> bool {
+        let is_long = steps > self.limits.short_steps;
+        let is_full = match is_long {
+            true => self.long.len() >= self.limits.planned,
+            false => self.actors.len() - self.long.len() >= self.limits.planned_short,
+        };
+        if is_full || self.actors.contains_key(actor) {
             return false;
         }
+        self.long.extend(is_long.then(|| actor.clone()));
         self.actors.insert(actor.clone(), Vec::new());
         true
     }
@@ -54,6 +62,7 @@ impl PlannedCuts {
         } else {
             // The plan takes too long. Without this entry, [`Self::end`] rejects it.
             self.actors.remove(&step.actor);
+            self.long.remove(&step.actor);
         }
     }
 
@@ -68,6 +77,7 @@ impl PlannedCuts {
     /// Ends the plan of an actor. Returns false if the plan cannot be used: not all steps are known, or only
     /// a step that may still be refused contains an object that was in deleted packs.
     pub(in crate::shard) fn end(&mut self, actor: &ActorKey, command: Option<&mut CutCommand>) -> bool {
+        self.long.remove(actor);
         let Some(steps) = self.actors.remove(actor) else { return false };
         let Some(command) = command else { return true };
         let (committed, others): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.is_committed);
@@ -129,8 +139,8 @@ mod tests {
     fn a_cut_knows_the_steps_that_were_made_during_its_plan() {
         let (mut cuts, mut command) = (PlannedCuts::new(CutLimits::default()), cut());
         cuts.proposed(&step(5, vec![id(6)]));
-        assert!(cuts.begin(&actor()));
-        assert!(!cuts.begin(&actor()), "the history is being cut already");
+        assert!(cuts.begin(&actor(), 5));
+        assert!(!cuts.begin(&actor(), 5), "the history is being cut already");
         cuts.proposed(&step(6, vec![id(7)]));
         cuts.handle_committed(&step(6, vec![id(7)]));
         cuts.proposed(&step(7, Vec::new()));
@@ -142,15 +152,26 @@ mod tests {
     #[test]
     fn a_plan_is_ignored_if_a_step_that_may_be_refused_has_a_deleted_object_again() {
         let mut cuts = PlannedCuts::new(CutLimits::default());
-        assert!(cuts.begin(&actor()));
+        assert!(cuts.begin(&actor(), 5));
         cuts.proposed(&step(6, vec![id(7)]));
         assert!(!cuts.end(&actor(), Some(&mut cut())));
     }
 
     #[test]
+    fn long_histories_leave_room_for_many_short_ones() {
+        let limits = CutLimits::default();
+        let mut cuts = PlannedCuts::new(limits);
+        let mut begun = |steps: u64| {
+            let actors = (0..1_000).map(|id| ActorKey::of(&format!("t/{steps}-{id}").parse().unwrap()));
+            actors.filter(|actor| cuts.begin(actor, steps)).count()
+        };
+        assert_eq!([begun(5_000), begun(2), begun(3)], [limits.planned, limits.planned_short, 0]);
+    }
+
+    #[test]
     fn a_plan_that_takes_too_long_is_ignored() {
         let mut cuts = PlannedCuts::new(CutLimits { steps_meanwhile: 1, ..CutLimits::default() });
-        assert!(cuts.begin(&actor()));
+        assert!(cuts.begin(&actor(), 5));
         (6..8).for_each(|number| cuts.proposed(&step(number, Vec::new())));
         assert!(!cuts.end(&actor(), Some(&mut cut())));
     }

@@ -72,6 +72,8 @@ async fn a_wrong_id_and_another_tenant_find_nothing() {
     let other = node.request("PUT", &path, &[BYTES], b"goodbye");
     assert_eq!(other.problem(), (422, "other_content"));
     assert_ne!(other.value["found"], json!(id));
+    let refused = format!("/v1/grit/objects/{}", other.value["found"].as_str().unwrap());
+    assert_eq!(node.get(&refused).problem(), (404, "not_found"));
     assert_eq!(node.request("GET", &path, &[("X-Tenant", "acme")], b"").problem(), (404, "not_found"));
     let unknown = format!("/v1/grit/objects/{}", "0a".repeat(32));
     assert_eq!(node.get(&unknown).problem(), (404, "not_found"));

@@ -1,0 +1,57 @@
+//! Limits the pieces that a tenant stores without making objects of them.
+//!
+//! **Problem.** The catalog counts only complete objects. The pieces of other uploads stay for a day, so a tenant could
+//! fill the disks without reaching its limit.
+//!
+//! **Design.** Each node counts the pieces that it stores for a tenant, and subtracts those of the uploads that end on
+//! it. The count begins again after a day. Objects stay for at least a day, so a tenant within its limit never needs to
+//! send much more than that limit in this time.
+//!
+//! **Deliberately absent.** A count for the whole cluster, which would cost a step of the catalog for each few pieces.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gritmesh_runtime::Instant;
+
+use crate::objects::LargeObjectError;
+
+/// A tenant may send this many times its limit. So it can repeat even the largest upload once.
+const ATTEMPTS: u64 = 2;
+
+/// The bytes of each tenant that have not become objects in the present period.
+#[derive(Debug, Default)]
+pub(super) struct UnfinishedUploads {
+    /// `None` before the first piece.
+    period_ends: Option<Instant>,
+    bytes: BTreeMap<Arc<str>, u64>,
+}
+
+impl UnfinishedUploads {
+    /// Counts a piece, unless the tenant has sent too much for its limit `limit_bytes`. A period lasts for `kept`.
+    pub(super) fn add(
+        &mut self,
+        (now, kept): (Instant, Duration),
+        tenant: &Arc<str>,
+        piece_bytes: u64,
+        limit_bytes: u64,
+    ) -> Result<(), LargeObjectError> {
+        if self.period_ends.is_none_or(|ends| ends <= now) {
+            *self = Self { period_ends: Some(now + kept), bytes: BTreeMap::new() };
+        }
+        let bytes = self.bytes.entry(Arc::clone(tenant)).or_default();
+        if *bytes > limit_bytes.saturating_mul(ATTEMPTS) {
+            return Err(LargeObjectError::TooManyUnfinished { unfinished_bytes: *bytes, limit_bytes });
+        }
+        *bytes += piece_bytes;
+        Ok(())
+    }
+
+    /// Subtracts pieces that are part of an object now.
+    pub(super) fn finish(&mut self, tenant: &str, finished_bytes: u64) {
+        if let Some(bytes) = self.bytes.get_mut(tenant) {
+            *bytes = bytes.saturating_sub(finished_bytes);
+        }
+    }
+}
