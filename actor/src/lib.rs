@@ -57,7 +57,7 @@ pub use api::described::description::{DescriptionError, TypeDescription};
 pub use api::described::program::{
     GuestCall, GuestProgram, GuestProgress, GuestRefusal, GuestReply, WaitingGuest,
 };
-pub use api::described::request::{EndedOperation, GuestMessage, GuestOperation};
+pub use api::described::request::{EndedOperation, GuestMessage, GuestOperation, ObjectPart};
 pub use api::environment::ActorEnvironment;
 pub use api::failed_message::{Consequence, FailedMessage, FailedMessageHook};
 #[doc(hidden)]

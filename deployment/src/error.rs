@@ -95,12 +95,13 @@ pub enum DeploymentError {
     },
     /// The earlier build cannot read the states of some actors.
     #[error(
-        "build {build_id} cannot read the states of {actors} actors, which would then refuse all calls: use \
-         `--force` to return to it anyway"
+        "{} cannot read the states of {actors} actors, which would then refuse all calls: use `--force` to return to it \
+         anyway",
+        build_id.as_ref().map_or_else(|| "the former code".to_owned(), |id| format!("build {id}"))
     )]
     Unreadable {
-        /// The id of the earlier build.
-        build_id: String,
+        /// The id of the earlier build. `None` if the actors would return to code that the bundle has taken over.
+        build_id: Option<String>,
         /// The number of actors whose states the earlier build cannot read.
         actors: u64,
     },
@@ -170,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_refusal_survives_as_a_failure() {
-        let refused = DeploymentError::Unreadable { build_id: "cart-1-7".into(), actors: 3 };
+        let refused = DeploymentError::Unreadable { build_id: Some("cart-1-7".into()), actors: 3 };
         assert_eq!(DeploymentError::of(&refused.clone().into()), Some(refused));
         let unknown = Failure::from(DeploymentError::UnknownBuild { build: "x".into() });
         assert_eq!((unknown.code, DeploymentError::of(&unknown)), (FailureCode::NotFound, None));

@@ -108,21 +108,24 @@ impl BuildTable {
         ramping.filter(|build| build.is_in_ramp(id)).or(current)
     }
 
-    /// The build to which a rollback returns, and the build whose actors it takes over. `None` if no actors change
-    /// their build, or if no build takes them over.
+    /// The build to which a rollback returns, and the build whose actors it takes over. There is no such earlier build
+    /// if the first build of a bundle is ramping up. `None` if no actors change their build.
     ///
     /// # Errors
-    /// If there is no earlier build.
+    /// If there is nothing to undo.
     pub fn rolled_back(
         &self,
         name: &str,
-    ) -> Result<Option<(&DeployedBuild, &DeployedBuild)>, DeploymentError> {
-        let current = self.builds().find(|it| it.build.name == name && it.build.state == BuildState::Current);
+    ) -> Result<Option<(Option<&DeployedBuild>, &DeployedBuild)>, DeploymentError> {
+        let current = self.current(name);
         Ok(match self.unfinished(name).map(|at| &self.builds[at]) {
             Some(unfinished) => {
-                current.zip(Some(unfinished).filter(|it| it.build.state == BuildState::Ramping))
+                (unfinished.build.state == BuildState::Ramping).then_some((current, unfinished))
             }
-            None => Some(&self.builds[self.earlier(name)?]).zip(current),
+            None => {
+                let earlier = &self.builds[self.earlier(name)?];
+                current.map(|current| (Some(earlier), current))
+            }
         })
     }
 
@@ -209,27 +212,49 @@ impl BuildTable {
     /// Gives a loaded build the actors that were requested for it, unless a later request has already taken
     /// effect.
     fn start(&mut self, at: usize) {
-        let DeployedBuild { build, requested, .. } = &self.builds[at];
-        let is_later = |other: &DeployedBuild| {
-            let runs = matches!(other.build.state, BuildState::Ramping | BuildState::Current);
-            runs && other.build.name == build.name && other.requested > *requested
-        };
-        let (percent, has_current) = (build.ramp_percent, self.current(&build.name).is_some());
-        if self.builds.iter().any(is_later) {
+        let started = &self.builds[at];
+        let percent = started.build.ramp_percent;
+        let replaces_code = started.take_over || self.current(&started.build.name).is_some();
+        if self.is_overtaken(started) {
             self.set(at, BuildState::Inactive, "a build that was requested later already runs".to_owned());
-        } else if let Err(error) = self.check_current(&self.builds[at]) {
+        } else if let Err(error) =
+            self.check_current(started).and_then(|()| self.check_share(&started.build, percent))
+        {
             self.set(at, BuildState::Inactive, error.to_string());
         } else {
             match percent {
                 0 => self.set(at, BuildState::Inactive, String::new()),
-                // Without a current build, nothing would run the other actors.
-                1..=99 if has_current => {
+                // Without other code, nothing would run the other actors.
+                1..=99 if replaces_code => {
                     self.end_ramp(at);
                     self.assign(at, BuildState::Ramping, String::new());
                 }
                 _ => self.promote(at),
             }
         }
+    }
+
+    /// Whether a build of the same bundle runs that was requested later.
+    fn is_overtaken(&self, build: &DeployedBuild) -> bool {
+        self.builds.iter().any(|other| {
+            let runs = matches!(other.build.state, BuildState::Ramping | BuildState::Current);
+            runs && other.build.name == build.build.name && other.requested > build.requested
+        })
+    }
+
+    /// Refuses a share that would replace a larger one of another build. The actors between the two shares would return
+    /// to the current build, which may not know their state.
+    fn check_share(&self, build: &Build, percent: u8) -> Result<(), DeploymentError> {
+        let is_larger = |other: &&Build| {
+            let shares_actors =
+                other.name == build.name || other.types.iter().any(|of| build.types.contains(of));
+            let is_other = shares_actors && other.build_id != build.build_id;
+            is_other && other.state == BuildState::Ramping && (1..other.ramp_percent).contains(&percent)
+        };
+        self.builds().map(|other| &other.build).find(is_larger).map_or(Ok(()), |larger| {
+            let (build_id, name) = (larger.build_id.clone(), larger.name.clone());
+            Err(DeploymentError::LowerShare { build_id, name, percent: larger.ramp_percent })
+        })
     }
 
     /// Makes a build the current one of its bundle.

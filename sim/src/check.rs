@@ -9,6 +9,7 @@ mod ends_by_deadline;
 pub(crate) mod everything_accounted;
 mod fields_survive;
 mod found;
+mod guests_contained;
 mod leaves_quietly;
 mod lies_forgotten;
 mod linearizable;
@@ -53,6 +54,7 @@ pub(crate) fn all(history: &History, found: Found<'_>) {
         ends_by_deadline::check,
         everything_accounted::check,
         fields_survive::check,
+        guests_contained::check,
         leaves_quietly::check,
         lies_forgotten::check,
         linearizable::check,

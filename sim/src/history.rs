@@ -7,6 +7,7 @@ pub(crate) mod claims;
 mod deployed_carts;
 mod edn;
 mod final_state;
+mod guest_call;
 mod inventories;
 mod large_object;
 mod leadership;
@@ -27,6 +28,7 @@ pub use final_state::{
     ActorFinalState, AlarmState, Deferred, FinalState, NotebookState, ReminderRecord, ReplicaRows, Rows,
     StepSeen, VaultState,
 };
+pub use guest_call::{GuestAnswer, GuestCallRecord, GuestMethod};
 pub use inventories::Inventories;
 pub use large_object::{LargeObject, ObjectAnswer, ObjectRead};
 pub use leadership::{Lead, LeaseSpan};
@@ -111,6 +113,8 @@ pub struct History {
     pub sessions: Option<Sessions>,
     /// The actors whose builds are deployed during the run. `None` if the run has none.
     pub carts: Option<DeployedCarts>,
+    /// The calls to sandboxed actors. `None` if the run has no such actors.
+    pub guests: Option<Vec<GuestCallRecord>>,
     /// The actors whose whole state is in collections. `None` if the run has none.
     pub inventories: Option<Inventories>,
     /// The final state. `None` if the cluster did not recover from the faults.
@@ -270,6 +274,7 @@ impl History {
             not_restored: None,
             sessions: None,
             carts: None,
+            guests: None,
             inventories: None,
             final_state: None,
         }

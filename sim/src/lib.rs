@@ -31,6 +31,7 @@ mod diagram;
 mod faults;
 pub mod history;
 pub mod measure;
+mod module_loader;
 mod network;
 mod options;
 mod options_file;

@@ -232,6 +232,7 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
         has_large_objects: load::has_large_objects(&parse_seed(&options.seed), plan.classes),
         sessions: plan.classes.deletions.then(Sessions::default),
         carts: plan.classes.deployments.then(DeployedCarts::default),
+        guests: (plan.classes.deployments && plan.classes.guests).then(Vec::new),
         inventories: plan.classes.inventories.then(Inventories::default),
         ..History::new(options.nodes)
     };

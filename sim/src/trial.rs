@@ -188,6 +188,7 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         deletions: false,
         // Only the simulator's own load has builds to deploy.
         deployments: false,
+        guests: false,
         resets: false,
         bursts: false,
         inventories: false,

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 
 pub(crate) use alarm::{Alarm, AlarmStatement};
 pub(crate) use answer::{Answer, Ran};
-pub(crate) use cart::{CART, CART_BUILDS, cart_loaders};
+pub(crate) use cart::{CART, CART_BUILDS, GUEST, cart_loaders};
 pub(crate) use faulty_actor::{FaultyActor, REFUSES, SENDS_REFUSED_EVERY};
 pub(crate) use gallery::{GALLERY_TYPE, Gallery};
 pub(crate) use inventory::{COMPLAIN, INVENTORY};

@@ -47,6 +47,7 @@ impl Regression {
             resets: drawn.classes.resets && has("resets"),
             bursts: drawn.classes.bursts && has("bursts"),
             inventories: drawn.classes.inventories && has("inventories"),
+            guests: drawn.classes.guests && has("guests"),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);

@@ -24,3 +24,4 @@ pub(crate) mod program;
 pub(crate) mod request;
 mod run;
 pub(crate) mod state;
+mod uploads;

@@ -101,9 +101,10 @@ impl BuildTable {
                 return Ok(at);
             }
         }
-        new.take_over |= self.current(&new.build.name).is_some_and(|current| current.take_over);
         self.check_current(&new)?;
+        self.check_share(&new.build, new.build.ramp_percent)?;
         self.check_types(&new, survey)?;
+        new.take_over |= self.taking_over(&new.build.name).next().is_some();
         if let Some(at) = known {
             self.activate_again(at, new);
             return Ok(at);
@@ -149,6 +150,7 @@ impl BuildTable {
     fn ramp(&mut self, build: &str, percent: u8) -> Result<usize, DeploymentError> {
         check_percent(percent)?;
         let at = self.loaded(build)?;
+        self.check_share(&self.builds[at].build, percent)?;
         let Build { build_id, name, state, ramp_percent, .. } = &mut self.builds[at].build;
         let runs = matches!(state, BuildState::Ramping | BuildState::Current);
         if runs && percent < *ramp_percent {
@@ -169,7 +171,7 @@ impl BuildTable {
     /// the build that is current then. If there is none, returns that of the build whose activation has ended.
     fn roll_back(&mut self, name: &str, unreadable: u64) -> Result<usize, DeploymentError> {
         if let Some((earlier, _)) = self.rolled_back(name)?.filter(|_| unreadable > 0) {
-            let build_id = earlier.build.build_id.clone();
+            let build_id = earlier.map(|earlier| earlier.build.build_id.clone());
             return Err(DeploymentError::Unreadable { build_id, actors: unreadable });
         }
         if let Some(at) = self.unfinished(name) {
@@ -197,11 +199,13 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// The build of the last activation, if the nodes still load it or ramp it up.
+    /// The build of the last activation, if the nodes still load it or ramp it up. A build that a later one has
+    /// overtaken never gets actors, so it does not count.
     pub(super) fn unfinished(&self, name: &str) -> Option<usize> {
         let is_unfinished = |it: &DeployedBuild| {
             let state = it.build.state;
-            it.build.name == name && !it.pruned && (is_loading(state) || state == BuildState::Ramping)
+            let is_coming = is_loading(state) && !self.is_overtaken(it);
+            it.build.name == name && !it.pruned && (is_coming || state == BuildState::Ramping)
         };
         let unfinished = self.builds.iter().enumerate().filter(|(_, it)| is_unfinished(it));
         unfinished.max_by_key(|(_, it)| it.requested).map(|(at, _)| at)
@@ -214,7 +218,10 @@ impl BuildTable {
         };
         let earlier = self.builds.iter().enumerate().filter(|(_, it)| is_earlier(it));
         let last = earlier.max_by_key(|(_, it)| it.replaced.last().copied());
-        let none = || DeploymentError::NoEarlierBuild { name: name.to_owned() };
+        let none = || match self.builds.iter().any(|it| it.build.name == name) {
+            true => DeploymentError::NoEarlierBuild { name: name.to_owned() },
+            false => DeploymentError::UnknownBuild { build: name.to_owned() },
+        };
         last.map(|(at, _)| at).ok_or_else(none)
     }
 
@@ -270,13 +277,21 @@ impl BuildTable {
         Ok(at)
     }
 
+    /// The running builds of a bundle that may replace the types of others.
+    fn taking_over(&self, name: &str) -> impl Iterator<Item = &DeployedBuild> {
+        let runs = |it: &&DeployedBuild| matches!(it.build.state, BuildState::Current | BuildState::Ramping);
+        self.builds().filter(runs).filter(move |it| it.take_over && it.build.name == name)
+    }
+
     /// Refuses types that belong to another bundle or to the nodes themselves, unless the build may take them
-    /// over.
+    /// over, or a running build of its bundle has done so.
     fn check_types(&self, new: &DeployedBuild, survey: &DeploymentSurvey) -> Result<(), DeploymentError> {
         if new.take_over {
             return Ok(());
         }
-        for actor_type in &new.build.types {
+        let is_taken =
+            |actor_type: &&String| self.taking_over(&new.build.name).any(|it| it.has_type(actor_type));
+        for actor_type in new.build.types.iter().filter(|actor_type| !is_taken(actor_type)) {
             let has_it = |other: &&DeployedBuild| {
                 let is_gone = matches!(other.build.state, BuildState::Failed | BuildState::Drained);
                 other.build.name != new.build.name && !is_gone && other.has_type(actor_type)

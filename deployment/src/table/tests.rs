@@ -304,3 +304,59 @@ proptest! {
         }
     }
 }
+
+/// Activates a version of the bundle `cart` for a share of its actors.
+fn ramp_up(version: &str, percent: u8, takes_over: bool) -> DeploymentRequest {
+    let mut request = activate("cart", version);
+    if let DeploymentRequest::Activate { ramp, take_over, .. } = &mut request {
+        (*ramp, *take_over) = (Some(percent), takes_over);
+    }
+    request
+}
+
+#[test]
+fn a_smaller_ramp_does_not_replace_a_larger_one() {
+    let mut deployer = Deployer::default();
+    deployer.deploy("1");
+    let [larger, smaller] = [("2", 50), ("3", 10)]
+        .map(|(version, percent)| deployer.request(ramp_up(version, percent, false)).unwrap());
+    assert_eq!(
+        [&larger, &smaller].map(|build| deployer.load(build)),
+        [BuildState::Ramping, BuildState::Inactive]
+    );
+    let ramp = |percent| DeploymentRequest::Ramp { build: smaller.build_id.clone(), percent };
+    for refused in [ramp_up("4", 49, false), ramp(49)] {
+        assert!(matches!(deployer.request(refused), Err(DeploymentError::LowerShare { percent: 50, .. })));
+    }
+    assert_eq!(deployer.request(ramp(50)).unwrap().state, BuildState::Ramping);
+    assert_eq!(deployer.state(&larger), BuildState::Draining);
+}
+
+#[test]
+fn a_rollback_undoes_the_current_build_while_an_overtaken_one_loads() {
+    let mut deployer = Deployer::default();
+    deployer.deploy("1");
+    let slow = deployer.request(activate("cart", "2")).unwrap();
+    deployer.deploy("3");
+    deployer.request(roll_back()).unwrap();
+    assert_eq!((deployer.load(&slow), deployer.version("a")), (BuildState::Inactive, Some("1")));
+}
+
+#[test]
+fn a_build_takes_over_a_share_of_a_native_type_and_no_further_types() {
+    let mut deployer = Deployer::default();
+    let first = deployer.request(ramp_up("1", 10, true)).unwrap();
+    assert_eq!(deployer.load(&first), BuildState::Ramping);
+    deployer.request(DeploymentRequest::Promote { build: first.build_id }).unwrap();
+    let mut next = |version, native: &[&str]| {
+        let native: Vec<String> = native.iter().map(|name| (*name).to_owned()).collect();
+        let mut request = activate("cart", version);
+        if let DeploymentRequest::Activate { types, .. } = &mut request {
+            types.clone_from(&native);
+        }
+        deployer
+            .handle(DeploymentEvent::Requested(request, DeploymentSurvey { native, ..Default::default() }))
+    };
+    assert!(next("2", &["cart"]).is_ok());
+    assert!(matches!(next("3", &["cart", "order"]), Err(DeploymentError::TypeTaken { .. })));
+}

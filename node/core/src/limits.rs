@@ -355,6 +355,9 @@ limits! {
         /// How often the node that leads the deployment actor's shard asks whether the others have loaded a
         /// new build.
         ask_every: Duration = Duration::from_millis(50), small ["5ms"];
+        /// How long a build that most nodes have loaded waits for the nodes that still load it. After that, the build
+        /// runs, and the calls to the shards of these nodes wait.
+        stragglers: Duration = Duration::from_secs(5), small ["100ms"];
         /// How long a request to activate a build waits for the nodes to load it. After that, the nodes load
         /// it anyway.
         activation: Duration = Duration::from_secs(60), small ["1s"];

@@ -90,6 +90,11 @@ impl Bundle {
         self.manifest.version.as_deref()
     }
 
+    /// Whether `gritmesh.toml` lets the bundle replace actor types that belong to others.
+    pub(crate) const fn takes_over(&self) -> bool {
+        self.manifest.take_over
+    }
+
     /// The WebAssembly module.
     pub(crate) fn module(&self) -> &[u8] {
         self.files.get(&self.module).expect("`new` has found the module")
@@ -97,7 +102,7 @@ impl Bundle {
 
     /// What the handlers of the module can read, and their limits. The secrets are missing: each node adds its own.
     pub(crate) fn options(&self) -> GuestOptions {
-        let Manifest { env, limits, .. } = &self.manifest;
+        let Manifest { env, limits, types, .. } = &self.manifest;
         let mut environment = ActorEnvironment::new();
         for (name, value) in env {
             environment = environment.with_variable(name, value);
@@ -105,7 +110,8 @@ impl Bundle {
         for (path, content) in self.files.iter().filter(|(path, _)| self.manifest.lists(path)) {
             environment = environment.with_asset(path, content);
         }
-        GuestOptions { environment, points: limits.points, memory_bytes: limits.memory.map(|size| size.0) }
+        let type_limits = types.iter().map(|(name, of_type)| (name.clone(), of_type.limits.of_guest()));
+        GuestOptions { environment, limits: limits.of_guest(), type_limits: type_limits.collect() }
     }
 
     /// Checks that a node with these limits allows those of the bundle.

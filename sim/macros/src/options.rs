@@ -19,7 +19,7 @@ const NODES: u16 = 3;
 const SECONDS: u64 = 20;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 11] = [
+const OF_NODES: [&str; 12] = [
     "flipped_bits",
     "lies",
     "names",
@@ -31,6 +31,7 @@ const OF_NODES: [&str; 11] = [
     "resets",
     "bursts",
     "inventories",
+    "guests",
 ];
 
 pub(crate) struct Options {

@@ -8,9 +8,11 @@ use std::sync::Arc;
 use gritmesh_actor::Registry;
 use gritmesh_core::{BuildLoader, Catalog, DeploymentActor, LoadedBuild};
 use gritmesh_runtime::{Failure, FailureCode};
+use gritmesh_wasm_host::GuestSettings;
 
 use super::member::LoaderOf;
 use super::{START_LIMIT, Sim, SimBuilder};
+use crate::module_loader::ModuleLoader;
 use crate::world::{NodeIndex, TraceWriter};
 
 impl SimBuilder {
@@ -38,6 +40,14 @@ impl SimBuilder {
     pub fn deployable<'a>(mut self, builds: impl IntoIterator<Item = (&'a str, Registry)>) -> Self {
         let builds = builds.into_iter().map(|(name, types)| (name.to_owned(), types)).collect();
         self.options.build_loader = Some(Arc::new(NamedBuilds(builds)));
+        self.register::<Catalog>().register::<DeploymentActor>()
+    }
+
+    /// Like [`Self::deployable`], but the content of a bundle is a WebAssembly module. Its actors run in the same sandbox
+    /// as on real nodes, with the default limits. The cluster compiles each module once.
+    #[must_use]
+    pub fn sandboxed(mut self) -> Self {
+        self.options.build_loader = Some(Arc::new(ModuleLoader::new(GuestSettings::default())));
         self.register::<Catalog>().register::<DeploymentActor>()
     }
 

@@ -58,6 +58,8 @@ pub struct Classes {
     pub bursts: bool,
     #[serde(default)]
     pub inventories: bool,
+    #[serde(default)]
+    pub guests: bool,
 }
 
 impl Classes {
@@ -103,6 +105,7 @@ impl Classes {
             resets: on,
             bursts: on,
             inventories: on,
+            guests: on,
         }
     }
 
@@ -160,6 +163,7 @@ impl Classes {
         classes.deletions = seed.child("deletions").rng().chance(0.25);
         // If clocks jump by days, the bundle of a new build may expire before the build is activated.
         classes.deployments = !classes.great_clock_jumps && seed.child("deployments").rng().chance(0.25);
+        classes.guests = classes.deployments && seed.child("guests").rng().chance(0.5);
         classes.resets = seed.child("resets").rng().chance(0.3);
         classes.bursts = seed.child("bursts").rng().chance(0.35);
         classes.inventories = seed.child("inventories").rng().chance(0.4);

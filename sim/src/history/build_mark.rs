@@ -25,11 +25,13 @@ pub enum BuildMark {
     FailsToLoad,
     /// A call was refused because its actor type is paused.
     RefusesPaused,
+    /// A sandboxed handler was stopped, because it had used up its points.
+    StopsGuest,
 }
 
 impl BuildMark {
     /// Every rare event.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::KeepsNewFields,
         Self::FindsNewFields,
         Self::ReplaysLetter,
@@ -40,5 +42,6 @@ impl BuildMark {
         Self::PrunesBuild,
         Self::FailsToLoad,
         Self::RefusesPaused,
+        Self::StopsGuest,
     ];
 }

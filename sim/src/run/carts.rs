@@ -147,6 +147,7 @@ impl Phases<'_> {
             }
             let (through, cart) = (turn % nodes, turn / nodes % load::CARTS);
             self.at(through as u16, |caller| load::take_order(caller, cart, must_succeed));
+            self.call_guest();
             self.sim.advance(ORDER_EVERY);
         }
         let history = self.history;

@@ -17,6 +17,8 @@ pub(super) struct Extras {
     pub(super) sessions: Option<Rng>,
     /// `None` if the run has no deployments.
     pub(super) carts: Option<Rng>,
+    /// `None` if the run has no sandboxed actors.
+    guests: Option<Rng>,
     pub(super) inventories: Rng,
     pub(super) bursts: Bursts,
 }
@@ -28,6 +30,7 @@ impl Extras {
             large_objects: history.has_large_objects.then(|| seed.child("large objects").rng()),
             sessions: history.sessions.is_some().then(|| seed.child("sessions").rng()),
             carts: history.carts.is_some().then(|| seed.child("carts").rng()),
+            guests: history.guests.is_some().then(|| seed.child("guest calls").rng()),
             inventories: seed.child("inventories").rng(),
             bursts: Bursts::new(&seed.child("bursts")),
         }
@@ -40,6 +43,7 @@ impl Phases<'_> {
         self.use_large_object();
         self.use_session();
         self.use_cart();
+        self.call_guest();
         if classes.updates {
             self.call_notebook();
         }
@@ -49,6 +53,16 @@ impl Phases<'_> {
         if classes.bursts {
             self.continue_burst();
         }
+    }
+
+    /// Calls a sandboxed actor, if the run has such actors.
+    pub(super) fn call_guest(&mut self) {
+        let Some(mut rng) = self.extras.guests.clone() else { return };
+        let running: Vec<u16> = self.sim.running().map(|(node, _)| node.0).collect();
+        if let Some(through) = running.get(rng.below(running.len() as u64) as usize) {
+            self.at(*through, |caller| load::call_guest(caller, &mut rng));
+        }
+        self.extras.guests = Some(rng);
     }
 
     /// Makes one call of the present burst, if there is one.

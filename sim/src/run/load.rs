@@ -3,6 +3,7 @@
 mod caller;
 mod carts;
 mod durable;
+mod guests;
 mod large_objects;
 mod sessions;
 mod volatile;
@@ -17,6 +18,7 @@ pub(super) use durable::{
     BurstTarget, Kind, answer_now, ask_in_bytes, call_in_burst, call_notebook, drop_letters, members,
     repeat_answered, twin,
 };
+pub(super) use guests::call_guest;
 pub(super) use large_objects::{
     has_large_objects, piece_key, pieces_of, read_large_object, read_range, release_object, store_object,
     tenants_of, upload, use_large_object,

@@ -1,7 +1,7 @@
 //! Durable carts, whose builds are deployed while the cluster runs.
 //!
 //! All builds have the same fields and methods. A cart remembers which builds have run it, so its answers show whether
-//! it has returned to an older one.
+//! it has returned to an older one. In runs with guests, each build also has the actor type of `wasm/fixtures/probe.wat`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,16 +9,25 @@ use std::sync::Arc;
 use gritmesh_actor::{Context, Registry};
 use gritmesh_core::{BuildLoader, LoadedBuild};
 use gritmesh_runtime::{Failure, FailureCode, Seed};
+use gritmesh_wasm_host::GuestSettings;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::answer::{Ran, count};
 use super::observer::Observer;
 use crate::history::{BuildMark, History};
+use crate::module_loader::ModuleLoader;
 use crate::world::{NodeIndex, TraceWriter};
 
 /// The name of the actor type.
 pub(crate) const CART: &str = "cart";
+
+/// The name of the sandboxed actor type, and its module.
+pub(crate) const GUEST: &str = "wprobe";
+const GUEST_MODULE: &[u8] = include_bytes!("../../../wasm/fixtures/probe.wasm");
+
+/// The points of one run of a guest. They suffice for each part of its method `spin`, but not for two of them.
+const GUEST_POINTS: u64 = 100_000;
 
 /// Share of the builds that a node cannot load during the faults, as if its disk were full.
 const LACKING: f64 = 0.1;
@@ -109,12 +118,16 @@ pub(crate) fn cart_loaders(
     seed: Seed,
 ) -> impl Fn(NodeIndex, TraceWriter) -> Arc<dyn BuildLoader> {
     let builds: BTreeMap<u64, Registry> = (1..).zip(builds()).collect();
+    let has_guests = history.lock().guests.is_some();
+    let modules =
+        has_guests.then(|| Arc::new(ModuleLoader::new(GuestSettings::default().with_points(GUEST_POINTS))));
     move |node: NodeIndex, notes: TraceWriter| {
         let (history, seed) = (Arc::clone(&history), seed.child(&node.to_string()));
         if let Some(carts) = &mut history.lock().carts {
             carts.lacking.remove(&node);
         }
-        Arc::new(CartLoader { history, node, notes, seed, builds: builds.clone() }) as Arc<dyn BuildLoader>
+        let (builds, modules) = (builds.clone(), modules.clone());
+        Arc::new(CartLoader { history, node, notes, seed, builds, modules }) as Arc<dyn BuildLoader>
     }
 }
 
@@ -125,6 +138,8 @@ struct CartLoader {
     notes: TraceWriter,
     seed: Seed,
     builds: BTreeMap<u64, Registry>,
+    /// `None` if the run has no guests.
+    modules: Option<Arc<ModuleLoader>>,
 }
 
 impl BuildLoader for CartLoader {
@@ -144,6 +159,10 @@ impl BuildLoader for CartLoader {
         }
         carts.loaded.entry(number).or_default().insert(self.node);
         self.notes.note(&format!("build {number} is loaded"));
-        Ok(LoadedBuild { types: build.types().cloned().collect() })
+        let mut types: Vec<_> = build.types().cloned().collect();
+        if let Some(modules) = &self.modules {
+            types.extend(modules.load(GUEST_MODULE).expect("the module of the load is valid").types);
+        }
+        Ok(LoadedBuild { types })
     }
 }

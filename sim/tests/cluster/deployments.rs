@@ -1,6 +1,7 @@
 //! Builds that are deployed while the cluster runs.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,36 +50,93 @@ cart!(two, 2);
 cart!(three, 3);
 cart!(versioned, 4, version = 1);
 
+/// A build with a method that the others lack, and with a second type.
+mod wider {
+    use std::time::Duration;
+
+    use gritmesh_actor::{Context, ReminderError, Schedule, actor, handlers};
+    use serde::{Deserialize, Serialize};
+
+    #[actor(name = "cart", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Cart {}
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Cart {
+        fn hold(&mut self, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
+            ctx.remind("hold", Schedule::after(Duration::from_secs(3600)), ctx.this::<Self>().release())
+        }
+
+        fn release(&mut self) {}
+    }
+
+    #[actor(name = "coupon", volatile, crate = gritmesh_actor)]
+    #[derive(Default)]
+    pub(super) struct Coupon;
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Coupon {
+        fn run(&mut self) -> (u64, u64) {
+            (0, 5)
+        }
+    }
+}
+
 fn start(seed: u64) -> Sim {
     let builds = [
         ("one", Registry::new().with::<one::Cart>()),
         ("two", Registry::new().with::<two::Cart>()),
         ("three", Registry::new().with::<three::Cart>()),
         ("versioned", Registry::new().with::<versioned::Cart>()),
+        ("wider", Registry::new().with::<wider::Cart>().with::<wider::Coupon>()),
     ];
     Sim::new(seed).nodes(3).deployable(builds).start()
 }
 
-/// Activates a version of the bundle `shop`, whose content is the name of a build. `before` must be the current build.
-async fn activate(client: &Client, content: &str, before: Option<&str>) -> Result<Build, Failure> {
+/// Activates a version of the bundle `shop`. `before` must be the current build.
+async fn activate_bundle(
+    client: &Client,
+    (version, bundle): (&str, &[u8]),
+    ramp: Option<u8>,
+    before: Option<&str>,
+) -> Result<Build, Failure> {
     let deployments = client.deployments();
-    let object = deployments.store(content.as_bytes().to_vec()).await?;
     let request = DeploymentRequest::Activate {
         name: "shop".to_owned(),
-        version: content.to_owned(),
-        object,
+        version: version.to_owned(),
+        object: deployments.store(bundle.to_vec()).await?,
         types: Vec::new(),
         schema: String::new(),
-        ramp: None,
+        ramp,
         if_current: before.map(str::to_owned),
-        take_over: false,
+        take_over: true,
     };
     deployments.decide(request).await
 }
 
-fn deploy(sim: &mut Sim, content: &str) -> Result<Build, Failure> {
+/// Activates a version whose content is the name of a build.
+async fn activate(client: &Client, content: &str, before: Option<&str>) -> Result<Build, Failure> {
+    activate_bundle(client, (content, content.as_bytes()), None, before).await
+}
+
+fn deploy_bundle(sim: &mut Sim, version: (&str, &[u8]), ramp: Option<u8>) -> Result<Build, Failure> {
     let client = sim.client();
-    sim.block_on(async { activate(&client, content, None).await }).unwrap()
+    sim.block_on(async { activate_bundle(&client, version, ramp, None).await }).unwrap()
+}
+
+fn deploy(sim: &mut Sim, content: &str) -> Result<Build, Failure> {
+    deploy_bundle(sim, (content, content.as_bytes()), None)
+}
+
+fn why_not_pruned(sim: &mut Sim, build: &Build) -> Result<Vec<String>, FailureCode> {
+    let client = sim.client();
+    let needs = sim.block_on(async { client.deployments().why_not_pruned(&build.build_id).await });
+    needs.unwrap().map_err(|failure| failure.code)
+}
+
+fn call(sim: &mut Sim, call: DynamicCall) -> Vec<u8> {
+    let client = sim.client();
+    sim.block_on(async { client.call_dynamic(call).await }).unwrap().unwrap()
 }
 
 /// A call by name, because a node has no Rust type for deployed code.
@@ -130,20 +188,7 @@ fn a_rollback_of_a_ramp_or_to_a_pruned_build_is_refused_if_states_would_be_unrea
         let mut sim = start(6);
         deploy(&mut sim, "one").unwrap();
         let client = sim.client();
-        let deployed = sim.block_on(async {
-            let request = DeploymentRequest::Activate {
-                name: "shop".to_owned(),
-                version: "versioned".to_owned(),
-                object: client.deployments().store(b"versioned".to_vec()).await?,
-                types: Vec::new(),
-                schema: String::new(),
-                ramp,
-                if_current: None,
-                take_over: false,
-            };
-            client.deployments().decide(request).await
-        });
-        deployed.unwrap().unwrap();
+        let newer = deploy_bundle(&mut sim, ("versioned", b"versioned"), ramp).unwrap();
         assert!(["ann", "bob", "cy"].map(|cart| builds_of(&mut sim, cart)[0]).contains(&4));
         // Without a ramp, the first build is pruned meanwhile.
         sim.advance(Duration::from_secs(100));
@@ -154,6 +199,104 @@ fn a_rollback_of_a_ramp_or_to_a_pruned_build_is_refused_if_states_would_be_unrea
         let refused = roll_back(false).unwrap_err();
         assert!(refused.detail.contains("cannot read"), "{ramp:?}: {refused}");
         assert_eq!(roll_back(true).map(|build| build.version), Ok("one".to_owned()));
+        // No call has reached the actors since then, so nothing is stuck.
+        sim.advance(Duration::from_secs(100));
+        let needs = why_not_pruned(&mut sim, &newer).unwrap();
+        assert!(needs[0].contains("cannot read the state of cart/"), "{ramp:?}: {needs:?}");
+    }
+}
+
+#[test]
+fn a_build_takes_over_a_share_of_a_native_type_and_returns_it() {
+    let builds = [
+        ("two", Registry::new().with::<two::Cart>()),
+        ("versioned", Registry::new().with::<versioned::Cart>()),
+    ];
+    let mut sim = Sim::new(12).nodes(3).register::<one::Cart>().deployable(builds).start();
+    let client = sim.client();
+    let builds = |sim: &mut Sim| {
+        (0..12).map(|cart| decode(&call(sim, run(&cart.to_string()))).1).collect::<BTreeSet<_>>()
+    };
+    let roll_back = |sim: &mut Sim| {
+        let request = DeploymentRequest::Rollback { name: "shop".to_owned(), force: false };
+        sim.block_on(async { client.deployments().decide(request).await }).unwrap()
+    };
+    deploy_bundle(&mut sim, ("two", b"two"), Some(50)).unwrap();
+    assert_eq!(builds(&mut sim), [1, 2].into());
+    roll_back(&mut sim).unwrap();
+    assert_eq!(builds(&mut sim), [1].into());
+    deploy_bundle(&mut sim, ("versioned", b"versioned"), Some(50)).unwrap();
+    assert_eq!(builds(&mut sim), [1, 4].into());
+    assert!(roll_back(&mut sim).unwrap_err().detail.starts_with("the former code cannot read"));
+}
+
+#[test]
+fn a_reminder_that_is_not_due_yet_keeps_the_only_build_with_its_method() {
+    let mut sim = start(7);
+    let old = deploy(&mut sim, "wider").unwrap();
+    call(&mut sim, DynamicCall { method: "hold".to_owned(), ..run("ann") });
+    deploy(&mut sim, "one").unwrap();
+    sim.advance(Duration::from_secs(100));
+    // The build is also the last one with coupons.
+    let needs = why_not_pruned(&mut sim, &old).unwrap();
+    assert!(
+        needs.iter().any(|need| need.starts_with("reminder `hold` of cart/ann will call `release`")),
+        "{needs:?}"
+    );
+}
+
+#[test]
+fn the_same_content_under_another_version_does_not_keep_the_old_build() {
+    let mut sim = start(8);
+    let old = deploy(&mut sim, "one").unwrap();
+    deploy_bundle(&mut sim, ("again", b"one"), None).unwrap();
+    builds_of(&mut sim, "ann");
+    assert_eq!(why_not_pruned(&mut sim, &old), Ok(Vec::new()));
+}
+
+#[test]
+fn a_ramping_build_runs_all_actors_of_its_new_types() {
+    let mut sim = start(9);
+    deploy(&mut sim, "one").unwrap();
+    assert_eq!(deploy_bundle(&mut sim, ("wider", b"wider"), Some(1)).unwrap().state, BuildState::Ramping);
+    for id in ["a", "b", "c"] {
+        let address = ActorAddress::new("coupon", id).unwrap();
+        assert_eq!(decode(&call(&mut sim, DynamicCall { address, ..run(id) })), (0, 5));
+    }
+}
+
+#[test]
+fn no_call_waits_for_the_last_node_to_load_a_build() {
+    let mut sim = start(10);
+    for build in ["one", "two", "three"] {
+        deploy(&mut sim, build).unwrap();
+        for cart in 0..12 {
+            let begun = sim.now();
+            call(&mut sim, run(&cart.to_string()));
+            assert!(sim.now() - begun < Duration::from_millis(50), "{build}: {:?}", sim.now() - begun);
+        }
+    }
+}
+
+#[test]
+fn a_webassembly_module_runs_again_after_a_restart_of_all_nodes() {
+    let mut sim = Sim::new(11).nodes(3).sandboxed().start();
+    let module = include_bytes!("../../../wasm/fixtures/asgreeter.wasm");
+    assert_eq!(
+        deploy_bundle(&mut sim, ("1", &module[..100]), None).unwrap_err().code,
+        FailureCode::BadArguments
+    );
+    deploy_bundle(&mut sim, ("1", module), None).unwrap();
+    for number in 1..=2 {
+        let (address, arguments) = ("asgreeter/hall".parse().unwrap(), codec::encode(&("ann",)).unwrap());
+        let answer =
+            call(&mut sim, DynamicCall { address, method: "greet".to_owned(), arguments, ..run("-") });
+        assert_eq!(
+            codec::decode::<String>(&answer).unwrap(),
+            format!("Hello ann, you are guest number {number}!")
+        );
+        (0..3).for_each(|node| sim.restart(node));
+        sim.settle();
     }
 }
 
@@ -166,11 +309,8 @@ fn a_replaced_build_goes_away_and_the_current_one_stays() {
     let client = sim.client();
     let builds = sim.block_on(async { client.deployments().list().await }).unwrap().unwrap();
     assert_eq!(builds.iter().map(|build| &build.build_id).collect::<Vec<_>>(), [&new.build_id]);
-    let mut needs = |build: &str| {
-        let needs = sim.block_on(async { client.deployments().why_not_pruned(build).await });
-        needs.unwrap().map(|reasons| reasons.len()).map_err(|failure| failure.code)
-    };
-    assert_eq!((needs(&old.build_id), needs(&new.build_id)), (Err(FailureCode::NotFound), Ok(1)));
+    let mut needs = |build| why_not_pruned(&mut sim, build).map(|reasons| reasons.len());
+    assert_eq!((needs(&old), needs(&new)), (Err(FailureCode::NotFound), Ok(1)));
 }
 
 #[test]
@@ -178,22 +318,7 @@ fn an_invalid_bundle_changes_nothing_and_one_version_has_one_content() {
     let mut sim = start(5);
     deploy(&mut sim, "one").unwrap();
     assert_eq!(deploy(&mut sim, "nonsense").unwrap_err().code, FailureCode::BadArguments);
-    let client = sim.client();
-    let other = sim.block_on(async {
-        let object = client.deployments().store(b"two".to_vec()).await?;
-        let request = DeploymentRequest::Activate {
-            name: "shop".to_owned(),
-            version: "one".to_owned(),
-            object,
-            types: Vec::new(),
-            schema: String::new(),
-            ramp: None,
-            if_current: None,
-            take_over: false,
-        };
-        client.deployments().decide(request).await
-    });
-    let refusal = DeploymentError::of(&other.unwrap().unwrap_err());
+    let refusal = DeploymentError::of(&deploy_bundle(&mut sim, ("one", b"two"), None).unwrap_err());
     assert!(matches!(refusal, Some(DeploymentError::OtherContent { .. })), "{refusal:?}");
     assert_eq!(builds_of(&mut sim, "ann"), [1, 1, 1]);
 }

@@ -115,8 +115,17 @@ pub(crate) enum OperationFrame<'a> {
     Call(CallFrame<'a>),
     Sleep { ms: u64 },
     ReadObject { name: &'a str, from: u64, to: u64 },
-    WriteObject { name: &'a str, content: Bytes<'a> },
     AttachObject { name: &'a str, id: &'a str },
+}
+
+/// A part of a large object that a handler writes.
+#[derive(Debug, Serialize)]
+pub(crate) struct PartFrame<'a> {
+    pub(crate) upload: u32,
+    pub(crate) name: &'a str,
+    pub(crate) content: Bytes<'a>,
+    pub(crate) first: bool,
+    pub(crate) last: bool,
 }
 
 /// A call, or a message. A message has neither a timeout nor a key.

@@ -91,7 +91,15 @@ pub(crate) fn clear(collection: &str) -> Result<(), Failure> {
 /// Begins an operation for which the handler will wait, and returns its number. `operation` is an encoded
 /// [`OperationFrame`](crate::frames::OperationFrame).
 pub(crate) fn start(operation: &[u8]) -> Result<u32, Failure> {
-    let status = imports::start(operation);
+    started(imports::start(operation))
+}
+
+/// Like [`start`], for the operation that writes a part of a large object.
+pub(crate) fn write_part(part: &[u8]) -> Result<u32, Failure> {
+    started(imports::write_part(part))
+}
+
+fn started(status: u64) -> Result<u32, Failure> {
     match split(status) {
         (DONE, number) => Ok(number),
         _ => Err(refusal(status)),

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use crate::call::failure::Failure;
-use crate::frames::OperationFrame;
+use crate::frames::{OperationFrame, PartFrame};
 use crate::node;
 
 /// The answer to an operation, as the node encodes it.
@@ -30,20 +30,25 @@ pub(crate) struct Operation(Stage);
 
 #[derive(Debug)]
 enum Stage {
-    /// The operation has not begun. Contains its frame, or the reason why there is none.
-    New(Answer),
+    /// The operation has not begun. Contains its frame, or the reason why there is none, and the import that begins it.
+    New(Answer, fn(&[u8]) -> Result<u32, Failure>),
     Begun(u32),
     Ended,
 }
 
 impl Operation {
     pub(crate) fn new(frame: &OperationFrame<'_>) -> Self {
-        Self(Stage::New(node::encoded(frame)))
+        Self(Stage::New(node::encoded(frame), node::start))
+    }
+
+    /// The operation that writes a part of a large object.
+    pub(crate) fn of_part(frame: &PartFrame<'_>) -> Self {
+        Self(Stage::New(node::encoded(frame), node::write_part))
     }
 
     /// An operation that fails at once.
     pub(crate) const fn failed(failure: Failure) -> Self {
-        Self(Stage::New(Err(failure)))
+        Self(Stage::New(Err(failure), node::start))
     }
 }
 
@@ -53,7 +58,7 @@ impl Future for Operation {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
         let stage = &mut self.get_mut().0;
         let number = match std::mem::replace(stage, Stage::Ended) {
-            Stage::New(frame) => match frame.and_then(|frame| node::start(&frame)) {
+            Stage::New(frame, start) => match frame.and_then(|frame| start(&frame)) {
                 Ok(number) => number,
                 Err(failure) => return Poll::Ready(Err(failure)),
             },

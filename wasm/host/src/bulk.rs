@@ -5,7 +5,8 @@
 //!
 //! **Design.** Before such an instruction, the compiled code counts down its length in a loop. The instructions of the
 //! loop have their price like all others. After each `memory.grow`, the code notes whether the memory could grow. So an
-//! allocation that fails can be distinguished from other errors of the guest.
+//! allocation that fails can be distinguished from other errors of the guest. The actor types of a module share its
+//! compiled code, but each has its own limit of memory. So `memory.grow` reads the limit from a global variable.
 
 use std::sync::OnceLock;
 
@@ -15,6 +16,9 @@ use wasmer::{ExportIndex, GlobalInit, GlobalType, LocalFunctionIndex, ModuleInfo
 
 /// The export that is 1 after the memory could not grow.
 pub(crate) const GROWTH_REFUSED: &str = "gritmesh_growth_refused";
+
+/// The export with the number of pages to which the memory may grow.
+pub(crate) const MEMORY_PAGES: &str = "gritmesh_memory_pages";
 
 /// One round of the loop stands for this many bytes. It takes about as long as copying them.
 const ROUND_BYTES: i32 = 256;
@@ -32,6 +36,7 @@ struct BulkGlobals {
     value: u32,
     rest: u32,
     growth_refused: u32,
+    memory_pages: u32,
 }
 
 impl BulkMemory {
@@ -51,16 +56,18 @@ impl ModuleMiddleware for BulkMemory {
         for memory in module.memories.values_mut() {
             memory.maximum = Some(memory.maximum.map_or(most, |maximum| maximum.min(most)));
         }
-        let mut add = || {
-            module.global_initializers.push(GlobalInit::I32Const(0));
+        let mut add = |value: u32| {
+            module.global_initializers.push(GlobalInit::I32Const(value.cast_signed()));
             module.globals.push(GlobalType::new(Type::I32, Mutability::Var))
         };
-        let (value, rest, growth_refused) = (add(), add(), add());
+        let (value, rest, growth_refused, memory_pages) = (add(0), add(0), add(0), add(most.0));
+        module.exports.insert(MEMORY_PAGES.to_owned(), ExportIndex::Global(memory_pages));
         module.exports.insert(GROWTH_REFUSED.to_owned(), ExportIndex::Global(growth_refused));
         let globals = BulkGlobals {
             value: value.as_u32(),
             rest: rest.as_u32(),
             growth_refused: growth_refused.as_u32(),
+            memory_pages: memory_pages.as_u32(),
         };
         self.globals.set(globals).expect("each module has an engine of its own");
         Ok(())
@@ -76,13 +83,24 @@ impl FunctionMiddleware for BulkFunction {
         operator: Operator<'a>,
         state: &mut MiddlewareReaderState<'a>,
     ) -> Result<(), MiddlewareError> {
-        let BulkGlobals { value, rest, growth_refused } = self.0;
+        let BulkGlobals { value, rest, growth_refused, memory_pages } = self.0;
         let get = |global_index| Operator::GlobalGet { global_index };
         let set = |global_index| Operator::GlobalSet { global_index };
         let number = |value| Operator::I32Const { value };
         let blockty = BlockType::Empty;
         match operator {
-            Operator::MemoryGrow { .. } => state.extend([
+            // Beyond the limit, the instruction gets -1 pages, which no memory can add. If the sum overflows, the
+            // instruction gets the number of the guest, which is too large as well.
+            Operator::MemoryGrow { mem } => state.extend([
+                set(value),
+                get(value),
+                number(-1),
+                Operator::MemorySize { mem },
+                get(value),
+                Operator::I32Add,
+                get(memory_pages),
+                Operator::I32LeU,
+                Operator::Select,
                 operator,
                 set(value),
                 get(value),

@@ -107,7 +107,7 @@ fn check_part<'a>(
         }
         Payload::MemorySection(section) => {
             for memory in section {
-                limit("pages of memory", memory.map_err(refused)?.initial, memory_pages.into())?;
+                check_memory(memory.map_err(refused)?.initial, memory_pages)?;
             }
         }
         Payload::ExportSection(section) => {
@@ -120,6 +120,12 @@ fn check_part<'a>(
         _ => {}
     }
     Ok(())
+}
+
+/// Checks the pages with which the memory of an instance begins.
+pub(crate) fn check_memory(pages: u64, memory_pages: u32) -> Result<(), GuestError> {
+    let (needed_kib, limit_kib) = (pages.saturating_mul(64), u64::from(memory_pages) * 64);
+    if needed_kib > limit_kib { Err(GuestError::TooLittleMemory { needed_kib, limit_kib }) } else { Ok(()) }
 }
 
 fn check_elements(section: ElementSectionReader<'_>) -> Result<(), GuestError> {
@@ -173,7 +179,8 @@ fn check_function(function: &FunctionBody<'_>) -> Result<(), GuestError> {
     Ok(())
 }
 
-fn limit(what: &'static str, found: u64, limit: u64) -> Result<(), GuestError> {
+/// Refuses a module that has too many of something.
+pub(crate) fn limit(what: &'static str, found: u64, limit: u64) -> Result<(), GuestError> {
     if found > limit { Err(GuestError::LimitExceeded { what, found, limit }) } else { Ok(()) }
 }
 

@@ -1,8 +1,11 @@
 //! Compiles modules, or loads them from the cache.
 
-use std::num::NonZero;
+use std::collections::VecDeque;
+use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::thread;
 
+use gritmesh_runtime::sync::Mutex;
 use wasmer::sys::wasmparser::Operator;
 use wasmer::sys::{CompilerConfig, Cranelift, EngineBuilder, Features, NativeEngineExt};
 use wasmer::{Engine, Module};
@@ -11,13 +14,14 @@ use wasmer_middlewares::Metering;
 use crate::bulk::BulkMemory;
 use crate::cache::ModuleCache;
 use crate::error::GuestError;
-use crate::settings::GuestSettings;
+use crate::priority::lower_priority;
+use crate::settings::{GuestSettings, HandlerLimits};
 
 /// The version of the compiler. Compiled modules of other versions may have another form.
 const COMPILER_VERSION: &str = "7.1.0";
 
 /// The version of [`price`] and of the changes that `bulk` makes. Increase it when one of them changes.
-const PRICES_VERSION: u32 = 1;
+const PRICES_VERSION: u32 = 2;
 
 /// A new instance copies the data of its module. In the time of one point, it copies about this many bytes.
 const BYTES_PER_POINT: u64 = 64;
@@ -31,44 +35,74 @@ pub(crate) struct Compiled {
     pub(crate) copying_points: u64,
 }
 
-impl Compiled {
+/// Compiles the modules of one host.
+pub(crate) struct Compiler {
+    settings: GuestSettings,
+    /// The modules that were loaded last, with their hashes. The newest one is the last.
+    kept: Mutex<VecDeque<(blake3::Hash, Compiled)>>,
+}
+
+impl Compiler {
+    pub(crate) fn new(settings: GuestSettings) -> Self {
+        Self { settings, kept: Mutex::default() }
+    }
+
     /// Compiles a checked module, or loads it if it was compiled before. `hash` is its BLAKE3 hash.
-    pub(crate) fn new(
-        bytes: &[u8],
-        hash: &blake3::Hash,
-        settings: &GuestSettings,
-    ) -> Result<Self, GuestError> {
-        let engine = engine(settings);
-        let cache = settings.cache.as_ref().map(|folder| {
+    pub(crate) fn compiled(&self, bytes: &[u8], hash: &blake3::Hash) -> Result<Compiled, GuestError> {
+        if let Some((_, compiled)) = self.kept.lock().iter().find(|(kept, _)| kept == hash) {
+            return Ok(compiled.clone());
+        }
+        let (engine, module) = self.load_or_compile(bytes, hash)?;
+        let compiled = Compiled { engine, module, copying_points: bytes.len() as u64 / BYTES_PER_POINT };
+        let mut kept = self.kept.lock();
+        kept.push_back((*hash, compiled.clone()));
+        if kept.len() > self.settings.modules_kept {
+            kept.pop_front();
+        }
+        Ok(compiled)
+    }
+
+    fn load_or_compile(&self, bytes: &[u8], hash: &blake3::Hash) -> Result<(Engine, Module), GuestError> {
+        let limits = self.settings.limits();
+        let engine = engine(limits);
+        let cache = self.settings.cache.as_ref().map(|folder| {
             let target = engine.target();
             // Code for one processor may use instructions that another one lacks.
             let target = format!("{} {:?}", target.triple(), target.cpu_features());
-            let limits = format!("{} {}", settings.points, settings.memory_pages());
+            let limits = format!("{} {}", limits.points, limits.memory_pages);
             let kind = format!("{COMPILER_VERSION} {PRICES_VERSION} {limits} {target}");
             ModuleCache::new(folder, &kind)
         });
-        let copying_points = bytes.len() as u64 / BYTES_PER_POINT;
-        if let Some((engine, module)) = cache.as_ref().and_then(|cache| cache.load(hash)) {
-            return Ok(Self { engine, module, copying_points });
+        if let Some(cached) = cache.as_ref().and_then(|cache| cache.load(hash)) {
+            return Ok(cached);
         }
-        let module = Module::new(&engine, bytes)
-            .map_err(|error| GuestError::Unusable { detail: error.to_string() })?;
+        let module = compile(&engine, bytes).map_err(|detail| GuestError::Unusable { detail })?;
         if let Some(cache) = cache {
             cache.store(hash, &module);
         }
-        Ok(Self { engine, module, copying_points })
+        Ok((engine, module))
     }
 }
 
-fn engine(settings: &GuestSettings) -> Engine {
+/// Compiles on all cores with a low priority. This needs a new thread, because a thread cannot get its priority back.
+fn compile(engine: &Engine, bytes: &[u8]) -> Result<Module, String> {
+    thread::scope(|scope| {
+        let compiling = thread::Builder::new().name("guest-compiler".to_owned()).spawn_scoped(scope, || {
+            lower_priority();
+            Module::new(engine, bytes).map_err(|error| error.to_string())
+        });
+        let compiling = compiling.map_err(|error| format!("the compiler gets no thread: {error}"))?;
+        compiling.join().unwrap_or_else(|panic| resume_unwind(panic))
+    })
+}
+
+fn engine(limits: HandlerLimits) -> Engine {
     let mut compiler = Cranelift::new();
     // Otherwise, the bits of an undefined number would depend on the processor.
     compiler.canonicalize_nans(true);
-    // The other cores stay free for the node's calls.
-    compiler.num_threads(NonZero::<usize>::MIN);
     // The second middleware also counts the instructions that the first one adds.
-    compiler.push_middleware(Arc::new(BulkMemory::new(settings.memory_pages())));
-    compiler.push_middleware(Arc::new(Metering::new(settings.points, price)));
+    compiler.push_middleware(Arc::new(BulkMemory::new(limits.memory_pages)));
+    compiler.push_middleware(Arc::new(Metering::new(limits.points, price)));
     let features = Features { threads: false, simd: false, ..Features::new() };
     EngineBuilder::new(compiler).set_features(Some(features)).engine().into()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use gritmesh_actor::schema::{MethodSchema, Parameter, Shape, TypeSchema};
 use gritmesh_actor::{ActorOptions, Backoff, KeptHistory, OnError, RetryPolicy, TypeDescription};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::error::GuestError;
 use crate::frames;
@@ -105,6 +106,8 @@ struct OnErrorFrame {
 /// Reads the frame that `gm_describe` returns.
 pub(crate) fn read(frame: &[u8]) -> Result<Vec<TypeDescription>, GuestError> {
     let refused = |detail: String| GuestError::BadDescription { detail };
+    // Shapes are nested enums, and the decoder does not count enums when it limits the depth. It counts them here, as maps.
+    frames::decode::<IgnoredAny>(frame).map_err(refused)?;
     let DescriptionFrame { types } = frames::decode(frame).map_err(refused)?;
     if types.is_empty() {
         return Err(refused("it has none".to_owned()));

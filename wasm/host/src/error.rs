@@ -55,6 +55,25 @@ pub enum GuestError {
     /// The module was stopped while it was initialized, or while it described its types.
     #[error("the module was stopped before it had described its actor types: {0}")]
     Stopped(Failure),
+    /// The bundle has limits for an actor type that its module lacks.
+    #[error("the bundle has limits for the actor type `{name}`, but its module has only {}", known.join(", "))]
+    UnknownType {
+        /// The name in the bundle.
+        name: String,
+        /// The names of the module's types.
+        known: Vec<String>,
+    },
+    /// A new instance of the module has more memory than its handlers may have.
+    #[error(
+        "the module begins with {needed_kib} KiB of memory, and may have only {limit_kib} KiB: raise `memory` in the \
+         `gritmesh.toml` of its bundle, or the setting `limits.guest_memory` of the nodes"
+    )]
+    TooLittleMemory {
+        /// The memory of a new instance.
+        needed_kib: u64,
+        /// The lowest limit of the module's types.
+        limit_kib: u64,
+    },
     /// One of the types is invalid.
     #[error(transparent)]
     BadType(#[from] DescriptionError),
@@ -65,11 +84,12 @@ impl GuestError {
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Invalid { .. } => "invalid_module",
-            Self::LimitExceeded { .. } => "module_limit_exceeded",
+            Self::LimitExceeded { .. } | Self::TooLittleMemory { .. } => "module_limit_exceeded",
             Self::UnknownImport { .. } => "unknown_import",
             Self::MissingExport { .. } => "missing_export",
             Self::Unusable { .. } => "unusable_module",
             Self::BadDescription { .. } | Self::BadType(_) => "bad_description",
+            Self::UnknownType { .. } => "unknown_type",
             Self::Stopped(failure) => failure.code.as_str(),
         }
     }

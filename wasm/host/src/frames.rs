@@ -178,7 +178,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(frame: &T) -> Vec<u8> {
 /// Decodes a frame. The error is a text for the author of the guest.
 pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, String> {
     /// Deeper frames could exhaust the stack.
-    const DEPTH_MAX: usize = 64;
+    const DEPTH_MAX: usize = 128;
     let mut reader = rmp_serde::Deserializer::new(frame);
     reader.set_max_depth(DEPTH_MAX);
     T::deserialize(&mut reader).map_err(|error| error.to_string())

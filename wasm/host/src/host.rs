@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use gritmesh_actor::{ActorType, TypeDescription};
 
-use crate::check::check;
-use crate::compiler::Compiled;
+use crate::check::{check, check_memory, limit};
+use crate::compiler::Compiler;
 use crate::description;
 use crate::error::GuestError;
 use crate::instances::Instances;
@@ -19,6 +19,7 @@ use crate::waiting_memory::WaitingMemory;
 /// Loads WebAssembly modules and runs their actors.
 pub struct GuestHost {
     settings: GuestSettings,
+    compiler: Compiler,
     threads: ComputeThreads,
     waiting: WaitingMemory,
 }
@@ -29,7 +30,7 @@ impl GuestHost {
     pub fn new(settings: GuestSettings) -> Self {
         let threads = ComputeThreads::new(settings.threads);
         let waiting = WaitingMemory::new(settings.waiting_memory_bytes);
-        Self { settings, threads, waiting }
+        Self { compiler: Compiler::new(settings.clone()), settings, threads, waiting }
     }
 
     /// Checks a module, compiles it or loads it from the cache, and reads which actor types it has.
@@ -46,24 +47,35 @@ impl GuestHost {
     /// Like [`Self::load`], for a module that is part of a bundle.
     ///
     /// # Errors
-    /// As for [`Self::load`].
-    pub fn load_with(&self, module: &[u8], options: GuestOptions) -> Result<GuestModule, GuestError> {
-        let settings = self.settings.with_limits_of(&options);
-        check(module, settings.memory_pages())?;
+    /// As for [`Self::load`], and if the options have limits for a type that the module lacks.
+    pub fn load_with(&self, module: &[u8], mut options: GuestOptions) -> Result<GuestModule, GuestError> {
+        let highest = self.settings.limits();
+        check(module, highest.memory_pages)?;
         let hash = blake3::hash(module);
-        let compiled = Compiled::new(module, &hash, &settings)?;
-        let (points, environment) = (settings.points, Arc::new(options.environment));
-        let frame = Sandbox::new(&compiled, &environment, points)?.describe(points)?;
-        let instances = Instances::new(compiled, environment, points);
+        let compiled = self.compiler.compiled(module, &hash)?;
+        let environment = Arc::new(std::mem::take(&mut options.environment));
+        let mut sandbox = Sandbox::new(&compiled, &environment, highest)?;
+        let (first_pages, first_points) = (sandbox.memory_pages(), sandbox.initialization_points());
+        let described = description::read(&sandbox.describe()?)?;
+        let is_unknown = |name: &&String| described.iter().all(|described| described.name != **name);
+        if let Some(name) = options.type_limits.keys().find(is_unknown) {
+            let known = described.into_iter().map(|described| described.name).collect();
+            return Err(GuestError::UnknownType { name: name.clone(), known });
+        }
+        let instances = Instances::new(compiled, environment, highest);
         let (threads, waiting) = (self.threads.clone(), self.waiting.clone());
-        let module = Arc::new(RunningModule { instances, threads, waiting, points });
+        let module = Arc::new(RunningModule { instances, threads, waiting });
         let actor_type = |description: TypeDescription| -> Result<Arc<dyn ActorType>, GuestError> {
+            let limits = self.settings.limits_of(&options, &description.name);
+            check_memory(first_pages.into(), limits.memory_pages)?;
+            // Each query needs a new instance.
+            limit("points in its initialization", first_points, limits.points)?;
             let paces = description.schema.methods.keys().map(|method| (method.clone(), Arc::default()));
             let (module, version) = (Arc::clone(&module), description.schema.version);
-            let program = TypeProgram { module, version, paces: paces.collect() };
+            let program = TypeProgram { module, version, limits, paces: paces.collect() };
             Ok(description.into_type(Arc::new(program))?)
         };
-        let types = description::read(&frame)?.into_iter().map(actor_type);
+        let types = described.into_iter().map(actor_type);
         Ok(GuestModule { hash: *hash.as_bytes(), types: types.collect::<Result<_, _>>()? })
     }
 }

@@ -9,6 +9,7 @@ use gritmesh_runtime::{Failure, FailureCode};
 
 use crate::compiler::Compiled;
 use crate::sandbox::Sandbox;
+use crate::settings::HandlerLimits;
 
 /// Maximum number of instances of one module. Most of them belong to handlers that wait.
 const INSTANCES_MAX: usize = 1_000;
@@ -21,7 +22,8 @@ const IDLE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) struct Instances {
     compiled: Compiled,
     environment: Arc<ActorEnvironment>,
-    points: u64,
+    /// The limits that the module was compiled with.
+    limits: HandlerLimits,
     idle: Mutex<Vec<CountedSandbox>>,
     /// The number of instances, idle or not.
     count: Arc<AtomicUsize>,
@@ -44,20 +46,29 @@ impl Drop for Counted {
 }
 
 impl Instances {
-    pub(crate) fn new(compiled: Compiled, environment: Arc<ActorEnvironment>, points: u64) -> Self {
-        Self { compiled, environment, points, idle: Mutex::default(), count: Arc::default() }
+    pub(crate) fn new(compiled: Compiled, environment: Arc<ActorEnvironment>, limits: HandlerLimits) -> Self {
+        Self { compiled, environment, limits, idle: Mutex::default(), count: Arc::default() }
     }
 
     /// An instance for a handler. A query gets a new one, so that it cannot leave anything behind in an instance that
-    /// others use. Other handlers may get one that has run actors of the same tenant.
-    pub(crate) fn take(&self, tenant: &str, is_query: bool) -> Result<CountedSandbox, Failure> {
-        if !is_query {
+    /// others use. Other handlers may get one that has run actors of the same tenant, and whose memory is within their limit.
+    pub(crate) fn take(
+        &self,
+        tenant: &str,
+        is_query: bool,
+        limits: HandlerLimits,
+    ) -> Result<CountedSandbox, Failure> {
+        let fits = |idle: &CountedSandbox| {
+            *idle.tenant == *tenant && idle.sandbox.memory_pages() <= limits.memory_pages
+        };
+        let reuse = || {
             let mut idle = self.idle.lock();
-            if let Some(latest) = idle.iter().rposition(|idle| *idle.tenant == *tenant) {
-                return Ok(idle.remove(latest));
-            }
-        }
-        self.create(tenant)
+            idle.iter().rposition(fits).map(|latest| idle.remove(latest))
+        };
+        let reused = if is_query { None } else { reuse() };
+        let mut taken = reused.map_or_else(|| self.create(tenant), Ok)?;
+        taken.sandbox.set_limits(limits);
+        Ok(taken)
     }
 
     /// Returns an instance in which a handler has ended.
@@ -80,7 +91,7 @@ impl Instances {
             let detail = format!("{INSTANCES_MAX} handlers of this module wait or run already");
             return Err(Failure::new(FailureCode::Overloaded, detail));
         }
-        let sandbox = Sandbox::new(&self.compiled, &self.environment, self.points);
+        let sandbox = Sandbox::new(&self.compiled, &self.environment, self.limits);
         let sandbox = sandbox.map_err(|error| Failure::new(FailureCode::Trapped, error.to_string()))?;
         Ok(CountedSandbox { sandbox, tenant: tenant.into(), _counted: counted })
     }

@@ -25,7 +25,8 @@
 //! only one tenant, so a mistake in a module cannot show one tenant what another one has left in its memory.
 //!
 //! A handler runs on the thread of its caller if the latest runs of its method were quick, because a switch
-//! of threads would make such a run noticeably longer. All others run on threads of their own.
+//! of threads would make such a run noticeably longer. All others run on threads of their own. These
+//! threads and those of the compiler have a low priority, so the calls of the node run first.
 //!
 //! **Deliberately absent.** Where modules come from, and which node runs which of them.
 
@@ -40,6 +41,7 @@ mod host;
 mod imports;
 mod instances;
 mod pace;
+mod priority;
 mod program;
 mod sandbox;
 mod settings;
@@ -48,4 +50,4 @@ mod waiting_memory;
 
 pub use error::GuestError;
 pub use host::{GuestHost, GuestModule};
-pub use settings::{GuestOptions, GuestSettings};
+pub use settings::{GuestLimits, GuestOptions, GuestSettings};

@@ -12,6 +12,7 @@ use crate::imports::BYTES_PER_POINT;
 use crate::instances::{CountedSandbox, Instances};
 use crate::pace::Pace;
 use crate::sandbox::{Entry, PartEnd};
+use crate::settings::HandlerLimits;
 use crate::threads::{ComputeThreads, Part};
 use crate::waiting_memory::{HeldMemory, WaitingMemory};
 
@@ -20,6 +21,7 @@ pub(crate) struct TypeProgram {
     pub(crate) module: Arc<RunningModule>,
     /// The version of the type.
     pub(crate) version: u32,
+    pub(crate) limits: HandlerLimits,
     /// The pace of each method.
     pub(crate) paces: BTreeMap<String, Arc<Pace>>,
 }
@@ -29,24 +31,23 @@ pub(crate) struct RunningModule {
     pub(crate) instances: Instances,
     pub(crate) threads: ComputeThreads,
     pub(crate) waiting: WaitingMemory,
-    /// The points that one run of a handler may use.
-    pub(crate) points: u64,
 }
 
 impl GuestProgram for TypeProgram {
     fn start(&self, call: GuestCall, access: GuestAccess) -> BoxFuture<GuestProgress> {
-        let (module, version) = (Arc::clone(&self.module), self.version);
+        let (module, version, limits) = (Arc::clone(&self.module), self.version, self.limits);
         let pace = self.paces.get(call.method).cloned().unwrap_or_default();
         let part = {
             let pace = Arc::clone(&pace);
             move |admitted: Result<(), Failure>| {
                 let tenant = access.address().tenant();
-                let sandbox = match admitted.and_then(|()| module.instances.take(tenant, call.is_query)) {
-                    Ok(sandbox) => sandbox,
-                    Err(failure) => return GuestProgress::Ended(Err(failure), access),
-                };
+                let sandbox =
+                    match admitted.and_then(|()| module.instances.take(tenant, call.is_query, limits)) {
+                        Ok(sandbox) => sandbox,
+                        Err(failure) => return GuestProgress::Ended(Err(failure), access),
+                    };
                 let frame = frames::invocation(&call, &access, version);
-                let (points, is_query) = (module.points, call.is_query);
+                let (points, is_query) = (limits.points, call.is_query);
                 let handler = RunningHandler { sandbox, module, pace, points, is_query, held: None };
                 handler.compute(Entry::Handle, &frame, access)
             }

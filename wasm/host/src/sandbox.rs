@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use gritmesh_actor::{ActorEnvironment, GuestAccess};
 use gritmesh_runtime::{Failure, FailureCode};
-use wasmer::{FunctionEnv, Instance, Memory, Pages, RuntimeError, Store, TypedFunction, Value};
+use wasmer::{FunctionEnv, Instance, Memory, RuntimeError, Store, TypedFunction, Value};
 use wasmer_middlewares::metering::{MeteringPoints, get_remaining_points, set_remaining_points};
 
-use crate::bulk::GROWTH_REFUSED;
+use crate::bulk::{GROWTH_REFUSED, MEMORY_PAGES};
 use crate::compiler::Compiled;
 use crate::error::GuestError;
-use crate::frames::FRAME_BYTES_MAX;
 use crate::imports::{self, ImportData, ImportedExports, Stop};
+use crate::settings::HandlerLimits;
 
 /// The export that holds the remaining points. The metering middleware adds it.
 const REMAINING_POINTS: &str = "wasmer_metering_remaining_points";
@@ -29,8 +29,8 @@ pub(crate) struct Sandbox {
     handle: FrameFunction,
     /// `None` if the guest never waits.
     resume: Option<FrameFunction>,
-    /// The points that one run of a handler may use.
-    points_max: u64,
+    /// The limits of the handler that runs, or that ran last.
+    limits: HandlerLimits,
     /// The points that the creation took.
     creation_points: u64,
 }
@@ -54,11 +54,11 @@ pub(crate) struct PartEnd {
 }
 
 impl Sandbox {
-    /// Creates an instance, and runs its initialization with at most `points`, which the module was compiled with.
+    /// Creates an instance, and runs its initialization within `limits`, which the module was compiled with.
     pub(crate) fn new(
         compiled: &Compiled,
         environment: &Arc<ActorEnvironment>,
-        points: u64,
+        limits: HandlerLimits,
     ) -> Result<Self, GuestError> {
         let mut store = Store::new(compiled.engine.clone());
         let env = FunctionEnv::new(&mut store, ImportData::new(Arc::clone(environment)));
@@ -72,25 +72,35 @@ impl Sandbox {
         let handle = exports.get_typed_function(&store, "gm_handle").map_err(unusable)?;
         let resume = exports.get_typed_function(&store, "gm_resume").ok();
         let initialize = exports.get_typed_function::<(), ()>(&store, "_initialize").ok();
-        let (points_max, creation_points) = (points, 0);
         let mut sandbox =
-            Self { store, env, instance, memory, alloc, handle, resume, points_max, creation_points };
+            Self { store, env, instance, memory, alloc, handle, resume, limits, creation_points: 0 };
         if let Some(initialize) = initialize {
             let initialized = initialize.call(&mut sandbox.store);
             initialized.map_err(|error| GuestError::Stopped(sandbox.failure_of(&error)))?;
         }
-        sandbox.creation_points = points.saturating_sub(sandbox.remaining_points()) + compiled.copying_points;
+        sandbox.creation_points = sandbox.initialization_points() + compiled.copying_points;
         Ok(sandbox)
     }
 
     /// Returns the frame that describes the actor types of the module.
-    pub(crate) fn describe(&mut self, points: u64) -> Result<Vec<u8>, GuestError> {
-        self.set_points(points);
+    pub(crate) fn describe(&mut self) -> Result<Vec<u8>, GuestError> {
+        self.set_points(self.limits.points);
         let exports = &self.instance.exports;
         let describe = exports.get_typed_function::<(), u64>(&self.store, "gm_describe").map_err(unusable)?;
         let described = describe.call(&mut self.store).map_err(|error| self.failure_of(&error));
         let frame = described.and_then(|packed| self.read(packed)).map_err(GuestError::Stopped)?;
         frame.ok_or_else(|| GuestError::BadDescription { detail: "`gm_describe` returns 0".to_owned() })
+    }
+
+    /// Sets the limits of the next handler.
+    pub(crate) fn set_limits(&mut self, limits: HandlerLimits) {
+        if limits.memory_pages != self.limits.memory_pages {
+            let global =
+                self.instance.exports.get_global(MEMORY_PAGES).expect("the compiler adds the export");
+            let set = global.set(&mut self.store, Value::I32(limits.memory_pages.cast_signed()));
+            set.expect("the compiler has added a mutable `i32`");
+        }
+        self.limits = limits;
     }
 
     /// Runs a part of a handler.
@@ -101,6 +111,11 @@ impl Sandbox {
         let points = self.remaining_points();
         let access = self.env.as_mut(&mut self.store).end();
         PartEnd { frame, access, points }
+    }
+
+    /// The points that the initialization took. Call this before anything else runs in the instance.
+    pub(crate) fn initialization_points(&mut self) -> u64 {
+        self.limits.points.saturating_sub(self.remaining_points())
     }
 
     /// The points that the creation took. Returns 0 from the second call on.
@@ -116,6 +131,11 @@ impl Sandbox {
     /// The present size of the memory in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.memory.view(&self.store).data_size()
+    }
+
+    /// The present size of the memory in pages of 64 KiB.
+    pub(crate) fn memory_pages(&self) -> u32 {
+        self.memory.view(&self.store).size().0
     }
 
     /// Whether the memory has ever failed to grow.
@@ -152,8 +172,8 @@ impl Sandbox {
             return Ok(None);
         }
         let (address, len) = (packed >> 32, (packed & u64::from(u32::MAX)) as usize);
-        if len > FRAME_BYTES_MAX {
-            let detail = format!("the guest returned {len} bytes, more than {FRAME_BYTES_MAX}");
+        if len > self.limits.output_bytes {
+            let detail = format!("the guest returned {len} bytes, more than {}", self.limits.output_bytes);
             return Err(Failure::new(FailureCode::TooLarge, detail));
         }
         let mut frame = vec![0; len];
@@ -179,14 +199,14 @@ impl Sandbox {
 
     /// The limit of the memory, and what sets it, as text.
     fn memory_limit(&self) -> String {
-        let pages = self.memory.ty(&self.store).maximum.unwrap_or(Pages::max_value());
+        let pages = self.limits.memory_pages;
         // A page has 64 KiB.
-        let size = match pages.0 % 16 {
-            0 => format!("{} MiB", pages.0 / 16),
-            _ => format!("{} KiB", u64::from(pages.0) * 64),
+        let size = match pages % 16 {
+            0 => format!("{} MiB", pages / 16),
+            _ => format!("{} KiB", u64::from(pages) * 64),
         };
         format!(
-            "{size} of memory, the limit by `limits.memory` in the `gritmesh.toml` of its bundle, or by the setting \
+            "{size} of memory, the limit by `memory` in the `gritmesh.toml` of its bundle, or by the setting \
              `limits.guest_memory` of the nodes"
         )
     }
@@ -198,10 +218,10 @@ impl Sandbox {
         let stop = error.downcast_ref::<Stop>();
         if is_exhausted || stop == Some(&Stop::FuelExhausted) {
             let detail = format!(
-                "the handler needed more than {} points, the limit by `limits.points` in the `gritmesh.toml` of its \
+                "the handler needed more than {} points, the limit by `points` in the `gritmesh.toml` of its \
                  bundle, or by the setting `limits.guest_points` of the nodes: divide its work into several \
                  messages, or raise the limit",
-                self.points_max
+                self.limits.points
             );
             return Failure::new(FailureCode::FuelExhausted, detail);
         }

@@ -1,9 +1,12 @@
 //! The settings of a host of WebAssembly modules.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread::available_parallelism;
 
 use gritmesh_actor::ActorEnvironment;
+
+use crate::frames::FRAME_BYTES_MAX;
 
 /// The settings of a [`GuestHost`](crate::GuestHost).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +24,9 @@ pub struct GuestSettings {
     pub threads: usize,
     /// The folder for compiled modules. `None`: modules are compiled after each start of the node.
     pub cache: Option<PathBuf>,
+    /// The number of compiled modules that stay in memory for their next load. Default 1, because the node that gets a
+    /// new bundle loads it twice.
+    pub modules_kept: usize,
 }
 
 /// What a bundle adds to its module.
@@ -28,10 +34,29 @@ pub struct GuestSettings {
 pub struct GuestOptions {
     /// The variables and assets that the handlers can read.
     pub environment: ActorEnvironment,
-    /// The points that one run of a handler may use, if they are fewer than those in the settings of the host.
+    /// The limits of all actor types of the module.
+    pub limits: GuestLimits,
+    /// The limits of single actor types, by name. Each replaces the one in `limits`.
+    pub type_limits: BTreeMap<String, GuestLimits>,
+}
+
+/// The limits of one run of a handler. A limit that is absent, or higher than that of the host, is that of the host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GuestLimits {
+    /// The points for all parts of the handler.
     pub points: Option<u64>,
-    /// The memory that one run of a handler may use, in bytes, if it is less than that in the settings of the host.
+    /// The size of the instance's memory in bytes.
     pub memory_bytes: Option<u64>,
+    /// The size of the handler's result in bytes: its answer or error, and the new plain fields. The host allows 4 MiB.
+    pub output_bytes: Option<u64>,
+}
+
+/// The limits that apply to one run of a handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HandlerLimits {
+    pub(crate) points: u64,
+    pub(crate) memory_pages: u32,
+    pub(crate) output_bytes: usize,
 }
 
 impl Default for GuestSettings {
@@ -43,6 +68,7 @@ impl Default for GuestSettings {
             waiting_memory_bytes: 2 << 30,
             threads: (cores / 2).max(1),
             cache: None,
+            modules_kept: 1,
         }
     }
 }
@@ -83,18 +109,34 @@ impl GuestSettings {
         self
     }
 
-    /// The settings for a module whose bundle may have lower limits.
-    pub(crate) fn with_limits_of(&self, options: &GuestOptions) -> Self {
-        let lower = |host: u64, bundle: Option<u64>| bundle.map_or(host, |limit| limit.min(host));
-        Self {
-            points: lower(self.points, options.points),
-            memory_bytes: lower(self.memory_bytes, options.memory_bytes),
-            ..self.clone()
-        }
+    /// Changes the number of compiled modules that stay in memory for their next load.
+    #[must_use]
+    pub const fn with_modules_kept(mut self, modules: usize) -> Self {
+        self.modules_kept = modules;
+        self
     }
 
-    /// The memory in pages of WebAssembly, which have 64 KiB.
-    pub(crate) fn memory_pages(&self) -> u32 {
-        u32::try_from(self.memory_bytes >> 16).unwrap_or(u32::MAX).clamp(1, 1 << 16)
+    /// The highest limits that a handler can have.
+    pub(crate) fn limits(&self) -> HandlerLimits {
+        let memory_pages = pages(self.memory_bytes);
+        HandlerLimits { points: self.points, memory_pages, output_bytes: FRAME_BYTES_MAX }
     }
+
+    /// The limits of the handlers of an actor type.
+    pub(crate) fn limits_of(&self, options: &GuestOptions, actor_type: &str) -> HandlerLimits {
+        let of_type = options.type_limits.get(actor_type).copied().unwrap_or_default();
+        let lower = |host: u64, limit: fn(&GuestLimits) -> Option<u64>| {
+            limit(&of_type).or_else(|| limit(&options.limits)).map_or(host, |limit| limit.min(host))
+        };
+        HandlerLimits {
+            points: lower(self.points, |limits| limits.points),
+            memory_pages: pages(lower(self.memory_bytes, |limits| limits.memory_bytes)),
+            output_bytes: lower(FRAME_BYTES_MAX as u64, |limits| limits.output_bytes) as usize,
+        }
+    }
+}
+
+/// A size in pages of WebAssembly, which have 64 KiB.
+fn pages(bytes: u64) -> u32 {
+    u32::try_from(bytes >> 16).unwrap_or(u32::MAX).clamp(1, 1 << 16)
 }

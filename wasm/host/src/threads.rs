@@ -10,6 +10,8 @@ use gritmesh_actor::GuestProgress;
 use gritmesh_runtime::sync::Mutex;
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode, panic_message};
 
+use crate::priority::lower_priority;
+
 /// Maximum number of parts of handlers that wait for a thread. Each takes up to some 20 ms, so more would wait for longer
 /// than their callers do.
 const WAITING_MAX: usize = 1_000;
@@ -65,6 +67,7 @@ impl ComputeThreads {
 }
 
 fn compute(work: &Mutex<Receiver<Work>>) {
+    lower_priority();
     loop {
         // The lock is held while this thread waits. The others wait for the lock instead.
         let next = work.lock().recv();

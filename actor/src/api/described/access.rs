@@ -14,6 +14,7 @@ use crate::api::context::Context;
 use crate::api::described::operations::Operations;
 use crate::api::described::request::EndedOperation;
 use crate::api::described::state::{DescribedState, OpenCollection};
+use crate::api::described::uploads::Uploads;
 use crate::call::caller::Caller;
 use crate::call::chain::Chain;
 use crate::durable::contents::Contents;
@@ -35,6 +36,7 @@ pub struct GuestAccess {
     pub(super) declared: Arc<[CollectionInfo]>,
     pub(super) state: DescribedState,
     pub(super) operations: Operations,
+    pub(super) uploads: Uploads,
     /// The number of messages that the handler has sent without a step.
     pub(super) sent: usize,
 }

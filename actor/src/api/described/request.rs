@@ -50,6 +50,9 @@ pub enum GuestOperation {
         /// The whole content of the new object.
         content: Vec<u8>,
     },
+    /// Stores a part of a large object. The answer to the last part is an [`Attachment`](crate::Attachment) as
+    /// MessagePack, and that to the others is empty.
+    WritePart(ObjectPart),
     /// Adds a stored large object to those of the actor. The answer is an [`Attachment`](crate::Attachment) as MessagePack.
     AttachObject {
         /// The name under which the actor will have the object.
@@ -57,6 +60,21 @@ pub enum GuestOperation {
         /// The id of the stored object, which follows from its content.
         id: String,
     },
+}
+
+/// A part of a large object that a handler writes. The next part may follow when this one is written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectPart {
+    /// A number that the handler chooses. It is the same for all parts of the object.
+    pub upload: u32,
+    /// The name under which the actor will have the object. Only that of the first part counts.
+    pub name: String,
+    /// The next bytes of the object.
+    pub content: Vec<u8>,
+    /// Whether the object begins with this part.
+    pub is_first: bool,
+    /// Whether the object ends with this part.
+    pub is_last: bool,
 }
 
 /// An operation that has ended.

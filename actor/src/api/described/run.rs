@@ -18,6 +18,7 @@ use crate::api::described::operations::Operations;
 use crate::api::described::program::{GuestCall, GuestProgress, GuestRefusal, GuestReply};
 use crate::api::described::request::EndedOperation;
 use crate::api::described::state::DescribedState;
+use crate::api::described::uploads::Uploads;
 use crate::call::chain::Chain;
 use crate::call::codec;
 use crate::call::method_info::MethodInfo;
@@ -110,6 +111,7 @@ impl HandlerRun {
             declared: Arc::clone(&of.collections),
             state,
             operations: Operations::default(),
+            uploads: Uploads::default(),
             sent: 0,
         };
         let mut progress = of.program.start(call, access).await;

@@ -2,7 +2,7 @@
 //! design.
 //!
 //! [`follow`] learns decisions and loads bundles, and [`rounds`] completes activations and prunes builds. [`report`]
-//! asks other nodes, and [`survey`] finds the work that needs a build. [`direct_call`] calls a given build. [`awaited`]
+//! asks other nodes, and [`survey`] and [`stored_work`] find the work that needs a build. [`direct_call`] calls a given build. [`awaited`]
 //! tells what a new process still lacks.
 
 pub(super) mod awaited;
@@ -12,6 +12,7 @@ mod direct_call;
 mod follow;
 mod report;
 mod rounds;
+mod stored_work;
 mod survey;
 
 use std::fmt;
@@ -48,7 +49,7 @@ impl Deployments {
         bundles::store(&self.node, &bundle).await
     }
 
-    /// Requests a change, and waits until the nodes that answer know it. An activation also waits until most
+    /// Requests a change, and waits until the nodes that answer know it. An activation also waits until the
     /// nodes have loaded the build, but at most for a minute. After that, the cluster continues by itself,
     /// and the answer has the state `Fetching` or `Verifying`. If the nodes cannot load the build, it has the
     /// state `Failed`.

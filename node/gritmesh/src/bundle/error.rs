@@ -34,7 +34,7 @@ pub(crate) enum BundleError {
         "`{key}` in `gritmesh.toml` is {wanted}, and the node allows only {allowed}: lower it, or raise the setting \
          `{setting}` of all nodes"
     )]
-    Limit { key: &'static str, wanted: String, setting: &'static str, allowed: String },
+    Limit { key: String, wanted: String, setting: &'static str, allowed: String },
     #[error("the bundle has no file `{path}`, which `gritmesh.toml` names; was it built?")]
     Missing { path: String },
     #[error("`{path}` is not a WebAssembly module")]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gritmesh_wasm_host::GuestLimits;
 use serde::Deserialize;
 use serde::de::{self, Deserializer};
 
@@ -21,6 +22,9 @@ pub(super) struct Manifest {
     pub(super) version: Option<String>,
     /// The path of the module. By default, the only `.wasm` file beside the manifest.
     pub(super) module: Option<String>,
+    /// Whether the bundle may replace actor types of the nodes themselves, or of another bundle.
+    #[serde(default)]
+    pub(super) take_over: bool,
     /// Files and folders that belong to the bundle.
     #[serde(default)]
     pub(super) assets: Vec<String>,
@@ -32,6 +36,17 @@ pub(super) struct Manifest {
     pub(super) secrets: Vec<String>,
     #[serde(default)]
     pub(super) limits: BundleLimits,
+    /// The settings of single actor types, by name.
+    #[serde(default)]
+    pub(super) types: BTreeMap<String, TypeManifest>,
+}
+
+/// The settings of one actor type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct TypeManifest {
+    /// Each of these limits replaces that of the bundle.
+    pub(super) limits: BundleLimits,
 }
 
 /// The limits of one run of a handler. Those of the node apply, too.
@@ -42,10 +57,22 @@ pub(super) struct BundleLimits {
     pub(super) points: Option<u64>,
     #[serde(deserialize_with = "size")]
     pub(super) memory: Option<Size>,
+    /// The answer or the error, together with the new plain fields.
+    #[serde(deserialize_with = "size")]
+    pub(super) output: Option<Size>,
+}
+
+impl BundleLimits {
+    pub(super) fn of_guest(&self) -> GuestLimits {
+        let [memory_bytes, output_bytes] = [self.memory, self.output].map(|size| size.map(|size| size.0));
+        GuestLimits { points: self.points, memory_bytes, output_bytes }
+    }
 }
 
 fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Size>, D::Error> {
-    String::deserialize(deserializer)?.parse().map(Some).map_err(de::Error::custom)
+    let text = String::deserialize(deserializer);
+    let text = text.map_err(|_| de::Error::custom("a size is a text with a unit, such as \"16MiB\""))?;
+    text.parse().map(Some).map_err(de::Error::custom)
 }
 
 /// Describes an error of the parser on one line. Its own text has several, with a copy of the wrong one.
@@ -69,25 +96,36 @@ impl Manifest {
             *asset = checked(asset)?;
         }
         manifest.check_variables()?;
-        let BundleLimits { points, memory } = manifest.limits;
-        check_bundle_limits(points, memory).map_err(|error| BundleError::Manifest(error.to_string()))?;
+        for (prefix, limits) in manifest.all_limits() {
+            let checked = check_bundle_limits(limits.points, limits.memory, limits.output);
+            checked
+                .map_err(|error| BundleError::Manifest(error.to_string().replacen("limits.", &prefix, 1)))?;
+        }
         Ok(manifest)
     }
 
     /// Checks that a node allows the limits. It would silently apply its own, lower ones.
     pub(super) fn check_limits(&self, node: &Limits) -> Result<(), BundleError> {
-        let BundleLimits { points, memory } = self.limits;
-        if let Some(wanted) = points.filter(|points| *points > node.guest_points) {
-            let (wanted, allowed) = (wanted.to_string(), node.guest_points.to_string());
-            let (key, setting) = ("limits.points", "limits.guest_points");
-            return Err(BundleError::Limit { key, wanted, setting, allowed });
-        }
-        if let Some(wanted) = memory.filter(|memory| *memory > node.guest_memory) {
-            let (wanted, allowed) = (wanted.to_string(), node.guest_memory.to_string());
-            let (key, setting) = ("limits.memory", "limits.guest_memory");
-            return Err(BundleError::Limit { key, wanted, setting, allowed });
+        for (prefix, limits) in self.all_limits() {
+            if let Some(wanted) = limits.points.filter(|points| *points > node.guest_points) {
+                let (wanted, allowed) = (wanted.to_string(), node.guest_points.to_string());
+                let (key, setting) = (format!("{prefix}points"), "limits.guest_points");
+                return Err(BundleError::Limit { key, wanted, setting, allowed });
+            }
+            if let Some(wanted) = limits.memory.filter(|memory| *memory > node.guest_memory) {
+                let (wanted, allowed) = (wanted.to_string(), node.guest_memory.to_string());
+                let (key, setting) = (format!("{prefix}memory"), "limits.guest_memory");
+                return Err(BundleError::Limit { key, wanted, setting, allowed });
+            }
         }
         Ok(())
+    }
+
+    /// The limits of the bundle and those of each type, with the prefix of their keys.
+    fn all_limits(&self) -> impl Iterator<Item = (String, &BundleLimits)> {
+        let of_types =
+            self.types.iter().map(|(name, of_type)| (format!("types.{name}.limits."), &of_type.limits));
+        [("limits.".to_owned(), &self.limits)].into_iter().chain(of_types)
     }
 
     /// Checks the names of the variables. That of a secret is also the name of a file, so it must not be a path.

@@ -9,6 +9,8 @@ use proptest::test_runner::{Config, TestRunner};
 use tar::{Builder, EntryType, Header};
 use tempfile::TempDir;
 
+use gritmesh_wasm_host::GuestLimits;
+
 use super::*;
 use crate::config::Size;
 
@@ -105,19 +107,22 @@ fn a_bundle_without_its_module_is_refused() {
 #[test]
 fn a_bundle_brings_variables_assets_and_limits() {
     let manifest = b"assets = [\"prices\"]\nsecrets = [\"KEY\"]\n[env]\nCURRENCY = \"EUR\"\n\
-                     [limits]\npoints = 200000\nmemory = \"2MiB\"\n";
+                     [limits]\npoints = 200000\nmemory = \"2MiB\"\n[types.cart.limits]\npoints = 300000\noutput = \"1KiB\"\n";
     let files: &[(&str, &[u8])] =
         &[("gritmesh.toml", manifest), ("a.wasm", MODULE), ("prices/euro.json", b"{}")];
     let bundle = Bundle::from_bytes(&archive(files)).unwrap();
     let environment = ActorEnvironment::new().with_variable("CURRENCY", "EUR");
     let environment = environment.with_asset("prices/euro.json", *b"{}");
-    let options = GuestOptions { environment, points: Some(200_000), memory_bytes: Some(2 << 20) };
+    let limits = GuestLimits { points: Some(200_000), memory_bytes: Some(2 << 20), output_bytes: None };
+    let of_cart = GuestLimits { points: Some(300_000), memory_bytes: None, output_bytes: Some(1024) };
+    let options = GuestOptions { environment, limits, type_limits: [("cart".to_owned(), of_cart)].into() };
     assert_eq!((bundle.options(), bundle.secrets()), (options, &["KEY".to_owned()][..]));
     let allows = |guest_points, guest_memory| {
         let node = Limits { guest_points, guest_memory: Size(guest_memory), ..Limits::default() };
         bundle.check_limits(&node).map_err(|error| error.to_string())
     };
-    assert_eq!(allows(200_000, 2 << 20), Ok(()));
+    assert_eq!(allows(300_000, 2 << 20), Ok(()));
+    assert!(allows(299_999, 2 << 20).unwrap_err().starts_with("`types.cart.limits.points` in"));
     assert!(allows(199_999, 2 << 20).unwrap_err().contains("`limits.guest_points`"));
     assert!(allows(200_000, 1 << 20).unwrap_err().contains("is 2MiB, and the node allows only 1MiB"));
     for (text, reason) in [
@@ -126,6 +131,7 @@ fn a_bundle_brings_variables_assets_and_limits() {
         ("env = { \"\" = \"a\" }", "is not the name of a variable"),
         ("env = { A = \"a\" }\nsecrets = [\"A\"]", "both in `env` and in `secrets`"),
         ("limits.points = 5", "`limits.points` is 5: 100000 to "),
+        ("types.cart.limits.output = \"5MiB\"", "`types.cart.limits.output` is 5MiB: 1KiB to 4MiB"),
         ("limits.memory = \"much\"", "is not a size"),
     ] {
         let refused = refusal(&[("gritmesh.toml", text.as_bytes()), ("a.wasm", MODULE)]).to_string();

@@ -182,7 +182,8 @@ fn show(value: &Value, builds: &[DescribedBuild], output: &Output) {
         return output.json(value);
     }
     let row = |build: &DescribedBuild| {
-        let share = format!("{} %", build.ramp_percent);
+        let runs = matches!(build.state, BuildState::Ramping | BuildState::Current);
+        let share = format!("{} %", if runs { build.ramp_percent } else { 0 });
         let (types, since) = (build.types.join(","), time(build.activated_unix_ms));
         [build.build_id.clone(), build.state.as_str().to_owned(), share, cell(&Value::from(types)), since]
     };

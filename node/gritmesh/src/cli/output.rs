@@ -241,7 +241,7 @@ fn hint_of(code: &str) -> Option<&'static str> {
         "no_quorum" => "the call did not run; a majority of the actor's replicas cannot be reached",
         "disk_full" => "the call did not run; the leader's disk is full",
         "newer_state" => {
-            "the call did not run; start a node with the newer build of your application: the actor moves there"
+            "the call did not run; start a node with the newer build of your application, or deploy that build again"
         }
         "broken_history" => {
             "other replicas may have the missing data; see the log of the node that leads the actor"

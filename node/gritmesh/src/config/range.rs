@@ -41,6 +41,9 @@ const GUEST_POINTS_MAX: u64 = 1_000_000_000_000;
 /// A compiled module needs about a megabyte of memory to start. WebAssembly can address 4 GiB.
 const GUEST_MEMORY_MIN: Size = Size(1 << 20);
 const GUEST_MEMORY_MAX: Size = Size(4 << 30);
+/// The result of a guest is one frame, which has at most 4 MiB. Even an error needs some room in it.
+const GUEST_OUTPUT_MIN: Size = Size(1 << 10);
+const GUEST_OUTPUT_MAX: Size = Size(4 << 20);
 /// An operator needs some time to notice a dead letter.
 const LETTERS_KEPT_MIN: Duration = HOUR;
 
@@ -129,7 +132,14 @@ impl Settings {
 }
 
 /// Checks the limits that a bundle sets for its own handlers.
-pub(crate) fn check_bundle_limits(points: Option<u64>, memory: Option<Size>) -> Result<(), RangeError> {
+pub(crate) fn check_bundle_limits(
+    points: Option<u64>,
+    memory: Option<Size>,
+    output: Option<Size>,
+) -> Result<(), RangeError> {
+    if let Some(size) = output {
+        within("limits.output", size, GUEST_OUTPUT_MIN, GUEST_OUTPUT_MAX)?;
+    }
     if let Some(points) = points {
         within("limits.points", points, GUEST_POINTS_MIN, GUEST_POINTS_MAX)?;
     }

@@ -84,7 +84,7 @@ impl From<Build> for BuildStatus {
 
 /// Activates a bundle: every node hosts its actor types, and new invocations run on it
 ///
-/// The answer arrives when most nodes have loaded the bundle. After a minute, it is 202, and the cluster
+/// The answer arrives when the nodes have loaded the bundle. After a minute, it is 202, and the cluster
 /// continues by itself. The same content under the same name and version is the same build, however often it
 /// is activated.
 #[utoipa::path(
@@ -114,6 +114,7 @@ pub(super) async fn activate(
     let name = name.or_else(|| bundle.name().map(str::to_owned));
     let name = name.ok_or_else(|| bad_request("`name` is missing, and the bundle has no name, either"))?;
     let version = version.or_else(|| bundle.version().map(str::to_owned));
+    let take_over = take_over || bundle.takes_over();
     let object = state.core.deployments().store(bundle.to_archive()).await?;
     drop((bundle, permit));
     let version = version.unwrap_or_else(|| object.chars().take(VERSION_DIGITS).collect());

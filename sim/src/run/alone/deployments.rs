@@ -113,6 +113,7 @@ impl Model {
             | DeploymentEvent::Unloadable { .. }
             | DeploymentEvent::Surveyed { .. } => Some("such an event moves no actor"),
             _ if from == Some(subject) => Some("only a rollback takes actors from the build that it names"),
+            _ if to != Some(subject) => Some("only a rollback gives actors to a build that it does not name"),
             DeploymentEvent::Requested(..) => None,
             DeploymentEvent::Loaded { .. } => {
                 let is_overtaken = self.requests.get(from?)?.0 > self.requests.get(subject)?.1;

@@ -55,7 +55,10 @@ const LAYERS: &[Layer] = &[
     ),
     layer("gritmesh-sim-ambient", &[]),
     layer("gritmesh-sim-macros", &[]),
-    layer("gritmesh-sim", &["gritmesh-core", "gritmesh-sim-ambient", "gritmesh-sim-macros"]),
+    layer(
+        "gritmesh-sim",
+        &["gritmesh-core", "gritmesh-wasm-host", "gritmesh-sim-ambient", "gritmesh-sim-macros"],
+    ),
     layer("gritmesh-daemon", &["gritmesh", "gritmesh-sim"]),
     // An application depends on one package, and its tests also on the simulator.
     Layer { package: "gritmesh-examples", depends_on: &["gritmesh"], tests_use: &["gritmesh-sim"] },

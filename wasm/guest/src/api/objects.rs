@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::address::NAME_BYTES_MAX;
 use crate::call::failure::{Failure, FailureCode};
-use crate::frames::{Bytes, ObjectFrame, OperationFrame};
+use crate::frames::{Bytes, ObjectFrame, OperationFrame, PartFrame};
 use crate::node;
 use crate::operation::Operation;
 
-/// The size of the parts in which an [`AttachmentReader`] reads an object.
+/// The size of the parts in which an [`AttachmentReader`] reads an object, and an [`AttachmentWriter`] writes one.
 const PART_BYTES: u64 = 1 << 20;
 
 /// The large objects that belong to an actor, by name. `Context::objects` returns this value.
@@ -78,15 +78,16 @@ impl Attachments {
     }
 
     /// Begins an object, whose content the handler writes part by part. At the end, the object gets its name,
-    /// and replaces an object with the same name. The guest passes the whole content to the node at once, so
-    /// the content has at most about 4 MB.
+    /// and replaces an object with the same name. Its bytes cost points, so a handler with the default
+    /// limit writes only some 15 to 20 MB.
     ///
     /// # Errors
     /// If the handler cannot change the actor's objects.
     #[expect(clippy::unused_async, reason = "a native actor waits here, and both run the same source")]
     pub async fn create(&self, name: &str) -> Result<AttachmentWriter, AttachmentError> {
         self.check_change(name)?;
-        Ok(AttachmentWriter { name: name.to_owned(), content: Vec::new() })
+        let upload = node::random() as u32;
+        Ok(AttachmentWriter { upload, name: name.to_owned(), unsent: Vec::new(), has_begun: false })
     }
 
     /// Adds an object that is already stored, such as one that a client has uploaded. `id` is its whole id.
@@ -184,18 +185,27 @@ async fn attachment(operation: Operation) -> Result<Attachment, AttachmentError>
 /// A large object that a handler writes. If the writer is dropped before its end, nothing changes.
 #[derive(Debug)]
 pub struct AttachmentWriter {
+    /// A random number that tells this object from the others that the handler writes.
+    upload: u32,
     name: String,
-    content: Vec<u8>,
+    /// The bytes of the next part.
+    unsent: Vec<u8>,
+    /// Whether the node has got a part.
+    has_begun: bool,
 }
 
 impl AttachmentWriter {
-    /// Appends bytes.
+    /// Appends bytes. Waits while earlier ones are on their way to the nodes that store them.
     ///
     /// # Errors
-    /// Never. The method has the signature of the one in a native actor.
-    #[expect(clippy::unused_async, reason = "a native actor waits here, and both run the same source")]
-    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), AttachmentError> {
-        self.content.extend_from_slice(bytes);
+    /// If a part of the object cannot be stored, or the tenant has no room for it.
+    pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), AttachmentError> {
+        while let Some((fitting, rest)) = bytes.split_at_checked(PART_BYTES as usize - self.unsent.len()) {
+            self.unsent.extend_from_slice(fitting);
+            self.next_part(false).await?;
+            bytes = rest;
+        }
+        self.unsent.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -203,12 +213,17 @@ impl AttachmentWriter {
     ///
     /// # Errors
     /// If the object cannot be stored, or the tenant has no room for it.
-    pub async fn finish(self) -> Result<Attachment, AttachmentError> {
-        let operation =
-            Operation::new(&OperationFrame::WriteObject { name: &self.name, content: Bytes(&self.content) });
-        // The frame contains the bytes, so the memory is free while the node stores them.
-        drop(self);
-        attachment(operation).await
+    pub async fn finish(mut self) -> Result<Attachment, AttachmentError> {
+        attachment(self.next_part(true)).await
+    }
+
+    /// The operation that writes the unsent bytes. If it fails, the node refuses all later parts.
+    fn next_part(&mut self, last: bool) -> Operation {
+        let first = !std::mem::replace(&mut self.has_begun, true);
+        let (upload, name, content) = (self.upload, &*self.name, Bytes(&self.unsent));
+        let operation = Operation::of_part(&PartFrame { upload, name, content, first, last });
+        self.unsent.clear();
+        operation
     }
 }
 

@@ -140,6 +140,10 @@ pub(super) fn start(frame: &[u8]) -> u64 {
     })
 }
 
+pub(super) fn write_part(frame: &[u8]) -> u64 {
+    start(frame)
+}
+
 pub(super) fn forget(operation: u32) {
     // A handler that still waits is dropped when its thread ends, and the node of the thread may be gone
     // already.

@@ -47,6 +47,11 @@ mod raw {
         pub(super) fn env(name: *const u8, len: usize) -> u64;
         pub(super) fn asset(path: *const u8, len: usize, from: usize) -> u64;
     }
+
+    #[link(wasm_import_module = "gritmesh_1.2")]
+    unsafe extern "C" {
+        pub(super) fn write_part(frame: *const u8, len: usize) -> u64;
+    }
 }
 
 pub(super) use raw::{forget, random, reminders};
@@ -111,4 +116,5 @@ with_one_argument! {
     cancel_reminder(&str);
     object(&[u8]);
     env(&str);
+    write_part(&[u8]);
 }

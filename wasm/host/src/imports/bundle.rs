@@ -1,6 +1,6 @@
 //! The functions that version 1.1 adds: they read the variables and assets of the module's bundle.
 
-use super::{Env, Status, finish, text, with_access};
+use super::passing::{Env, Status, finish, text, with_access};
 use crate::frames::FRAME_BYTES_MAX;
 
 /// The module from which guests import these functions.

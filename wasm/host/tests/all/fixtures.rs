@@ -32,6 +32,10 @@ fn a_greeter_uses_collections_other_actors_and_reminders() {
     assert_eq!(greeter.call("forget_later", &()), Ok(()));
     assert_eq!(greeter.reminders()[0].method, "forget");
     assert_eq!((greeter.call("forget", &()), greeter.call("people", &())), (Ok(()), Ok(0_u64)));
+    assert_eq!(greeter.call("print", &(150,)), Ok(15_000_000_u64), "no frame is as large as this");
+    for (at, page) in [(0, 0), (1 << 20, 10), (14_999_999, 149)] {
+        assert_eq!(greeter.call("letter", &(at,)), Ok(vec![page]));
+    }
 }
 
 #[test]

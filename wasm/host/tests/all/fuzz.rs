@@ -45,7 +45,7 @@ enum Parameter {
 use Parameter::{Frame, Name, Number};
 
 /// The imports: module, name, parameters, and whether there is a result.
-const IMPORTS: [(&str, &str, &[Parameter], bool); 19] = [
+const IMPORTS: [(&str, &str, &[Parameter], bool); 20] = [
     ("1.0", "take", &[Number], false),
     ("1.0", "get", &[Name, Name], true),
     ("1.0", "put", &[Name, Name, Frame(endings)], true),
@@ -65,6 +65,7 @@ const IMPORTS: [(&str, &str, &[Parameter], bool); 19] = [
     ("1.0", "abort", &[Name], false),
     ("1.1", "env", &[Name], true),
     ("1.1", "asset", &[Name, Number], true),
+    ("1.2", "write_part", &[Frame(parts)], true),
 ];
 
 #[test]
@@ -278,6 +279,12 @@ fn operations() -> Vec<Value> {
         json!({ "write_object": { "name": "log", "content": [1, 2, 3] } }),
         json!({ "attach_object": { "name": "log", "id": "00" } }),
     ]
+}
+
+fn parts() -> Vec<Value> {
+    let part =
+        |first, last| json!({ "upload": 1, "name": "log", "content": [1, 2], "first": first, "last": last });
+    vec![part(true, false), part(false, false), part(false, true), part(true, true)]
 }
 
 fn reminders() -> Vec<Value> {

@@ -3,8 +3,10 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// A guest with one actor type, whose handlers all run the same code.
+/// A guest whose handlers all run the same code.
 pub(crate) struct Guest {
+    /// The names of its actor types, which have the same methods and fields.
+    pub(crate) types: &'static [&'static str],
     /// The code of `gm_handle`, which returns an `i64`.
     pub(crate) body: String,
     /// The code of `gm_resume`, if the guest has it.
@@ -45,6 +47,7 @@ pub(crate) fn call_frame(actor_type: &str, id: &str, method: &str) -> Vec<u8> {
 impl Guest {
     pub(crate) fn new(body: &str) -> Self {
         Self {
+            types: &["wtest"],
             body: body.to_owned(),
             resume: None,
             describe: None,
@@ -94,9 +97,8 @@ impl Guest {
 
     pub(crate) fn module(&self) -> Vec<u8> {
         let is_durable = self.state != json!({});
-        let described = json!({ "types": [{
-            "name": "wtest", "durable": is_durable, "state": self.state, "methods": self.methods,
-        }] });
+        let describe = |name| json!({ "name": name, "durable": is_durable, "state": self.state, "methods": self.methods });
+        let described = json!({ "types": self.types.iter().map(describe).collect::<Vec<_>>() });
         let frame = rmp_serde::to_vec_named(&described).unwrap();
         let packed = format!("(i64.const {})", (16_u64 << 32) | frame.len() as u64);
         let describe = self.describe.clone().unwrap_or(packed);

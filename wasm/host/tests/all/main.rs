@@ -9,7 +9,7 @@ mod guest;
 use gritmesh_actor::ActorEnvironment;
 use gritmesh_actor::testing::UntypedTestActor;
 use gritmesh_runtime::{Failure, FailureCode};
-use gritmesh_wasm_host::{GuestError, GuestHost, GuestOptions, GuestSettings};
+use gritmesh_wasm_host::{GuestError, GuestHost, GuestLimits, GuestOptions, GuestSettings};
 use serde_json::json;
 
 use self::guest::Guest;
@@ -191,6 +191,37 @@ fn a_handler_reads_the_variables_and_assets_of_its_bundle() {
     }
 }
 
+fn of_bundle(limits: GuestLimits) -> GuestOptions {
+    GuestOptions { limits, ..GuestOptions::default() }
+}
+
+#[test]
+fn each_type_of_a_module_has_its_own_limits() {
+    // Grows the memory from two pages to five, unless it has them, and answers with eleven bytes.
+    let mut guest = Guest::new(
+        "(if (i32.lt_s (memory.grow (i32.sub (i32.const 5) (memory.size))) (i32.const 0)) (then unreachable)) \
+         (i64.const 0x000008000000000b)",
+    );
+    guest.data(2048, b"\x81\xa6answer\xc4\x01\x07").types = &["plain", "large", "slow", "silent"];
+    let pages = |pages: u64| GuestLimits { memory_bytes: Some(pages << 16), ..GuestLimits::default() };
+    let mut options = of_bundle(pages(4));
+    options.type_limits.extend([
+        ("large".to_owned(), pages(5)),
+        ("slow".to_owned(), GuestLimits { points: Some(1_000), ..pages(5) }),
+        ("silent".to_owned(), GuestLimits { output_bytes: Some(10), ..pages(5) }),
+    ]);
+    let host = GuestHost::new(settings());
+    let types = host.load_with(&guest.module(), options.clone()).unwrap().types();
+    let run = |at: usize| UntypedTestActor::new(types[at].clone(), "1").call::<u64>("run", &());
+    // The first run leaves an idle instance with five pages, which the type `plain` must not get.
+    let ends = [1, 0, 2, 3, 1].map(|at| run(at).map_err(|failure| failure.code));
+    let [memory, fuel, output] =
+        [FailureCode::MemoryExceeded, FailureCode::FuelExhausted, FailureCode::TooLarge].map(Err);
+    assert_eq!(ends, [Ok(7), memory, fuel, output, Ok(7)]);
+    options.type_limits.insert("misspelt".to_owned(), pages(5));
+    assert_eq!(host.load_with(&guest.module(), options).unwrap_err().code(), "unknown_type");
+}
+
 #[test]
 fn a_bundle_lowers_the_limits_of_its_node_and_never_raises_them() {
     let mut guest = Guest::new(
@@ -199,15 +230,15 @@ fn a_bundle_lowers_the_limits_of_its_node_and_never_raises_them() {
          (i64.const 0x000008000000000b)",
     );
     guest.data(2048, b"\x81\xa6answer\xc4\x01\x07");
-    let limited = |points| GuestOptions { points: Some(points), ..GuestOptions::default() };
+    let limited = |points| of_bundle(GuestLimits { points: Some(points), ..GuestLimits::default() });
     assert_eq!(run_with(&limited(1_000_000), settings(), &guest), Ok(7));
     for (bundle, node) in [(10_000, 1_000_000), (1_000_000, 10_000)] {
         let ended = run_with(&limited(bundle), settings().with_points(node), &guest);
         assert_eq!(ended.unwrap_err().code, FailureCode::FuelExhausted);
     }
-    let small = GuestOptions { memory_bytes: Some(1 << 16), ..GuestOptions::default() };
+    let small = of_bundle(GuestLimits { memory_bytes: Some(1 << 16), ..GuestLimits::default() });
     let refused = GuestHost::new(settings()).load_with(&guest.module(), small).unwrap_err();
-    assert!(matches!(refused, GuestError::LimitExceeded { found: 2, limit: 1, .. }), "{refused}");
+    assert_eq!(refused, GuestError::TooLittleMemory { needed_kib: 128, limit_kib: 64 });
 }
 
 #[test]
@@ -215,7 +246,7 @@ fn unsuitable_modules_are_refused_before_they_run() {
     let idle = || Guest::new("(i64.const 0)");
     let foreign = idle().with("(import \"env\" \"now\" (func (result i64)))");
     assert!(matches!(refusal(&foreign), GuestError::UnknownImport { .. }));
-    assert!(matches!(refusal(&idle().pages(2_000)), GuestError::LimitExceeded { .. }));
+    assert!(matches!(refusal(&idle().pages(2_000)), GuestError::TooLittleMemory { .. }));
     let copied_for_each_instance = [
         idle().with(&"(import \"gritmesh_1.0\" \"random\" (func (result i64)))".repeat(101)),
         idle().with_function(&format!("(elem func {})", "0 ".repeat(40_001))),
@@ -237,6 +268,15 @@ fn unsuitable_modules_are_refused_before_they_run() {
     assert!(matches!(refusal(&nameless), GuestError::BadType(_)));
     let garbage = GuestHost::new(settings()).load(b"\0asm and more").unwrap_err();
     assert_eq!(garbage.code(), "invalid_module");
+}
+
+#[test]
+fn a_description_cannot_exhaust_the_stack_of_the_node() {
+    let state = b"\x81\xa5types\x91\x83\xa4name\xa1t\xa7methods\x90\xa5state\x81\xa1f";
+    let frame = [&state[..], &b"\x81\xa8optional".repeat(100_000), b"\xa3any"].concat();
+    let mut guest = Guest::new("(i64.const 0)").pages(20);
+    guest.data(4096, &frame).describe = Some(format!("(i64.const {})", (4096 << 32) | frame.len() as u64));
+    assert!(refusal(&guest).to_string().contains("depth"), "{}", refusal(&guest));
 }
 
 #[test]

@@ -150,6 +150,10 @@ impl GuestAccess {
                 let objects = context.objects();
                 Box::pin(async move { encoded(write(&objects, &name, &content).await) })
             }
+            GuestOperation::WritePart(part) => {
+                let written = self.uploads.write(context.objects(), part)?;
+                Box::pin(async move { written.await.transpose().map_or(Ok(Vec::new()), encoded) })
+            }
             GuestOperation::AttachObject { name, id } => {
                 let objects = context.objects();
                 Box::pin(async move { encoded(objects.attach(&name, &id).await) })

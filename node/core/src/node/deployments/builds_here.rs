@@ -256,7 +256,8 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
             // After the deployment, this node may have started with a newer application that has a type of
             // this name.
             let may_run = |build: &&DeployedBuild| build.take_over || native.get(name).is_none();
-            match current.filter(may_run) {
+            // If no other code has the type, a ramping build runs all of its actors.
+            match current.filter(may_run).or_else(|| ramping.filter(|_| native.get(name).is_none())) {
                 Some(current) => {
                     let of_type = code(current, name);
                     if of_type.is_none() && waits(current) {

@@ -3,6 +3,7 @@
 //! The node that leads the deployment actor's shard does this work. If the node crashes, the next leader
 //! continues, because the table contains all progress.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gritmesh_actor::Actor;
@@ -94,16 +95,28 @@ pub(super) async fn decide(node: &Arc<Node>, event: DeploymentEvent) -> Result<B
 async fn complete(node: &Arc<Node>) {
     let limits = node.options.limits.deployments;
     let until = node.environment.clock.now() + limits.activation;
-    while node.environment.clock.now() < until && !node.lifecycle.is_leaving() {
+    let mut waits_until = BTreeMap::new();
+    loop {
         let table = node.hosting.builds.table();
         let loading: Vec<&DeployedBuild> = table.builds().filter(|build| is_loading(build)).collect();
-        if loading.is_empty() {
+        // A wait for the last nodes continues beyond the end, because the next round would begin it again.
+        let is_over = node.environment.clock.now() >= until && waits_until.is_empty();
+        if loading.is_empty() || is_over || node.lifecycle.is_leaving() {
             return;
         }
         let (mut reports, silent) = ask_all(node).await;
         reports.push(own(node, table.decision()));
-        let events = loading.into_iter().filter_map(|build| progress(build, &reports, silent.len()));
-        for mut event in events.collect::<Vec<_>>() {
+        let mut waited = std::mem::take(&mut waits_until);
+        for build in loading {
+            let Some(mut event) = progress(build, &reports, silent.len()) else { continue };
+            if has_stragglers(build, &event, &reports) {
+                let (now, build_id) = (node.environment.clock.now(), build.build.build_id.clone());
+                let until = waited.remove(&build_id).unwrap_or(now + limits.stragglers);
+                if now < until {
+                    waits_until.insert(build_id, until);
+                    continue;
+                }
+            }
             if let DeploymentEvent::Loaded { loaded, nodes, .. } = &mut event
                 && node.options.sabotage == Sabotage::RunBuildsEarly
             {
@@ -136,6 +149,16 @@ fn progress(build: &DeployedBuild, reports: &[DeploymentReport], silent: usize) 
     let is_progress = loaded > nodes / 2 || (loaded > 0 && *state == BuildState::Fetching);
     let (loaded, nodes) = (loaded as u32, nodes as u32);
     is_progress.then(|| DeploymentEvent::Loaded { build_id: build_id.clone(), loaded, nodes })
+}
+
+/// Whether an event would let a build run that some nodes are still loading.
+fn has_stragglers(build: &DeployedBuild, event: &DeploymentEvent, reports: &[DeploymentReport]) -> bool {
+    let object = &build.build.object;
+    let still_loads = |report: &DeploymentReport| {
+        report.can_load && !report.loaded.contains(object) && !report.failed.contains_key(object)
+    };
+    matches!(event, DeploymentEvent::Loaded { loaded, nodes, .. } if *loaded > nodes / 2)
+        && reports.iter().any(still_loads)
 }
 
 /// Finds out whether replaced builds are still needed, and prunes those that have not been needed for a whole round.

@@ -1,59 +1,80 @@
 //! Finds out which work only a certain build can do.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use gritmesh_actor::ActorType;
-use gritmesh_deployment::DeployedBuild;
+use gritmesh_deployment::{BuildState, DeployedBuild};
 use gritmesh_runtime::{Failure, FailureCode, NodeId};
 
 use super::builds_here::Bundle;
 use super::follow::loaded;
-use super::report::{ask_all, members, own};
+use super::report::{DeploymentReport, ask_all, members, own};
+use super::stored_work::{self, ANSWER_TIME, PAGE, is_only_in};
+use crate::deployments::LoadedBuild;
 use crate::expression::Expression;
 use crate::node::Node;
 use crate::requests::NodeRequestError;
 use crate::status::{StoredQuery, StuckKind, StuckQuery, StuckStatus};
 
-/// Timeout for a node's answer about stuck work or unreadable states.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
-
-/// The size of the pages in which stuck work and actors are read.
-const PAGE: usize = 1000;
-
 /// Why a build is still needed. Empty if it can be pruned.
 pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<String> {
-    let mut reasons = node.hosting.builds.table().why_needed(build);
+    let (table, object) = (node.hosting.builds.table(), &build.build.object);
+    let mut reasons = table.why_needed(build);
+    let runs_same_code = |other: &DeployedBuild| {
+        let runs = matches!(other.build.state, BuildState::Current | BuildState::Ramping);
+        runs && other.build.object == *object && other.build.build_id != build.build.build_id
+    };
+    if table.builds().any(runs_same_code) {
+        return reasons;
+    }
     let (mut reports, silent) = ask_all(node).await;
     reports.push(own(node, u64::MAX));
-    for report in reports {
-        if let Some(actors) = report.actors.get(&build.build.object) {
+    for report in &reports {
+        if let Some(actors) = report.actors.get(object) {
             reasons.push(format!("{actors} actors in the memory of node {} run this build", report.node));
         }
     }
     reasons.extend(silent.into_iter().map(|name| format!("node {name} did not answer")));
-    match stuck_work(node, build).await {
-        Ok(stuck) => reasons.extend(stuck),
-        Err(error) => reasons.push(format!("the waiting work is not known: {error}")),
+    let Some(Bundle::Loaded(loaded)) = node.hosting.builds.bundle(object) else {
+        reasons.extend(why_not_known(node, object, &reports));
+        return reasons;
+    };
+    let mut work = stuck_work(node, &loaded).await;
+    // The search for stored work may read many actors, so it is left out if other work needs the build. A build that has
+    // never run has stored nothing.
+    let has_run = matches!(build.build.state, BuildState::Draining | BuildState::Drained);
+    if has_run && work.as_ref().is_ok_and(Vec::is_empty) {
+        work = stored_work::find(node, &loaded).await;
     }
+    reasons.extend(work.unwrap_or_else(|error| vec![format!("the waiting work is not known: {error}")]));
     reasons
 }
 
+/// Why a node that has not loaded a bundle cannot tell which work needs it. `None` if no node can load the bundle, so
+/// that it can do no work.
+fn why_not_known(node: &Node, object: &str, reports: &[DeploymentReport]) -> Option<String> {
+    let (asked, fetches) = (&node.info.name, node.options.limits.deployments.fetches);
+    if matches!(node.hosting.builds.bundle(object), Some(Bundle::Loading { failures, .. }) if failures < fetches)
+    {
+        return Some(format!(
+            "node {asked} is still loading the build, so it cannot tell which work needs it"
+        ));
+    }
+    let other = &reports.iter().find(|report| report.loaded.contains(object))?.node;
+    Some(format!(
+        "node {asked} cannot load the build, so it cannot tell which work needs it: ask node {other}"
+    ))
+}
+
 /// The waiting work that this build can do, but the code that has replaced the build cannot.
-async fn stuck_work(node: &Node, build: &DeployedBuild) -> Result<Vec<String>, NodeRequestError> {
+async fn stuck_work(node: &Node, old: &LoadedBuild) -> Result<Vec<String>, NodeRequestError> {
     let mut reasons = Vec::new();
-    let Some(Bundle::Loaded(old)) = node.hosting.builds.bundle(&build.build.object) else {
-        return Ok(reasons);
-    };
     let members: Vec<NodeId> = members(&node.view()).map(|(member, _)| *member).collect();
     for of_type in &old.types {
         let name = of_type.info().name.to_string();
         let newer = node.hosting.actor_type(&name);
         let needs_old = |stuck: &&StuckStatus| match &stuck.method {
             _ if stuck.kind == StuckKind::Unreadable => true,
-            Some(method) => {
-                has_method(&**of_type, method) && newer.as_ref().is_none_or(|it| !has_method(&**it, method))
-            }
+            Some(method) => is_only_in(&**of_type, newer.as_deref(), method),
             None => false,
         };
         let query = StuckQuery { actor_type: Some(name.clone()), ..StuckQuery::default() };
@@ -62,23 +83,20 @@ async fn stuck_work(node: &Node, build: &DeployedBuild) -> Result<Vec<String>, N
             let found = page.stuck.iter().filter(needs_old);
             reasons.extend(found.map(|stuck| match &stuck.method {
                 Some(method) => {
-                    format!("`{method}` of {} waits, and newer code lacks this method", stuck.actor)
+                    format!("`{method}` of {} waits, and the current code lacks this method", stuck.actor)
                 }
-                None => format!("newer code cannot read the state of {}", stuck.actor),
+                None => format!("the current code cannot read the state of {}", stuck.actor),
             }));
         }
     }
     Ok(reasons)
 }
 
-fn has_method(of_type: &dyn ActorType, method: &str) -> bool {
-    !of_type.check(method, &[]).is_err_and(|failure| failure.code == FailureCode::UnknownMethod)
-}
-
-/// The number of actors whose state an earlier build cannot read, because a newer build has written it.
+/// The number of actors whose state an earlier build cannot read, because a newer build has written it. Without an
+/// earlier build, the actors return to the code that the newer one has taken them from.
 pub(super) async fn unreadable(
     node: &Arc<Node>,
-    earlier: &DeployedBuild,
+    earlier: Option<&DeployedBuild>,
     newer: &DeployedBuild,
 ) -> Result<u64, Failure> {
     let newer = loaded(node, &newer.build.object).await?;
@@ -86,9 +104,12 @@ pub(super) async fn unreadable(
         // Loading a pruned build takes time.
         return Ok(0);
     }
-    let earlier = loaded(node, &earlier.build.object).await?;
+    let earlier = match earlier {
+        Some(earlier) => loaded(node, &earlier.build.object).await?.types.clone(),
+        None => newer.names().iter().filter_map(|name| node.hosting.actor_type(name)).collect(),
+    };
     let mut actors = 0;
-    for old in &earlier.types {
+    for old in &earlier {
         let name = old.info().name.to_string();
         let Some(newer) = newer.types.iter().find(|newer| newer.info().name == name) else { continue };
         let (old, newer) = (old.schema(), newer.schema());
@@ -105,6 +126,9 @@ pub(super) async fn unreadable(
 
 /// Counts the actors of a type whose state has a newer version.
 async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, NodeRequestError> {
+    // The tables follow the log, so the newest steps are not in them yet.
+    let written_by = node.environment.clock.now() + node.options.tables_pause * 3 / 2;
+    node.environment.spawn.sleep_until(written_by).await;
     let expression = Expression::parse(&format!("state[\"#version\"] > {version}"));
     let expression = expression.expect("the expression is valid");
     let members: Vec<NodeId> = node.view().active().map(|(member, _)| *member).collect();

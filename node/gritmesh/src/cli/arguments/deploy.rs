@@ -83,7 +83,7 @@ pub(in crate::cli) struct PushArguments {
     /// Do nothing unless this build is current
     #[arg(long, value_name = "BUILD")]
     pub(in crate::cli) if_current: Option<String>,
-    /// Replace actor types that are compiled into the nodes
+    /// Replace actor types of the nodes themselves or of another bundle; only a ramp of this can be rolled back
     #[arg(long)]
     pub(in crate::cli) take_over: bool,
     /// Send the bundle again whenever it changes; versions are derived from the content
