@@ -1,11 +1,14 @@
 //! Measures sandboxed actors (*guests*): their calls next to those of native actors, and deployments to three
 //! real nodes.
 
+mod by_http;
 mod calls;
 mod deployer;
 mod hostile;
 mod rollout;
 mod steps;
+
+use std::path::Path;
 
 use anyhow::Result;
 
@@ -13,7 +16,7 @@ use crate::figures::Figures;
 use crate::load;
 
 pub(crate) use calls::child;
-use deployer::{COUNTS_ONCE, COUNTS_TWICE, Deployer};
+use deployer::{COUNTS_ONCE, COUNTS_TWICE, Deployer, NODES};
 
 /// The number of modules that are pushed and rolled back while the nodes are idle.
 const PUSHES: usize = 3;
@@ -34,8 +37,13 @@ pub(crate) const GOALS: [(&str, f64); 9] = [
 /// Figures and their minima.
 pub(crate) const MINIMA: [(&str, f64); 1] = [("guest_steps_to_native", 0.8)];
 
-/// Measures the calls within one process `runs` times, and everything else once.
-pub(crate) fn measure(runs: usize) -> Result<Figures> {
+/// Further minima if workerd is measured.
+pub(crate) const WORKERD_MINIMA: [(&str, f64); 2] =
+    [("guest_http_hello_to_workerd", 1.0), ("guest_http_object_to_workerd", 2.0)];
+
+/// Measures the calls within one process and by HTTP `runs` times, and everything else once. `workerd` is the program of
+/// this peer.
+pub(crate) fn measure(runs: usize, workerd: Option<&Path>) -> Result<Figures> {
     let mut figures = Figures::default();
     for _ in 0..runs {
         load::runtime()?.block_on(calls::run(&mut figures))?;
@@ -43,7 +51,8 @@ pub(crate) fn measure(runs: usize) -> Result<Figures> {
     let above_native = figures.median("guest_call") - figures.median("native_call");
     figures.add("guest_call_above_native", "us", above_native);
     calls::memory(&mut figures)?;
-    let mut deployer = Deployer::start()?;
+    load::runtime()?.block_on(by_http::run(&mut figures, runs, workerd))?;
+    let mut deployer = Deployer::start(NODES)?;
     let done = load::runtime()?.block_on(deploy(&mut figures, &mut deployer));
     if done.is_err() {
         figures.print();

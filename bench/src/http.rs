@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 
 use crate::cluster::{self, Cluster};
 use crate::figures::Figures;
-use crate::load;
+use crate::load::{self, Loaded};
 
 /// The loads: the number of concurrent callers, and the number of calls of each kind that they make together.
 const LOADS: [(usize, usize); 2] = [(1, 5_000), (64, 100_000)];
@@ -21,7 +21,7 @@ const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// The calls: name of the figure, path, and arguments. The first actor is volatile, the second durable.
 const CALLS: [(&str, &str, &str); 2] =
-    [("http_echo", "echo/e{}/echo", "[7]"), ("http_durable", "counter/c{}/add", "[1]")];
+    [("http_echo", "/v1/call/echo/e{}/echo", "[7]"), ("http_durable", "/v1/call/counter/c{}/add", "[1]")];
 
 pub(crate) fn measure(runs: usize) -> Result<Figures> {
     let binary = cluster::stock_binary(None)?;
@@ -34,28 +34,42 @@ pub(crate) fn measure(runs: usize) -> Result<Figures> {
 }
 
 async fn run(figures: &mut Figures, port: u16) -> Result<()> {
-    for (name, path, arguments) in CALLS {
+    for (name, path, body) in CALLS {
         for (callers, calls) in LOADS {
-            let mut connections = BTreeMap::new();
-            for caller in 0..callers {
-                let path = path.replace("{}", &caller.to_string());
-                let mut connection = Connection::open(port, &path, arguments).await?;
-                // The first call activates the actor, and is not measured.
-                connection.call().await?;
-                connections.insert(caller, Arc::new(Mutex::new(connection)));
-            }
-            let connections = Arc::new(connections);
-            let loaded = load::run(callers, calls, move |caller, _| {
-                let connection = Arc::clone(&connections[&caller]);
-                async move { connection.lock().await.call().await }
-            })
-            .await?;
+            let loaded = measure_load(&HttpLoad { port, path, body, connections: callers }, calls).await?;
             figures.add(format!("{name}_{callers}"), "calls/s", loaded.per_second);
             figures.add(format!("{name}_{callers}_p50"), "us", loaded.p50_us);
             figures.add(format!("{name}_{callers}_p99"), "us", loaded.p99_us);
         }
     }
     Ok(())
+}
+
+/// Connections to a server on this machine, each of which repeats one `POST`.
+pub(crate) struct HttpLoad<'a> {
+    pub(crate) port: u16,
+    /// `{}` stands for the number of the connection.
+    pub(crate) path: &'a str,
+    pub(crate) body: &'a str,
+    pub(crate) connections: usize,
+}
+
+/// Makes this many requests through all connections together.
+pub(crate) async fn measure_load(load: &HttpLoad<'_>, requests: usize) -> Result<Loaded> {
+    let mut connections = BTreeMap::new();
+    for number in 0..load.connections {
+        let path = load.path.replace("{}", &number.to_string());
+        let mut connection = Connection::open(load.port, &path, load.body).await?;
+        // The first call activates the actor, and is not measured.
+        connection.call().await?;
+        connections.insert(number, Arc::new(Mutex::new(connection)));
+    }
+    let connections = Arc::new(connections);
+    let call = move |number, _| {
+        let connection = Arc::clone(&connections[&number]);
+        async move { connection.lock().await.call().await }
+    };
+    load::run(load.connections, requests, call).await
 }
 
 /// A connection that sends the same request repeatedly.
@@ -70,8 +84,7 @@ impl Connection {
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
         let length = arguments.len();
-        let head =
-            format!("POST /v1/call/{path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n");
+        let head = format!("POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n");
         let request = format!("{head}content-length: {length}\r\n\r\n{arguments}").into_bytes();
         Ok(Self { stream, request, response: Vec::new() })
     }

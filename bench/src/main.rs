@@ -189,7 +189,11 @@ enum Part {
     /// HTTP calls over persistent connections.
     Http,
     /// Sandboxed actors next to native ones, and deployments to three processes, also under load.
-    Guests,
+    Guests {
+        /// The program `workerd`. Without it, this peer is not measured.
+        #[arg(long, value_name = "PROGRAM")]
+        workerd: Option<PathBuf>,
+    },
     /// Only the peers: etcd, kameo and ractor.
     Peers(Peers),
     /// All measurements, alternating with the peers, written to the page of figures and to the README's
@@ -200,6 +204,9 @@ enum Part {
         /// The program of `bench/blobs`. Without it, iroh-blobs is not measured.
         #[arg(long)]
         blobs: Option<PathBuf>,
+        /// The program `workerd`. Without it, this peer is not measured.
+        #[arg(long)]
+        workerd: Option<PathBuf>,
         /// Begin no further part after this time in minutes. The figures of the parts that are left out are missing.
         #[arg(long)]
         minutes: Option<u64>,
@@ -254,12 +261,19 @@ fn main() -> Result<ExitCode> {
         Part::Remote => print(remote::measure(runs)),
         Part::Cluster { binary } => print(cluster::measure(runs, binary)),
         Part::Http => print(http::measure(runs)),
-        Part::Guests => prove(guests::measure(runs), &guests::GOALS, &guests::MINIMA),
+        Part::Guests { workerd } => {
+            let of_peer = if workerd.is_some() { &guests::WORKERD_MINIMA[..] } else { &[] };
+            prove(
+                guests::measure(runs, workerd.as_deref()),
+                &guests::GOALS,
+                &[&guests::MINIMA, of_peer].concat(),
+            )
+        }
         Part::Simulation => prove(simulation::measure(runs), &simulation::GOALS, &simulation::MINIMA),
         Part::Peers(peers) => print(peers.measure(runs)),
-        Part::Report { peers, blobs, minutes, page, readme } => {
+        Part::Report { peers, blobs, workerd, minutes, page, readme } => {
             let ends = minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
-            let parts = |runs| everything_else(runs, blobs.as_deref(), ends);
+            let parts = |runs| everything_else(runs, [blobs.as_deref(), workerd.as_deref()], ends);
             report::write(runs, &peers, (&page, &readme), parts)
         }
         Part::Check { peers, page } => check::compare(runs.min(check::RUNS_MAX), &peers, &page),
@@ -287,21 +301,25 @@ fn everything(runs: usize) -> Result<Figures> {
     let mut all = durable::measure(runs)?;
     all.extend(local::measure(runs)?);
     all.print();
-    all.extend(everything_else(runs, None, None)?);
+    all.extend(everything_else(runs, [None; 2], None)?);
     Ok(all)
 }
 
 /// Measures all parts except `durable` and `local`, and prints how long each of them takes. `report` measures
-/// those two itself, alternately with other systems. `blobs` is the program that measures iroh-blobs. No part begins
-/// after `ends`.
-fn everything_else(runs: usize, blobs: Option<&Path>, ends: Option<Instant>) -> Result<Figures> {
+/// those two itself, alternately with other systems. `blobs` and `workerd` are the programs of two peers. No part
+/// begins after `ends`.
+fn everything_else(
+    runs: usize,
+    [blobs, workerd]: [Option<&Path>; 2],
+    ends: Option<Instant>,
+) -> Result<Figures> {
     let mut all = Figures::default();
     // The longest parts come last, because a short report leaves them out.
     let parts: [(&str, &dyn Fn() -> Result<Figures>); 16] = [
         ("floors", &|| floors::measure(runs)),
         ("mixed", &|| mixed::measure(runs, MIXED_CALLS)),
         ("transfer", &|| transfer::measure(runs)),
-        ("guests", &|| guests::measure(runs)),
+        ("guests", &|| guests::measure(runs, workerd)),
         ("simulation", &|| simulation::measure(runs)),
         ("http", &|| http::measure(runs)),
         ("remote", &|| remote::measure(runs)),

@@ -2,8 +2,7 @@
 //!
 //! The actor libraries and the client of etcd are a separate workspace (`bench/peers`), so that no other
 //! package depends on them. So is iroh-blobs (`bench/blobs`). The etcd server comes from the Linux distribution's package.
-//!
-//! **Deliberately absent.** workerd: sandboxed actors are compared only with native ones.
+//! workerd is measured together with the [sandboxed actors](crate::guests).
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

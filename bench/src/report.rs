@@ -121,6 +121,14 @@ const LINES: &[Line] = &[
         &[("native actors", &["native_steps_64"])],
     ),
     (
+        "HTTP calls of sandboxed actors on one node, 64 connections: volatile / durable",
+        &["guest_http_hello_64", "guest_http_object_64"],
+        &[(
+            "workerd: hello / Durable Object without a disk",
+            &["peer_workerd_hello_64", "peer_workerd_object_64"],
+        )],
+    ),
+    (
         "a sandboxed module of 300 KB pushed until all of three nodes run it / rolled back",
         &["guest_push", "guest_rollback"],
         &[],

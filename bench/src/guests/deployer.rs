@@ -9,7 +9,8 @@ use anyhow::{Result, ensure};
 
 use crate::cluster::{Cluster, stock_binary};
 
-const NODES: usize = 3;
+/// The number of nodes to which builds are rolled out.
+pub(super) const NODES: usize = 3;
 /// The number of actors among which each node leads some.
 const CANDIDATES: usize = 64;
 const POLL: Duration = Duration::from_millis(2);
@@ -18,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A build of the actor type `wcounter`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CounterBuild {
-    module: &'static [u8],
+    pub(super) module: &'static [u8],
     /// By how much `add(1)` increases the total.
     step: i64,
 }
@@ -28,7 +29,7 @@ pub(super) const COUNTS_ONCE: CounterBuild =
 pub(super) const COUNTS_TWICE: CounterBuild =
     CounterBuild { module: include_bytes!("../../../wasm/fixtures/counter2.wasm"), step: 2 };
 
-/// Three nodes of the stock binary, and the command that deploys modules to them.
+/// Nodes of the stock binary, and the command that deploys modules to them.
 pub(super) struct Deployer {
     pub(super) cluster: Cluster,
     binary: PathBuf,
@@ -39,9 +40,9 @@ pub(super) struct Deployer {
 }
 
 impl Deployer {
-    pub(super) fn start() -> Result<Self> {
+    pub(super) fn start(nodes: usize) -> Result<Self> {
         let binary = stock_binary(None)?;
-        let cluster = Cluster::start(&binary, NODES)?;
+        let cluster = Cluster::start(&binary, nodes)?;
         cluster.settle()?;
         Ok(Self { cluster, binary, modules: tempfile::tempdir()?, builds: 0 })
     }
@@ -60,7 +61,7 @@ impl Deployer {
         self.until_adding(build.step, actors, || self.deploy(&["rollback", "counter"]))
     }
 
-    /// Pushes a module. Returns when most nodes have loaded it.
+    /// Pushes a module. Returns when the nodes have loaded it.
     pub(super) fn push(&self, name: &str, module: &[u8], version: &str) -> Result<()> {
         let path = self.modules.path().join(format!("{name}.wasm"));
         std::fs::write(&path, module)?;
