@@ -1,13 +1,16 @@
 //! Encodes and decodes single values as MessagePack.
 
 use rmp_serde::decode::Error as ReadError;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
 use super::error::CodecError;
 
 /// Maximum nesting depth of a value. Deeper input is refused before it can exhaust the stack.
 pub(super) const DEPTH_MAX: usize = 128;
+
+/// The same limit if variants of enums count as levels, too. Stored states may have more of them than [`DEPTH_MAX`].
+const VARIANT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 
 /// Encodes a value.
 ///
@@ -24,6 +27,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// # Errors
 /// If the bytes are not such a value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    check_variants(bytes).map_err(|error| CodecError::new(describe(&error)))?;
     let mut reader = rmp_serde::Deserializer::new(bytes);
     reader.set_max_depth(DEPTH_MAX);
     let value = T::deserialize(&mut reader).map_err(|error| CodecError::new(describe(&error)))?;
@@ -31,6 +35,20 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
         true => Ok(value),
         false => Err(CodecError::new("bytes are left over after the value")),
     }
+}
+
+/// Refuses enums that are nested too deeply. The decoder does not count them when it limits the depth, so the value of a
+/// recursive enum could exhaust the stack. In a guest, that ends only the handler, and the check would cost points.
+fn check_variants(bytes: &[u8]) -> Result<(), ReadError> {
+    // A variant with a value is a map with one entry, which begins with one of these bytes.
+    let may_be_variants = || bytes.iter().filter(|byte| matches!(byte, 0x81 | 0xde | 0xdf)).count();
+    let harmless = VARIANT_DEPTH_MAX - DEPTH_MAX;
+    if cfg!(target_arch = "wasm32") || bytes.len() <= harmless || may_be_variants() <= harmless {
+        return Ok(());
+    }
+    let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
+    reader.set_max_depth(VARIANT_DEPTH_MAX);
+    IgnoredAny::deserialize(&mut reader).map(drop)
 }
 
 /// Describes an error without MessagePack terms, because callers of the HTTP API send JSON.
@@ -45,5 +63,23 @@ fn describe(error: &ReadError) -> String {
         ReadError::Utf8Error(_) => "a string is not UTF-8".to_owned(),
         ReadError::DepthLimitExceeded => "the value is nested too deeply".to_owned(),
         ReadError::Syntax(said) | ReadError::Uncategorized(said) => said.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, Deserialize)]
+    enum Condition {
+        Not(#[expect(dead_code, reason = "only its depth matters")] Box<Self>),
+        True,
+    }
+
+    #[test]
+    fn a_recursive_enum_cannot_exhaust_the_stack() {
+        let nested = |depth| decode::<Condition>(&[&b"\x81\xa3Not".repeat(depth)[..], b"\xa4True"].concat());
+        assert!(nested(500).is_ok());
+        assert_eq!(nested(500_000).unwrap_err().to_string(), "the value is nested too deeply");
     }
 }

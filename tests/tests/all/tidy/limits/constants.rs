@@ -14,6 +14,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
         names: &[
             ("actor/src/call/chain.rs", "CHAIN_LINKS_MAX"),
             ("actor/codec/src/value.rs", "DEPTH_MAX"),
+            ("actor/codec/src/value.rs", "VARIANT_DEPTH_MAX"),
             ("actor/codec/src/key.rs", "MAP_KEY_BYTES_MAX"),
             ("deployment/src/table/requests.rs", "BUILDS_MAX"),
             ("deployment/src/table/requests.rs", "RETURNS_MAX"),
