@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// Limit of the address space of a program with a bug. Correct programs need a tenth of it.
+/// Limit of the writable memory of a program with a bug. Correct programs need a tenth of it.
 const MEMORY_LIMIT_BYTES: u64 = 8 << 30;
 
 /// The number of the signal `SIGXCPU`.
@@ -32,7 +32,8 @@ pub(crate) fn limited(program: impl AsRef<std::ffi::OsStr>, processor_time: Dura
     // At the first limit the kernel sends `SIGXCPU`, which `run` recognises. At the second limit the kernel
     // kills the program.
     command.arg(format!("--cpu={seconds}:{}", seconds + 5));
-    command.arg(format!("--as={MEMORY_LIMIT_BYTES}")).arg(program);
+    // The address space has no limit, because each instance of a guest reserves some GiB of it.
+    command.arg(format!("--data={MEMORY_LIMIT_BYTES}")).arg(program);
     command
 }
 
