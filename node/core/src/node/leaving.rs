@@ -100,7 +100,9 @@ async fn wait_for_relayed_calls(node: &Node) {
             (received, quiet_since) = (received_now, clock.now());
         }
     }
-    wait_for_calls(node, |sent| sent.call.from.is_some(), RELAYED_LIMIT).await;
+    // A call that has waited in a mailbox here is routed again as if it came from this node.
+    let quiet_at = clock.now();
+    wait_for_calls(node, |sent| sent.call.from.is_some() || sent.since < quiet_at, RELAYED_LIMIT).await;
 }
 
 /// Waits until `matches_call` is false for all pending calls, and no call is searching for another build.
