@@ -15,6 +15,8 @@ use crate::frames;
 const TYPES_MAX: usize = 1_000;
 /// Maximum number of methods of one type, and of its fields.
 const MEMBERS_MAX: usize = 1_000;
+/// Maximum nesting of a description if its shapes count, too. A deeper one could exhaust the stack.
+const SHAPE_DEPTH_MAX: usize = 128;
 
 #[derive(Debug, Deserialize)]
 struct DescriptionFrame {
@@ -107,7 +109,7 @@ struct OnErrorFrame {
 pub(crate) fn read(frame: &[u8]) -> Result<Vec<TypeDescription>, GuestError> {
     let refused = |detail: String| GuestError::BadDescription { detail };
     // Shapes are nested enums, and the decoder does not count enums when it limits the depth. It counts them here, as maps.
-    frames::decode::<IgnoredAny>(frame).map_err(refused)?;
+    frames::decode_within::<IgnoredAny>(frame, SHAPE_DEPTH_MAX).map_err(refused)?;
     let DescriptionFrame { types } = frames::decode(frame).map_err(refused)?;
     if types.is_empty() {
         return Err(refused("it has none".to_owned()));

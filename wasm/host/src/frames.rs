@@ -178,8 +178,13 @@ pub(crate) fn encode<T: Serialize + ?Sized>(frame: &T) -> Vec<u8> {
 /// Decodes a frame. The error is a text for the author of the guest.
 pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<T, String> {
     /// Deeper frames could exhaust the stack.
-    const DEPTH_MAX: usize = 128;
+    const DEPTH_MAX: usize = 64;
+    decode_within(frame, DEPTH_MAX)
+}
+
+/// Like [`decode`], with another limit for the nesting of lists and maps.
+pub(crate) fn decode_within<T: DeserializeOwned>(frame: &[u8], depth: usize) -> Result<T, String> {
     let mut reader = rmp_serde::Deserializer::new(frame);
-    reader.set_max_depth(DEPTH_MAX);
+    reader.set_max_depth(depth);
     T::deserialize(&mut reader).map_err(|error| error.to_string())
 }
