@@ -49,6 +49,11 @@ pub enum BuildState {
 }
 
 impl BuildState {
+    /// Whether a build in this state gets actors: all of them, or the share of its ramp.
+    pub const fn is_running(self) -> bool {
+        matches!(self, Self::Ramping | Self::Current)
+    }
+
     /// The state's name in answers and tables.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -237,8 +237,9 @@ impl BuildTable {
     /// Whether a build of the same bundle runs that was requested later.
     fn is_overtaken(&self, build: &DeployedBuild) -> bool {
         self.builds.iter().any(|other| {
-            let runs = matches!(other.build.state, BuildState::Ramping | BuildState::Current);
-            runs && other.build.name == build.build.name && other.requested > build.requested
+            other.build.state.is_running()
+                && other.build.name == build.build.name
+                && other.requested > build.requested
         })
     }
 

@@ -97,7 +97,7 @@ impl BuildTable {
             if *object != new.build.object {
                 return Err(DeploymentError::OtherContent { build_id: build_id.clone() });
             }
-            if is_loading(*state) || matches!(state, BuildState::Ramping | BuildState::Current) {
+            if is_loading(*state) || state.is_running() {
                 return Ok(at);
             }
         }
@@ -152,7 +152,7 @@ impl BuildTable {
         let at = self.loaded(build)?;
         self.check_share(&self.builds[at].build, percent)?;
         let Build { build_id, name, state, ramp_percent, .. } = &mut self.builds[at].build;
-        let runs = matches!(state, BuildState::Ramping | BuildState::Current);
+        let runs = state.is_running();
         if runs && percent < *ramp_percent {
             let (build_id, name) = (build_id.clone(), name.clone());
             return Err(DeploymentError::LowerShare { build_id, name, percent: *ramp_percent });
@@ -279,8 +279,7 @@ impl BuildTable {
 
     /// The running builds of a bundle that may replace the types of others.
     fn taking_over(&self, name: &str) -> impl Iterator<Item = &DeployedBuild> {
-        let runs = |it: &&DeployedBuild| matches!(it.build.state, BuildState::Current | BuildState::Ramping);
-        self.builds().filter(runs).filter(move |it| it.take_over && it.build.name == name)
+        self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
     }
 
     /// Refuses types that belong to another bundle or to the nodes themselves, unless the build may take them

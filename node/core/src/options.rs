@@ -176,6 +176,11 @@ pub enum Sabotage {
 }
 
 impl NodeOptions {
+    /// The time after which a committed step can be expected in the tables on the disk.
+    pub(crate) fn tables_lag(&self) -> Duration {
+        self.tables_pause * 3 / 2
+    }
+
     /// The options of sharding, with the limits of placement and the deliberate bug that placement can have.
     pub(crate) fn sharding_options(&self) -> sharding::Options {
         let never_contradicts = self.sabotage.never_contradicts();

@@ -230,13 +230,19 @@ fn a_round_hardly_pauses_and_asks_about_each_upload_once() {
     assert!(calls < 48, "{calls} calls about three uploads, which have 24 pieces");
 }
 
-#[test]
-fn a_tenant_stores_no_more_than_its_limit() {
-    let limit_bytes = 2 * OBJECT_BYTES as u64;
+/// The options of nodes whose tenants have a limit, and whose objects expire after a minute.
+fn limited_to(limit_bytes: u64) -> NodeOptions {
     let mut options = NodeOptions { tenant_objects_bytes: Some(limit_bytes), ..NodeOptions::default() };
     let limits = &mut options.limits.objects;
     (limits.kept, limits.upload_time) = (Duration::from_secs(60), Duration::from_secs(30));
-    limits.round_every = Duration::from_secs(10);
+    options
+}
+
+#[test]
+fn a_tenant_stores_no_more_than_its_limit() {
+    let limit_bytes = 2 * OBJECT_BYTES as u64;
+    let mut options = limited_to(limit_bytes);
+    options.limits.objects.round_every = Duration::from_secs(10);
     let mut cluster = Cluster::start(16, 3, options);
     cluster.store(0, 1);
     cluster.store(1, 2);
@@ -252,11 +258,7 @@ fn a_tenant_stores_no_more_than_its_limit() {
 
 #[test]
 fn uploads_that_never_end_have_a_limit_and_those_that_end_have_none() {
-    let limit_bytes = 2 * OBJECT_BYTES as u64;
-    let mut options = NodeOptions { tenant_objects_bytes: Some(limit_bytes), ..NodeOptions::default() };
-    let limits = &mut options.limits.objects;
-    (limits.kept, limits.upload_time) = (Duration::from_secs(60), Duration::from_secs(30));
-    let mut cluster = Cluster::start(17, 3, options);
+    let mut cluster = Cluster::start(17, 3, limited_to(2 * OBJECT_BYTES as u64));
     for _ in 0..10 {
         cluster.store(0, 1);
     }

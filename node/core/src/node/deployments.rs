@@ -2,8 +2,8 @@
 //! design.
 //!
 //! [`follow`] learns decisions and loads bundles, and [`rounds`] completes activations and prunes builds. [`report`]
-//! asks other nodes, and [`survey`] and [`stored_work`] find the work that needs a build. [`direct_call`] calls a given build. [`awaited`]
-//! tells what a new process still lacks.
+//! asks other nodes, and [`survey`] and [`stored_work`] find the work that needs a build. [`direct_call`] calls a given
+//! build. [`awaited`] tells what a new process still lacks.
 
 pub(super) mod awaited;
 pub(super) mod builds_here;

@@ -191,7 +191,7 @@ pub(super) async fn cut(
     let (disk, limits) = (Arc::clone(&node.environment.disk), node.options.limits.cut);
     // The plan is made from a snapshot of the disk. So all steps and cuts that are committed by now must reach
     // the disk first. The shard adds the steps that are proposed from now on to the plan.
-    let written_by = node.environment.clock.now() + node.options.tables_pause * 3 / 2;
+    let written_by = node.environment.clock.now() + node.options.tables_lag();
     let written = node.environment.spawn.sleep_until(written_by);
     drop(node);
     written.await;

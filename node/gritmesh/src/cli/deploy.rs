@@ -182,8 +182,7 @@ fn show(value: &Value, builds: &[DescribedBuild], output: &Output) {
         return output.json(value);
     }
     let row = |build: &DescribedBuild| {
-        let runs = matches!(build.state, BuildState::Ramping | BuildState::Current);
-        let share = format!("{} %", if runs { build.ramp_percent } else { 0 });
+        let share = format!("{} %", if build.state.is_running() { build.ramp_percent } else { 0 });
         let (types, since) = (build.types.join(","), time(build.activated_unix_ms));
         [build.build_id.clone(), build.state.as_str().to_owned(), share, cell(&Value::from(types)), since]
     };

@@ -20,8 +20,9 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
     let (table, object) = (node.hosting.builds.table(), &build.build.object);
     let mut reasons = table.why_needed(build);
     let runs_same_code = |other: &DeployedBuild| {
-        let runs = matches!(other.build.state, BuildState::Current | BuildState::Ramping);
-        runs && other.build.object == *object && other.build.build_id != build.build.build_id
+        other.build.state.is_running()
+            && other.build.object == *object
+            && other.build.build_id != build.build.build_id
     };
     if table.builds().any(runs_same_code) {
         return reasons;
@@ -127,7 +128,7 @@ pub(super) async fn unreadable(
 /// Counts the actors of a type whose state has a newer version.
 async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, NodeRequestError> {
     // The tables follow the log, so the newest steps are not in them yet.
-    let written_by = node.environment.clock.now() + node.options.tables_pause * 3 / 2;
+    let written_by = node.environment.clock.now() + node.options.tables_lag();
     node.environment.spawn.sleep_until(written_by).await;
     let expression = Expression::parse(&format!("state[\"#version\"] > {version}"));
     let expression = expression.expect("the expression is valid");
