@@ -19,8 +19,10 @@ const LABELS: u32 = 5;
 pub(super) fn write(path: &Path, samples: &[Sample], missed: &[String]) -> Result<()> {
     let picture = path.with_extension("svg");
     let name = picture.file_name().context("the page has a name")?.to_string_lossy().into_owned();
+    // Once the picture is written, the checkout has uncommitted changes.
+    let origin = Origin::here()?;
     fs::write(&picture, svg(samples))?;
-    Ok(fs::write(path, markdown(&Origin::here()?, samples, missed, &name))?)
+    Ok(fs::write(path, markdown(&origin, samples, missed, &name))?)
 }
 
 fn markdown(origin: &Origin, samples: &[Sample], missed: &[String], plot: &str) -> String {
