@@ -189,7 +189,8 @@ impl BuildTable {
         self.renew(at);
         let build = &mut self.builds[at];
         build.returning = true;
-        if std::mem::take(&mut build.pruned) || build.build.state == BuildState::Failed {
+        let state = build.build.state;
+        if std::mem::take(&mut build.pruned) || state == BuildState::Failed || is_loading(state) {
             // The nodes must load it first.
             (build.expected, build.build.ramp_percent) = (None, 100);
             self.set(at, BuildState::Fetching, String::new());

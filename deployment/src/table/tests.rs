@@ -179,6 +179,20 @@ fn a_build_is_pruned_when_nothing_needs_it_and_a_rollback_loads_it_again() {
 }
 
 #[test]
+fn a_rollback_waits_for_an_earlier_build_that_still_loads() {
+    let mut deployer = Deployer::default();
+    let (one, two) = (deployer.deploy("1"), deployer.deploy("2"));
+    deployer.request(prune(Some(&one))).unwrap();
+    deployer.request(activate("cart", "1")).unwrap();
+    // A later request overtakes this activation, so a rollback does not end it.
+    deployer.deploy("3");
+    assert_eq!(deployer.request(roll_back()).unwrap().build_id, two.build_id);
+    assert_eq!(deployer.request(roll_back()).unwrap().build_id, one.build_id);
+    assert_eq!((deployer.state(&one), deployer.version("ann")), (BuildState::Fetching, Some("2")));
+    assert_eq!((deployer.load(&one), deployer.version("ann")), (BuildState::Current, Some("1")));
+}
+
+#[test]
 fn rollbacks_return_to_several_pruned_builds() {
     let mut deployer = Deployer::default();
     let builds = ["1", "2", "3", "4", "5"].map(|version| deployer.deploy(version));
