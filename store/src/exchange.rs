@@ -25,6 +25,8 @@ mod operation;
 mod piece;
 mod question;
 mod read;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod scenario;
 mod write;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -41,6 +41,9 @@ mod occurrences;
 mod pack;
 mod range;
 mod step;
+#[cfg(any(test, feature = "worlds"))]
+#[doc(hidden)]
+pub mod worlds;
 
 pub use blob::{Blob, BlobBody, BlobView, LEAF_BYTES};
 pub use chain::{CHAIN_STEPS_MAX, ChainError, ChainFault, ChainProof, Walk, verify_chain, walk};

@@ -141,6 +141,18 @@ fn a_write_without_a_majority_fails() {
 }
 
 #[test]
+fn a_full_holder_counts_as_full_while_it_is_asked_again() {
+    let mut scenario = Scenario::new(ExchangeLimits::PRODUCTION);
+    scenario.write(1, &[A, B, C], 2);
+    scenario.answer(A, 1, Answer::Full);
+    scenario.asked();
+    scenario.wait();
+    assert_eq!(scenario.asked(), [(A, 1)]);
+    scenario.answer(B, 1, Answer::Full);
+    assert_eq!(scenario.done(), [(1, Outcome::Failed(ExchangeError::Full))]);
+}
+
+#[test]
 fn a_write_that_fails_at_once_frees_its_place() {
     let mut scenario = Scenario::new(ExchangeLimits { writes: 1, ..ExchangeLimits::PRODUCTION });
     scenario.write(1, &[A], 2);

@@ -24,6 +24,9 @@ enum Holder {
     /// The piece was sent to the holder, which must answer by this time.
     Asked {
         until: Instant,
+        /// Whether the previous answer said that the disk is full. The holder counts as full until it answers
+        /// again, because the pauses of several full holders may never overlap.
+        is_full: bool,
     },
     /// The piece is sent to the holder again at this time.
     Pauses {
@@ -35,7 +38,10 @@ enum Holder {
 
 impl Write {
     pub(super) fn new(question: Question, to: Vec<NodeId>, quorum: usize) -> Self {
-        let holders = to.into_iter().map(|node| (node, Holder::Asked { until: Instant::MAX })).collect();
+        let holders = to
+            .into_iter()
+            .map(|node| (node, Holder::Asked { until: Instant::MAX, is_full: false }))
+            .collect();
         Self { question, quorum, holders, is_answered: false, until: Instant::MAX }
     }
 
@@ -46,7 +52,7 @@ impl Write {
         }
         self.until = context.now + context.limits.write_time;
         for (node, holder) in &mut self.holders {
-            *holder = Holder::Asked { until: context.now + context.limits.answer_time };
+            *holder = Holder::Asked { until: context.now + context.limits.answer_time, is_full: false };
             context.ask(*node, &self.question);
         }
         self.check(context)
@@ -91,7 +97,7 @@ impl Write {
             return Progress::Ended;
         }
         let late = self.holders.iter().filter_map(|(node, holder)| match holder {
-            Holder::Asked { until } if *until <= context.now => Some(*node),
+            Holder::Asked { until, .. } if *until <= context.now => Some(*node),
             _ => None,
         });
         for node in late.collect::<Vec<_>>() {
@@ -100,8 +106,10 @@ impl Write {
             }
         }
         for (node, holder) in &mut self.holders {
-            if matches!(holder, Holder::Pauses { until, .. } if *until <= context.now) {
-                *holder = Holder::Asked { until: context.now + context.limits.answer_time };
+            if let Holder::Pauses { until, is_full } = *holder
+                && until <= context.now
+            {
+                *holder = Holder::Asked { until: context.now + context.limits.answer_time, is_full };
                 context.ask(*node, &self.question);
             }
         }
@@ -110,7 +118,7 @@ impl Write {
 
     pub(super) fn due(&self) -> Instant {
         let of_holder = |holder: &Holder| match holder {
-            Holder::Asked { until } | Holder::Pauses { until, .. } => *until,
+            Holder::Asked { until, .. } | Holder::Pauses { until, .. } => *until,
             Holder::Stored => Instant::MAX,
         };
         self.holders.values().map(of_holder).fold(self.until, Instant::min)
@@ -121,7 +129,9 @@ impl Write {
     fn check(&mut self, context: &mut Context<'_>) -> Progress {
         let count = |matches: fn(&Holder) -> bool| self.holders.values().filter(|it| matches(it)).count();
         let stored = count(|holder| *holder == Holder::Stored);
-        let full = count(|holder| matches!(holder, Holder::Pauses { is_full: true, .. }));
+        let full = count(|holder| {
+            matches!(holder, Holder::Asked { is_full: true, .. } | Holder::Pauses { is_full: true, .. })
+        });
         let all = self.holders.len();
         if !self.is_answered {
             if stored >= self.quorum {
