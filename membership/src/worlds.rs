@@ -1,5 +1,7 @@
 //! Simulated runs of the membership alone, for the simulator. One run takes a tenth of a second.
 
+mod news;
+
 use std::time::Duration;
 
 use foca::State;
@@ -49,6 +51,7 @@ pub fn play(seed: u64) {
     for _ in 0..ROUNDS {
         life.round();
     }
+    life.spreads_news();
     life.loses_one_node_permanently();
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct World {
     cut_links: BTreeSet<(NodeId, NodeId)>,
     /// The node whose network cable is unplugged. Its kernel notices that immediately.
     unplugged: Option<NodeId>,
+    /// The node whose messages are lost although its connections stay open, as with a full queue.
+    pub(crate) muted: Option<NodeId>,
     /// The longest duration of a write to the disk of a node.
     pub(crate) write_max: Duration,
     /// Whether the test allows that nodes found two clusters.
@@ -92,6 +94,7 @@ impl World {
             cut_off: BTreeSet::new(),
             cut_links: BTreeSet::new(),
             unplugged: None,
+            muted: None,
             write_max: millis(1),
             may_split: false,
             starts: 0,
@@ -265,7 +268,9 @@ impl World {
                     let address = self.nodes[&id].addresses[&to].clone();
                     self.deliver(id, to, WorldEvent::Dialled { from: id, address });
                 }
-                self.deliver(id, to, WorldEvent::Received { from: id, body });
+                if self.muted != Some(id) {
+                    self.deliver(id, to, WorldEvent::Received { from: id, body });
+                }
             }
             Effect::Dial { address } => {
                 let target =
@@ -287,7 +292,11 @@ impl World {
             Effect::RemovePeer(peer) => {
                 node.addresses.remove(&peer);
             }
-            Effect::SetHello(hello) => node.hello = Some(hello),
+            Effect::SetHello(hello) => {
+                let is_durable = hello.cluster.is_none() || hello.cluster == node.cluster;
+                assert!(is_durable, "node {} names a cluster that is not on its disk", node.number);
+                node.hello = Some(hello);
+            }
             Effect::Notify(event) => node.log.push((now, event)),
             Effect::PersistCluster { cluster, .. } => {
                 node.effects.push((now, effect));
