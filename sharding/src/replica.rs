@@ -48,6 +48,7 @@ mod removal;
 mod status;
 mod stored;
 mod tombstone;
+mod transfer;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -78,6 +79,7 @@ pub use status::{
     FollowerStatus, InstallError, ProposeError, ReconfigureError, Reconfigured, ReplicaStatus, TransferError,
 };
 pub use tombstone::Tombstone;
+use transfer::TransferDeadline;
 
 use crate::table::REPLICAS_MAX;
 
@@ -90,6 +92,7 @@ pub struct Replica {
     installation: Installation,
     hibernation: Hibernation,
     proposals: Proposals,
+    transfer_deadline: TransferDeadline,
     /// The leadership transfer that made this replica start its last election.
     accepted_transfer: Option<HeartbeatRound>,
     /// A leadership transfer to this replica. It waits until this replica's whole log is durable and applied.
@@ -147,6 +150,7 @@ impl Replica {
             installation: Installation::default(),
             hibernation: Hibernation::new(now),
             proposals: Proposals::default(),
+            transfer_deadline: TransferDeadline::default(),
             accepted_transfer: None,
             pending_transfer: None,
             now,
@@ -182,6 +186,7 @@ impl Replica {
         self.observe_time(now);
         self.next_tick = tick_after(now, self.consensus.setup().options.tick);
         self.consensus.stay_leader_without_quarantined();
+        self.transfer_deadline.handle_tick(self.now, &mut self.consensus);
         let may_campaign = self.lease.may_vote(now, None) && self.is_persisted();
         if !self.consensus.would_campaign() || may_campaign {
             self.consensus.call(|raw| raw.tick());

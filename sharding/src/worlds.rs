@@ -2,4 +2,4 @@
 //! milliseconds.
 
 pub use crate::placement::world::play as play_placement;
-pub use crate::replica::world::play as play_replicas;
+pub use crate::replica::world::life::play as play_replicas;

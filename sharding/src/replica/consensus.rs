@@ -188,7 +188,8 @@ impl Consensus {
             // state only when there is a new entry.
             let has_most =
                 progress.matched > 0 && progress.matched + self.setup.limits.caught_up_entries >= last;
-            has_most && progress.state != ProgressState::Snapshot
+            // A follower that lacks a truncated entry needs a snapshot, even if none was offered yet.
+            has_most && progress.matched >= self.log().base().0 && progress.state != ProgressState::Snapshot
         })
     }
 
@@ -280,7 +281,7 @@ impl Consensus {
 
     /// Builds a message to another replica.
     pub(super) fn message(&self, to: ReplicaId, term: u64, body: Body) -> Message {
-        Message::new(self.setup.shard, self.members.epoch(), self.id, to, term, body)
+        Message::new(self.setup.shard, self.members.epoch_to_send(self.leads()), self.id, to, term, body)
     }
 
     /// Rejects a message that contradicts the log or the election.

@@ -11,6 +11,7 @@ use raft::prelude::{Message as RaftMessage, MessageType};
 
 use super::hibernation::{Hibernation, tick_after};
 use super::message::{Body, HeartbeatRound, Message, MessageError, Outgoing};
+use super::outbox::commit_with_change;
 use super::reconfigure::possible_transferees;
 use super::removal::answer_former_member;
 use super::{Progress, Replica, ReplicaId, Role, SnapshotMeta, TransferError};
@@ -229,7 +230,10 @@ impl Replica {
         if !ready.snapshot().is_empty() {
             self.consensus.restore(self.installation.write(number), progress);
         }
+        let commit = commit_with_change(&self.consensus, &ready);
         self.consensus.write_entries(ready.take_entries(), progress);
+        // The commit index follows the entries, so that it never points behind the end of the log.
+        progress.changes.extend(commit);
         self.outbox.write_hard(self.consensus.setup().shard, &ready, progress);
         let committed = ready.take_committed_entries();
         if ready.must_sync() {
@@ -268,6 +272,7 @@ impl Replica {
         if has(MessageType::MsgTimeoutNow) {
             // From now on the target of the transfer may be elected, so this replica must not hold a lease.
             self.lease.invalidate_rounds();
+            self.transfer_deadline.start(self.now, &self.consensus);
         }
         let consensus = &self.consensus;
         let leads = consensus.leads();
@@ -375,7 +380,7 @@ impl Replica {
     }
 
     /// Transfers leadership to another voter. The lease ends immediately, whether or not the transfer
-    /// succeeds. If the transfer does not succeed within an election timeout, this replica continues to lead.
+    /// succeeds. If the voter needs more than an election timeout to catch up, or to be elected, this replica leads on.
     ///
     /// # Errors
     /// If this replica does not lead, or the replica on the other node cannot lead.

@@ -41,6 +41,12 @@ impl Members {
         self.config.epoch.max(self.reported_epoch)
     }
 
+    /// The epoch for the header of a message. A follower concludes from its leader's epoch that it is a member in this
+    /// epoch, and ignores older reports of its removal. So a leader sends only an epoch that it has applied.
+    pub(super) fn epoch_to_send(&self, leads: bool) -> Epoch {
+        if leads { self.config.epoch } else { self.epoch() }
+    }
+
     /// Handles an epoch that a leader has reported.
     pub(super) fn note_epoch(&mut self, epoch: Epoch) {
         self.reported_epoch = self.reported_epoch.max(epoch);
@@ -111,5 +117,17 @@ impl Members {
 
     pub(super) fn quarantined(&self) -> &BTreeSet<ReplicaId> {
         &self.quarantined
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_does_not_pass_on_an_epoch_that_it_has_not_applied() {
+        let mut members = Members::new(Config { epoch: Epoch(9), ..Config::default() }, 1);
+        members.note_epoch(Epoch(10));
+        assert_eq!([true, false].map(|leads| members.epoch_to_send(leads)), [Epoch(9), Epoch(10)]);
     }
 }

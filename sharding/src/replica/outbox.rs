@@ -12,8 +12,9 @@
 use std::collections::VecDeque;
 
 use gritmesh_runtime::{Change, NodeId, ShardId};
-use raft::prelude::{MessageType, Ready};
+use raft::prelude::{EntryType, HardState, MessageType, Ready};
 
+use super::consensus::Consensus;
 use super::progress::Progress;
 use super::record::{self, Field};
 
@@ -67,16 +68,14 @@ impl Outbox {
     pub(super) fn write_hard(&mut self, shard: ShardId, ready: &Ready, progress: &mut Progress) {
         let Some(hard) = ready.hs() else { return };
         if (hard.term, hard.vote) == self.voted {
-            // Only the commit index has changed. It need not be stored, because after a restart the applied
-            // index replaces it.
+            // Only the commit index has changed. After a restart the applied index replaces it, so only
+            // `commit_with_change` stores it.
             return;
         }
         self.voted = (hard.term, hard.vote);
         progress.voted = true;
         self.hard = ready.number();
-        progress.changes.push(record::put_field(shard, Field::Hard, |writer| {
-            writer.u64(hard.term).u64(hard.vote).u64(hard.commit)
-        }));
+        progress.changes.push(put_hard(shard, hard));
     }
 
     /// Requests a sync of the batch with this number.
@@ -121,4 +120,22 @@ impl Outbox {
             self.parked.push_back((needs, to, bytes));
         }
     }
+}
+
+/// The change that writes the commit index, if the new entries contain a change of the configuration.
+///
+/// A replica that catches up may get several changes at once, and crash before it has applied them. Without the
+/// commit index, it would start an election among voters that are several changes old. Their majority need not
+/// overlap with that of the current voters. With the commit index, it first applies all changes but the last one.
+pub(super) fn commit_with_change(consensus: &Consensus, ready: &Ready) -> Option<Change> {
+    let raft = consensus.raft();
+    // The record of the applied index is enough if all committed entries are applied.
+    let is_ahead = raft.raft_log.committed > consensus.applied().0;
+    let has_change = ready.entries().iter().any(|it| it.get_entry_type() == EntryType::EntryConfChangeV2);
+    (is_ahead && has_change).then(|| put_hard(consensus.setup().shard, &raft.hard_state()))
+}
+
+/// The change that writes the term, the vote and the commit index.
+pub(super) fn put_hard(shard: ShardId, hard: &HardState) -> Change {
+    record::put_field(shard, Field::Hard, |writer| writer.u64(hard.term).u64(hard.vote).u64(hard.commit))
 }

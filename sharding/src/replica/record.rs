@@ -303,7 +303,7 @@ pub(super) fn read(
     };
     let mut hard = records.field(Field::Hard, hard)?.unwrap_or_default();
     let (base, applied) = (records.position(Field::Base)?, records.position(Field::Applied)?);
-    // The commit index is stored only with a new term or vote, so the applied index may be greater.
+    // The commit index is stored only with a new term, vote or configuration, so the applied index may be greater.
     hard.commit = hard.commit.max(applied.0);
     let config = records.field(Field::Config, Config::read)?.unwrap_or_default();
     let entries = records.entries(base, codec)?;

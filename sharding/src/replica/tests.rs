@@ -4,13 +4,16 @@ mod bytes;
 mod exchange;
 mod hibernation;
 mod quarantine;
+mod transfer;
 
 use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
 use super::options::Broken;
-use super::world::{Plan, World, latency_of, play, simulate};
+use super::world::life::{latency_of, play, simulate};
+use super::world::outdated::simulate_outdated_voter;
+use super::world::{Plan, World};
 use super::{ReplicaId, ReplicaLimits, ReplicaOptions, Role};
 
 /// Number of seeds in a test run. The environment variable `REPLICA_SEEDS` overrides it.
@@ -39,6 +42,15 @@ fn no_seed_violates_a_rule() {
         snapshots as u64 > seeds && removed as u64 > seeds / 2,
         "the simulation fetches snapshots and removes replicas often enough"
     );
+}
+
+/// The voter was once elected by removed voters, because a crash had made it forget the commit index.
+#[test]
+fn a_voter_with_an_outdated_configuration_is_not_elected() {
+    for seed in 0..100 {
+        let world = simulate_outdated_voter(seed);
+        assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
+    }
 }
 
 #[test]

@@ -10,26 +10,25 @@
 mod checks;
 mod damage;
 mod faults;
-mod life;
+pub(crate) mod life;
+pub(super) mod outdated;
+mod plan;
 mod process;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, Instant, NodeId, Reads, Rng, Seed, ShardId, Table};
+use gritmesh_runtime::{Change, Epoch, Instant, NodeId, Reads, Rng, Seed, ShardId, Table};
 use gritmesh_testkit::{MemoryDisk, SimulatedWorld, Timeline};
 
 use super::message::HeartbeatRound;
 use super::{
-    QuarantinedReplica, Replica, ReplicaId, ReplicaLimits, ReplicaOptions, ReplicaSetup, SnapshotMeta,
-    Tombstone, WholeCommands,
+    Config, QuarantinedReplica, Replica, ReplicaId, ReplicaSetup, SnapshotMeta, Tombstone, WholeCommands,
 };
 #[cfg(test)]
 pub(super) use damage::flip_bit;
-pub use life::play;
-#[cfg(test)]
-pub(super) use life::{latency_of, simulate};
+pub(super) use plan::Plan;
 
 pub(super) const SHARD: ShardId = ShardId(7);
 const MILLI: u64 = 1_000_000;
@@ -159,53 +158,6 @@ pub(super) enum WorldEvent {
     Chaos,
 }
 
-/// The settings of a run.
-#[derive(Clone, Debug)]
-pub(super) struct Plan {
-    pub(super) options: ReplicaOptions,
-    pub(super) limits: ReplicaLimits,
-    /// Whether the disk reports batches as durable before they are.
-    pub(super) lying_disk: bool,
-    pub(super) chaos: bool,
-    pub(super) proposals: bool,
-    /// Whether there are periods without proposals. Only then does a replica that was cut off or stalled still have
-    /// all entries, so that it can win an election at the worst moment. Such runs also have rarer faults.
-    pub(super) idles: bool,
-    /// Maximum number of commands that are proposed at once.
-    pub(super) burst: u64,
-    /// Maximum difference in speed between clocks, in millionths.
-    pub(super) drift_ppm: i64,
-    pub(super) loss: f64,
-    /// Maximum latency of a link, in addition to that of a local network. Each direction of a link has its
-    /// own random latency.
-    pub(super) latency: Duration,
-    /// Maximum time that a replica takes to fetch a snapshot.
-    pub(super) fetch: Duration,
-    /// The only node whose disk damages records. If it is set, the shard never has a single voter, because
-    /// nothing could replace its records.
-    pub(super) bad_disk: Option<usize>,
-}
-
-impl Default for Plan {
-    fn default() -> Self {
-        let limits = ReplicaLimits { kept_entries: 40, hibernate_after: Duration::MAX, ..Default::default() };
-        Self {
-            options: ReplicaOptions::default(),
-            limits,
-            lying_disk: false,
-            chaos: true,
-            proposals: true,
-            idles: false,
-            burst: 3,
-            drift_ppm: 500,
-            loss: 0.01,
-            latency: Duration::ZERO,
-            fetch: Duration::from_millis(200),
-            bad_disk: None,
-        }
-    }
-}
-
 /// The leaders, votes and commands that the checks have seen since the start of the run.
 #[derive(Debug, Default)]
 pub(super) struct Observations {
@@ -227,6 +179,12 @@ pub(super) struct Observations {
     promises: BTreeMap<ReplicaId, (HeartbeatRound, Instant)>,
     /// Replicas that have reported their quarantine.
     pub(super) quarantined: BTreeSet<ReplicaId>,
+    /// The candidate for which each replica has voted in each term.
+    votes: BTreeMap<(ReplicaId, u64), ReplicaId>,
+    /// The configuration of each epoch.
+    configs: BTreeMap<Epoch, Config>,
+    /// When the leader of each term last told another replica to take over, by its own clock.
+    transfers: BTreeMap<u64, Instant>,
 }
 
 pub(super) struct World {
@@ -346,6 +304,9 @@ impl World {
         let bytes = command.to_be_bytes().to_vec();
         let proposed = self.with_replica_only(at, |replica| replica.propose(bytes));
         self.seen.proposed.extend(proposed.iter().map(|position| (*position, command)));
+        if let Ok((_, term)) = proposed {
+            self.check_accepted(at, term);
+        }
         self.pump(at, Vec::new());
         proposed.is_ok()
     }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::{Epoch, Instant};
+use gritmesh_runtime::{Epoch, Instant, Table};
+use gritmesh_testkit::MemoryDisk;
 use raft::prelude::HardState;
 
 use super::super::member::{Reconfiguration, ReconfigureStep};
@@ -10,7 +11,7 @@ use super::super::message::{Body, LogEntry, Message};
 use super::super::world::{SHARD, node};
 use super::super::{
     COMMAND_BYTES_MAX, Config, Member, MemberRole, MessageError, ProposeError, ReconfigureError, Replica,
-    ReplicaId, ReplicaLimits, ReplicaSetup, Stored, Tombstone,
+    ReplicaId, ReplicaLimits, ReplicaSetup, SnapshotMeta, Stored, Tombstone,
 };
 use super::bytes::{at, setup};
 
@@ -204,6 +205,27 @@ fn a_lease_request_sends_heartbeats_unless_recent_ones_are_unanswered() {
         leader.replica.request_lease(leader.now);
         assert_eq!(leader.pump().len(), heartbeats);
     }
+}
+
+#[test]
+fn a_snapshot_also_deletes_the_entries_after_it() {
+    let mut fixture = Fixture::following(ReplicaLimits::default());
+    let entries = vec![LogEntry { term: 1, is_change: false, bytes: vec![1] }; 5];
+    fixture.receive(1, 1, Body::Append { index: 5, log_term: 1, commit: 5, entries }).unwrap();
+    let disk = MemoryDisk::default();
+    let write = |replica: &mut Replica| {
+        while let Some(progress) = replica.advance(at(1_000)) {
+            disk.apply(&progress.changes);
+            progress.number.into_iter().for_each(|number| replica.handle_persisted(at(1_000), number));
+        }
+        disk.rows_of(Table::Log)
+    };
+    assert_eq!(write(&mut fixture.replica), 5);
+    // The leader of the next term has other entries, and its snapshot ends before the old log does.
+    let config = fixture.replica.consensus.config().clone();
+    fixture.handle(2, 2, Body::Snapshot { index: 7, log_term: 2, config: config.clone() });
+    fixture.replica.install(fixture.now, SnapshotMeta { index: 7, term: 2, config }).unwrap();
+    assert_eq!(write(&mut fixture.replica), 0);
 }
 
 #[test]

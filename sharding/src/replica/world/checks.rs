@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use gritmesh_runtime::NodeId;
-use raft::GetEntriesContext;
-use raft::prelude::EntryType;
 
-use super::{State, World, node, number_of};
+use super::{SHARD, State, World, node, number_of};
+use crate::replica::member::{Reconfiguration, ReconfigureStep};
 use crate::replica::message::{Body, HeartbeatRound, Message};
-use crate::replica::{Config, Member, MemberRole, Replica, ReplicaId, Role};
+use crate::replica::{
+    Committed, Config, Member, MemberRole, Replica, ReplicaId, ReplicaStatus, Role, Stored, WholeCommands,
+};
 
 impl World {
     /// The node that leads, according to itself. If there are several, the one with the greatest term.
@@ -146,25 +147,79 @@ impl World {
         }
     }
 
-    /// Checks that a new voter has nearly all entries that its leader had when it proposed the promotion.
-    /// Otherwise the shard would stall if another voter failed.
-    pub(super) fn check_new_voters(&mut self, at: usize, config: &Config) {
-        let leader = self.nodes[at].replica.as_ref().filter(|replica| replica.consensus.leads());
-        let Some(change) = leader.and_then(last_applied_change) else { return };
-        // The leader may have proposed more entries since it checked the new voter.
-        let enough = change.saturating_sub(self.plan.limits.caught_up_entries + 10 * self.plan.burst + 30);
-        for member in config.members.iter().filter(|member| member.role == MemberRole::Entering) {
-            let replica = self.nodes[number_of(member.node)].replica.as_ref();
-            let has = replica.filter(|it| it.id() == member.replica).map(|it| it.status().last);
-            if let Some(has) = has.filter(|has| *has < enough) {
-                let wrong = format!("{:?} becomes a voter with {has} of {change} entries", member.replica);
-                self.timeline.violations.push(wrong);
-            }
+    /// Checks that a new leader is the only one of its term, and has applied the commands of all earlier terms.
+    /// `applying` are the commands that it gets together with its role.
+    pub(super) fn check_leader(&mut self, at: usize, term: u64, applying: &[Committed]) {
+        let leader = *self.seen.leaders.entry(term).or_insert(at);
+        self.timeline.demand(leader == at, || format!("nodes {leader} and {at} lead in term {term}"));
+        let Some((index, _)) = self.seen.committed.iter().rfind(|(_, (of, _))| *of < term) else { return };
+        let has = self.nodes[at].state.contains_key(index) || applying.iter().any(|it| it.index == *index);
+        self.timeline
+            .demand(has, || format!("node {at} leads in term {term} without committed entry {index}"));
+    }
+
+    /// Checks that a replica applies commands in the order of the log, and each of them once.
+    pub(super) fn check_order(&mut self, at: usize, index: u64) {
+        let last = self.nodes[at].state.keys().next_back().copied().unwrap_or(0);
+        self.timeline.demand(last < index, || format!("node {at} applies entry {index} after entry {last}"));
+    }
+
+    /// Checks that all replicas have the same members in one epoch.
+    pub(super) fn check_config(&mut self, at: usize, config: &Config) {
+        let first = self.seen.configs.entry(config.epoch).or_insert_with(|| config.clone());
+        self.timeline.demand(first == config, || format!("node {at} applies {config:?}, others {first:?}"));
+    }
+
+    /// Checks a leader that has accepted a command. Its successor's election would drop the command, so the successor
+    /// must have had a whole election timeout.
+    pub(super) fn check_accepted(&mut self, at: usize, term: u64) {
+        let Some(waited) = self.seen.transfers.get(&term).map(|told| self.now(at) - *told) else { return };
+        self.timeline.demand(waited >= self.plan.options.election_timeout(), || {
+            format!("node {at} accepts a command {waited:?} after it told another node to take over")
+        });
+    }
+
+    /// Checks the followers that a leader reports as caught up. Placement transfers leadership to them.
+    pub(super) fn check_followers(&mut self, at: usize) {
+        let Some(status) = self.replica(at).map(Replica::status) else { return };
+        for follower in status.followers.iter().filter(|follower| follower.caught_up) {
+            let Some(replica) = self.replica(number_of(follower.node)) else { continue };
+            let raft = replica.consensus.raft();
+            let log = (replica.id(), raft.term, raft.raft_log.last_index());
+            self.check_caught_up(&status, status.last, log);
         }
     }
 
-    /// Checks that a quarantined replica sends no vote and no acknowledgement, and records the term of each
-    /// message.
+    /// Checks a leader that has just proposed a change: the disks of the new voters must have nearly all of its log.
+    /// Otherwise the shard would stall if another voter failed.
+    pub(super) fn check_promotion(&mut self, at: usize) {
+        let Some(leader) = self.replica(at) else { return };
+        let (status, proposed) =
+            (leader.status(), leader.consensus.raft().raft_log.unstable_entries().last());
+        let change = proposed.and_then(|entry| Reconfiguration::decode(&entry.context).ok());
+        let Some(ReconfigureStep::EnterJoint { promote, .. }) = change.map(|it| it.step) else { return };
+        for member in status.config.members.iter().filter(|member| promote.contains(&member.replica)) {
+            let disk = &self.nodes[number_of(member.node)].durable;
+            let Ok(Some(stored)) = Stored::read(disk, SHARD, &WholeCommands) else { continue };
+            let log = (stored.replica, stored.hard.term, stored.base.0 + stored.entries.len() as u64);
+            self.check_caught_up(&status, status.last - 1, log);
+        }
+    }
+
+    /// Checks that a follower's log nearly reaches the index `last`, and that the follower needs no snapshot.
+    fn check_caught_up(&mut self, leader: &ReplicaStatus, last: u64, (id, term, has): (ReplicaId, u64, u64)) {
+        // A later leader may have shortened the follower's log, or replaced the follower.
+        if self.plan.lying_disk || term > leader.term || leader.config.member(id).is_none() {
+            return;
+        }
+        let enough = last.saturating_sub(self.plan.limits.caught_up_entries).max(leader.truncated);
+        self.timeline.demand(has >= enough, || {
+            format!("{id:?} counts as caught up with {has} of {last} entries, but needs {enough}")
+        });
+    }
+
+    /// Checks that a quarantined replica sends no vote and no acknowledgement, and that no replica votes for
+    /// two candidates in one term. Records the term of each message.
     pub(super) fn check_message(&mut self, from: usize, bytes: &[u8]) {
         let message = Message::decode(bytes).expect("replicas send valid messages");
         let speaker = message.header.from;
@@ -186,6 +241,17 @@ impl World {
         if is_binding {
             let term = self.seen.terms.entry(speaker).or_default();
             *term = message.term.max(*term);
+        }
+        let (term, to) = (message.term, message.header.to);
+        match message.body {
+            Body::VoteAnswer { pre: false, reject: false, .. } => {
+                let first = *self.seen.votes.entry((speaker, term)).or_insert(to);
+                self.timeline.demand(first == to, || format!("node {from} votes twice in term {term}"));
+            }
+            Body::TimeoutNow { .. } => {
+                self.seen.transfers.insert(term, self.now(from));
+            }
+            _ => {}
         }
     }
 
@@ -212,12 +278,4 @@ impl World {
             }
         }
     }
-}
-
-/// The index of the last change of the configuration that a replica has applied, if its log still has it.
-fn last_applied_change(replica: &Replica) -> Option<u64> {
-    let (log, applied) = (&replica.consensus.raft().raft_log, replica.status().applied);
-    let entries = log.entries(log.first_index(), None, GetEntriesContext::empty(false)).ok()?;
-    let changes = entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2);
-    changes.map(|entry| entry.index).rfind(|index| *index <= applied)
 }

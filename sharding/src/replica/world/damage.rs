@@ -2,14 +2,21 @@
 
 use gritmesh_runtime::Table;
 use gritmesh_testkit::MemoryDisk;
+use raft::prelude::HardState;
 
+use super::SHARD;
+use crate::replica::outbox::put_hard;
 use crate::replica::record::Field;
+use crate::replica::{Stored, WholeCommands};
 
 /// The bit that flips when a field is damaged.
 const DAMAGED_BIT: usize = 77;
 
-/// Replaces the applied state by an older one, but keeps the current log.
+/// Replaces the applied state by an older one and forgets the commit index, but keeps the current log.
 pub(super) fn restore_state(disk: &MemoryDisk, older: &MemoryDisk) {
+    if let Ok(Some(stored)) = Stored::read(disk, SHARD, &WholeCommands) {
+        disk.apply(&[put_hard(SHARD, &HardState { commit: 0, ..stored.hard })]);
+    }
     let is_state = |(table, key): &(Table, Vec<u8>)| {
         let field = key.last().copied();
         *table == Table::Head

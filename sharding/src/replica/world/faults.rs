@@ -30,7 +30,13 @@ impl World {
             if self.nodes[at].replica.is_none() || self.nodes[at].stalled_until > self.time() {
                 continue;
             }
-            let first = self.with_replica(at, |replica, now| replica.reconfigure(now, &target));
+            self.check_followers(at);
+            let now = self.now(at);
+            let first = self.with_replica_only(at, |replica| replica.reconfigure(now, &target));
+            if first == Ok(Reconfigured::Proposed) {
+                self.check_promotion(at);
+            }
+            self.pump(at, Vec::new());
             if first == Ok(Reconfigured::TransferFirst) {
                 let to = target[0];
                 let _may_fail = self.with_replica(at, |replica, now| replica.transfer(now, to));
@@ -192,7 +198,7 @@ impl World {
     }
 
     /// Crashes and restarts a node. It keeps its whole log, but its applied state is the older one in
-    /// `since`.
+    /// `since`. It does not know which later entries are committed.
     pub(in crate::replica) fn lose_state(&mut self, at: usize, since: &MemoryDisk) {
         self.crash(at);
         damage::restore_state(&self.nodes[at].durable, since);

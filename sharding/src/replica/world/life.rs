@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
+use super::outdated::simulate_outdated_voter;
 use super::{Plan, World};
 use crate::replica::ReplicaLimits;
 
@@ -54,6 +55,9 @@ pub fn play(seed: u64) -> Result<(), String> {
     if world.timeline.violations.is_empty() {
         check_transfer(&mut world);
     }
+    if world.timeline.violations.is_empty() && draw(10, 4) == 1 {
+        world = simulate_outdated_voter(seed);
+    }
     world.timeline.result().map_err(|wrong| format!("{wrong}; {}", world.describe()))
 }
 
@@ -84,7 +88,8 @@ fn simulate_from_bootstrap(seed: u64, plan: Plan) -> World {
     world
 }
 
-fn recover(world: &mut World) {
+/// Ends all faults, and checks that the shard gets a leader and its replicas converge.
+pub(super) fn recover(world: &mut World) {
     world.heal();
     world.rebalances = !world.plan.idles;
     // The limit covers the time without votes after a restart, the longest election timeout, and repeated

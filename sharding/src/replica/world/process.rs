@@ -182,14 +182,13 @@ impl World {
                 return self.destroy(at, changes);
             }
             if let Some(Role::Leader { term }) = progress.role {
-                let leader = *self.seen.leaders.entry(term).or_insert(at);
-                self.timeline.demand(leader == at, || format!("nodes {leader} and {at} lead in term {term}"));
+                self.check_leader(at, term, &progress.committed);
             }
             if progress.voted {
                 self.maybe_crash_while_voting(at);
             }
             if let Some(config) = &progress.config {
-                self.check_new_voters(at, config);
+                self.check_config(at, config);
                 let life = self.nodes[at].life;
                 self.maybe_fail_while_reconfiguring(at, config);
                 if self.nodes[at].life != life {
@@ -200,6 +199,7 @@ impl World {
             progress.changes.extend(progress.applied.take());
             for committed in progress.committed {
                 let command = number_in(&committed.command);
+                self.check_order(at, committed.index);
                 self.nodes[at].state.insert(committed.index, command);
                 progress.changes.push(put_state(committed.index, command));
                 self.check_commit(at, committed.index, committed.term, command, committed.own);

@@ -1,0 +1,33 @@
+//! The time that the target of a leadership transfer has for its election.
+//!
+//! The `raft` library gives up a transfer one election timeout after its start. A target that catches up late is
+//! told to take over just before that. The leader would then accept commands again, and lose them to the target's
+//! election. So the transfer lasts for a whole election timeout after that message.
+//!
+//! A transfer still ends. The log does not grow during it, so the target catches up only once.
+
+use gritmesh_runtime::Instant;
+use raft::prelude::MessageType;
+
+use super::consensus::Consensus;
+
+/// The earliest time at which this leader gives up its transfer.
+#[derive(Debug, Default)]
+pub(super) struct TransferDeadline(Instant);
+
+impl TransferDeadline {
+    /// Records that the leader tells the target to take over.
+    pub(super) fn start(&mut self, now: Instant, consensus: &Consensus) {
+        self.0 = now + consensus.setup().options.election_timeout();
+    }
+
+    /// Keeps the `raft` library from giving up the transfer in its next tick, if the target has time left.
+    pub(super) fn handle_tick(&self, now: Instant, consensus: &mut Consensus) {
+        let is_queued =
+            consensus.raft().msgs.iter().any(|it| it.get_msg_type() == MessageType::MsgTimeoutNow);
+        if consensus.is_transferring() && (is_queued || now < self.0) {
+            let most = (consensus.setup().options.election_ticks as usize).saturating_sub(2);
+            consensus.call(|raw| raw.raft.election_elapsed = raw.raft.election_elapsed.min(most));
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The settings of a simulated run.
+
+use std::time::Duration;
+
+use crate::replica::{ReplicaLimits, ReplicaOptions};
+
+/// The settings of a run.
+#[derive(Clone, Debug)]
+pub(in crate::replica) struct Plan {
+    pub(in crate::replica) options: ReplicaOptions,
+    pub(in crate::replica) limits: ReplicaLimits,
+    /// Whether the disk reports batches as durable before they are.
+    pub(in crate::replica) lying_disk: bool,
+    pub(in crate::replica) chaos: bool,
+    pub(in crate::replica) proposals: bool,
+    /// Whether there are periods without proposals. Only then does a replica that was cut off or stalled still have
+    /// all entries, so that it can win an election at the worst moment. Such runs also have rarer faults.
+    pub(in crate::replica) idles: bool,
+    /// Maximum number of commands that are proposed at once.
+    pub(in crate::replica) burst: u64,
+    /// Maximum difference in speed between clocks, in millionths.
+    pub(in crate::replica) drift_ppm: i64,
+    pub(in crate::replica) loss: f64,
+    /// Maximum latency of a link, in addition to that of a local network. Each direction of a link has its
+    /// own random latency.
+    pub(in crate::replica) latency: Duration,
+    /// Maximum time that a replica takes to fetch a snapshot.
+    pub(in crate::replica) fetch: Duration,
+    /// The only node whose disk damages records. If it is set, the shard never has a single voter, because
+    /// nothing could replace its records.
+    pub(in crate::replica) bad_disk: Option<usize>,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        let limits = ReplicaLimits { kept_entries: 40, hibernate_after: Duration::MAX, ..Default::default() };
+        Self {
+            options: ReplicaOptions::default(),
+            limits,
+            lying_disk: false,
+            chaos: true,
+            proposals: true,
+            idles: false,
+            burst: 3,
+            drift_ppm: 500,
+            loss: 0.01,
+            latency: Duration::ZERO,
+            fetch: Duration::from_millis(200),
+            bad_disk: None,
+        }
+    }
+}
