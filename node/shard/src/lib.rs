@@ -37,6 +37,8 @@ mod cut_planner;
 mod dead_letter;
 mod delivery;
 mod error;
+#[cfg(any(test, feature = "worlds"))]
+mod fixtures;
 mod flat;
 #[cfg(test)]
 mod golden;

@@ -1,112 +1,17 @@
-//! Fixtures of unit tests: a replica on an in-memory disk, and a node that collects the proposals of
-//! histories.
+//! Fixtures of unit tests: a shard with one replica, and ready-made steps and cuts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use gritmesh_actor::{
-    Draft, InvocationSource, KeptHistory, MisfirePolicy, OnCommit, Outgoing, Persistence, ReminderChange,
-    ReminderInfo,
+    Draft, InvocationSource, KeptHistory, MisfirePolicy, Outgoing, Persistence, ReminderChange, ReminderInfo,
 };
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads, Token};
-use gritmesh_testkit::MemoryDisk;
-use parking_lot::Mutex;
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads};
 
+pub(crate) use crate::fixtures::{ALL, Node, Replica, on_commit};
 use crate::{
-    ActorKey, Applied, Command, Commands, CutLimits, CutPlanner, Damage, Histories, Outcome, PausedRow,
-    PlannedCut, Proposal, Proposer, ShardStateMachine, detach_packs, stored_actors,
+    ActorKey, Command, CutLimits, CutPlanner, Histories, Outcome, PausedRow, PlannedCut, Proposer,
+    stored_actors,
 };
-
-/// All tokens.
-pub(crate) const ALL: (Token, Token) = (Token(0), Token(u64::MAX));
-
-/// A replica that writes all applied changes at once.
-#[derive(Debug)]
-pub(crate) struct Replica {
-    pub(crate) tables: Arc<MemoryDisk>,
-    pub(crate) state: ShardStateMachine,
-    /// The commands of each entry that was committed.
-    pub(crate) log: Vec<Vec<Command>>,
-}
-
-impl Replica {
-    pub(crate) fn new() -> Self {
-        Self::on(Arc::default(), 0)
-    }
-
-    /// A replica whose tables contain the state after this entry.
-    pub(crate) fn on(tables: Arc<MemoryDisk>, applied: u64) -> Self {
-        Self {
-            tables,
-            state: ShardStateMachine::at(applied, crate::StateLimits::PRODUCTION),
-            log: Vec::new(),
-        }
-    }
-
-    /// Appends an entry: writes its objects and returns the stub, which is applied later.
-    pub(crate) fn append(&self, commands: &[Command]) -> Bytes {
-        let entry = Bytes::from(Commands::encode(commands));
-        let (stub, objects) = detach_packs(&entry).unwrap();
-        self.tables.apply(&objects);
-        stub.into()
-    }
-
-    /// Applies a stub without writing the changes.
-    pub(crate) fn apply(&mut self, stub: &Bytes) -> Applied {
-        let index = self.state.applied();
-        self.state.apply(index + 1, Commands::decode(stub).unwrap(), &*self.tables).unwrap()
-    }
-
-    pub(crate) fn commit(&mut self, commands: &[Command]) -> Vec<Outcome> {
-        self.log.push(commands.to_vec());
-        let stub = self.append(commands);
-        let applied = self.apply(&stub);
-        self.tables.apply(&applied.changes);
-        self.state.handle_persisted(self.state.applied());
-        applied.outcomes
-    }
-}
-
-/// A node that leads and commits on request.
-#[derive(Default)]
-pub(crate) struct Node {
-    pub(crate) queue: Mutex<Vec<Proposal>>,
-    pub(crate) damages: Mutex<Vec<Damage>>,
-    pub(crate) now: AtomicU64,
-}
-
-impl Proposer for Node {
-    fn propose(&self, proposal: Proposal) {
-        self.queue.lock().push(proposal);
-    }
-
-    fn observe(&self, _: Token, _: &ActorKey, on_commit: OnCommit) {
-        on_commit(Ok(()));
-    }
-
-    fn holds_lease(&self, _: Token) -> bool {
-        false
-    }
-
-    fn now_unix_ms(&self) -> u64 {
-        self.now.load(Ordering::Relaxed)
-    }
-
-    fn epoch(&self, _: Token) -> u64 {
-        3
-    }
-
-    fn snapshot_epoch(&self) -> u64 {
-        1
-    }
-
-    fn found_damage(&self, _: Token, _: &str) {}
-
-    fn damaged(&self, damage: Damage) {
-        self.damages.lock().push(damage);
-    }
-}
 
 /// A shard with one replica and its node.
 pub(crate) struct Shard {
@@ -241,13 +146,4 @@ pub(crate) fn plan_cut(
 /// A draft that sets the state.
 pub(crate) fn state_draft(state: &[u8]) -> Draft {
     Draft { state: Some(state.to_vec()), ..Draft::new("set".into(), InvocationSource::Call) }
-}
-
-pub(crate) type CommitResult = Arc<Mutex<Option<Result<(), Failure>>>>;
-
-/// A callback, and the result that it received.
-pub(crate) fn on_commit() -> (OnCommit, CommitResult) {
-    let result = CommitResult::default();
-    let received = Arc::clone(&result);
-    (Box::new(move |outcome| *received.lock() = Some(outcome)), result)
 }

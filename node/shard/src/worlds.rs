@@ -1,4 +1,7 @@
 //! Simulated worlds that contain a single machine each. A run of one seed takes milliseconds.
 
+pub(crate) mod histories;
+
 pub use crate::delivery::scenario::play as play_delivery;
 pub use crate::reminders::scenario::play as play_reminders;
+pub use histories::play as play_histories;

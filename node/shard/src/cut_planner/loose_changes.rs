@@ -156,7 +156,7 @@ impl LooseChanges {
 }
 
 /// The roots of the state after a step.
-pub(super) fn roots<'a>(objects: &'a StepObjects<'_>) -> StateRoots<'a> {
+fn roots<'a>(objects: &'a StepObjects<'_>) -> StateRoots<'a> {
     let step = objects.step();
     StateRoots { objects, core: Some(step.core()), inbox: step.inbox(), outbox: step.outbox() }
 }

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gritmesh_actor::{Draft, InvocationSource, Persistence};
 use gritmesh_runtime::{Change, Token};
-use gritmesh_store::{Pack, StateRoots, blob_of, occurrence_changes};
+use gritmesh_store::blob_of;
 use gritmesh_testkit::MemoryDisk;
 use proptest::prelude::*;
 
-use super::loose_changes::roots;
 use super::*;
-use crate::objects::StepObjects;
 use crate::scenario::{ALL, Replica, Shard, on_commit, plan_cut, state_draft};
+use crate::worlds::histories::object_rows::check_object_rows;
 use crate::{Command, Outcome, StateAtStep, loose_object, stored_actors, verify_actor};
 
 const LIMITS: CutLimits = CutLimits::PRODUCTION;
@@ -37,34 +36,8 @@ fn verify_kept_steps(tables: &MemoryDisk, actor: &ActorKey, expected: &BTreeMap<
 
 /// Compares the rows of a token in the table Object with those that the kept steps need.
 fn verify_rows(tables: &MemoryDisk, actor: &ActorKey) {
-    let (token, head) = (actor.token(), read_head(actor, tables).unwrap().unwrap());
-    let range = keys::token_range(token, token);
-    let rows: BTreeMap<_, _> =
-        tables.scan(Table::Object, &range.start..&range.end, usize::MAX).unwrap().into_iter().collect();
-    let mut expected = BTreeSet::new();
-    for step in indexed_steps(tables, token, 0, usize::MAX).unwrap() {
-        expected.insert(keys::indexed_step(token, step.number));
-        expected.insert(keys::object(token, &step.id));
-        expected.extend(step.located.iter().map(|id| keys::object(token, id)));
-    }
-    if let Some(horizon) = head.horizon {
-        let oldest = StepObjects::read(tables, actor, &horizon.oldest).unwrap();
-        let nothing = StateRoots { objects: &oldest, core: None, inbox: None, outbox: None };
-        let changes = occurrence_changes(&nothing, &roots(&oldest), &|_| true, usize::MAX).unwrap().unwrap();
-        for (id, (_, count)) in changes.counts {
-            assert_eq!(loose_object::occurrences(tables, token, &id).unwrap(), count as u64);
-            expected.insert(keys::loose_object(token, &id));
-            if count > 1 {
-                expected.insert(keys::occurrences(token, &id));
-            }
-        }
-    }
-    assert_eq!(rows.keys().cloned().collect::<BTreeSet<_>>(), expected);
-    for (key, row) in rows.iter().filter(|(_, row)| row.len() == keys::ID_BYTES) {
-        let id = ObjectId::from_bytes(*key.last_chunk().unwrap());
-        let pack = &rows[&keys::object(token, &ObjectId::from_bytes(row.as_slice().try_into().unwrap()))];
-        assert!(Pack::open(pack.as_slice(), true).unwrap().find(&id).is_some());
-    }
+    assert_eq!(read_head(actor, tables).unwrap().unwrap().remainder, None);
+    check_object_rows(tables, actor, &BTreeSet::new()).unwrap();
 }
 
 proptest! {

@@ -346,7 +346,8 @@ impl Persistence for ActorHistory {
             newest: self.newest,
             core: self.core.clone(),
             state: self.state.clone(),
-            reminders: self.reminders.clone(),
+            // The reminders are loaded now, because later steps change their rows.
+            reminders: self.reminders().clone().into(),
             // The answer to a query waits for the same steps, and fails if one of them is refused.
             broken: Arc::clone(&self.broken),
             undecided: Arc::clone(&self.undecided),

@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use gritmesh_actor::{Collection, Entries, Flushed, FlushedObject};
 use gritmesh_runtime::Failure;
-use gritmesh_store::{BlobReader, GritError, Object, ObjectError, ObjectId, SortedMap, Value};
+use gritmesh_store::{
+    BlobReader, Changes, Edited, GritError, INLINE_VALUE_BYTES_MAX, Object, ObjectError, ObjectId, SortedMap,
+    Value, blob_of,
+};
 
 use super::pool::ObjectPool;
 
@@ -61,6 +64,21 @@ impl TreeCollection {
         take_changes(&mut changes, None, limit, &mut found);
         found.truncate(limit);
         Ok(found)
+    }
+
+    /// Applies the changes to the tree. A long value that its key already has is left out. Otherwise the step's pack
+    /// would have the blob without the unchanged leaf that refers to it, and such a pack counts as damaged.
+    fn edit(&self) -> Result<Edited, GritError> {
+        let (tree, mut changes) = (self.tree(), Changes::new());
+        for (key, value) in &self.changes {
+            if let Some(long) = value.as_ref().filter(|value| value.len() > INLINE_VALUE_BYTES_MAX)
+                && matches!(tree.get(key)?, Some(Value::Blob(stored)) if stored == blob_of(long).0)
+            {
+                continue;
+            }
+            changes.insert(key.clone(), value.clone().map(Value::Bytes));
+        }
+        tree.edit(changes)
     }
 
     fn bytes(&self, value: Value) -> Result<Vec<u8>, GritError> {
@@ -126,9 +144,7 @@ impl Collection for TreeCollection {
     }
 
     fn flush(&mut self) -> Result<Flushed, Failure> {
-        let changes = self.changes.iter();
-        let changes = changes.map(|(key, value)| (key.clone(), value.clone().map(Value::Bytes))).collect();
-        let edited = self.tree().edit(changes).map_err(|error| self.pool.read_failed(error))?;
+        let edited = self.edit().map_err(|error| self.pool.read_failed(error))?;
         self.pool.add_flushed(&edited.new);
         self.root = edited.root;
         self.changes.clear();

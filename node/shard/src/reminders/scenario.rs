@@ -46,7 +46,7 @@ pub(super) enum WorldEvent {
 /// Simulates the reminders of a shard whose leader changes and whose clock jumps.
 ///
 /// # Errors
-/// If a reminder fires early, twice, for a wrong time, or never.
+/// If a reminder fires early, twice, for a wrong time, from an outdated row, or never.
 pub fn play(seed: u64) -> Result<(), String> {
     World::new(seed, Defect::None).run()
 }
@@ -132,6 +132,10 @@ impl World {
             self.timeline.demand(reminder.row.due_unix_ms <= unix_ms, || {
                 format!("{reminder:?} fires early, at {unix_ms}")
             });
+            // The machine learns of each step at once, so it has no reason to fire an older row.
+            let stored = self.rows.get(&reminder.key());
+            self.timeline
+                .demand(stored == Some(&*reminder), || format!("{reminder:?} fires instead of {stored:?}"));
             // The machine's clock starts at a whole millisecond, so it lags by less than one millisecond.
             let off = unix_ms.abs_diff(reminder.row.due_unix_ms + late_by_ms);
             self.timeline.demand(off <= 1, || format!("late by {late_by_ms} at {unix_ms}: {reminder:?}"));
@@ -192,6 +196,10 @@ impl World {
         let name = format!("r{}", self.rng.below(4));
         let due = self.unix_ms() + self.rng.below(8_000);
         let mut row = reminder(self.rng.below(3), &name, due);
+        // A reminder that is set again for the same time is a new one, because another step has set it.
+        if let Some(old) = self.rows.get(&row.key()).filter(|_| self.rng.chance(0.3)) {
+            row.row.due_unix_ms = old.row.due_unix_ms;
+        }
         if self.rng.chance(0.2) {
             self.step(&row.key(), None);
         } else {

@@ -122,3 +122,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_long_value_that_is_put_again_leaves_the_pack_intact() {
+    let mut shard = Shard::new();
+    for _ in 0..2 {
+        let mut history = shard.open(ALICE);
+        let mut entries = history.read("entries").unwrap();
+        entries.put(b"key", vec![1; 2_000]);
+        let collections = vec![("entries", entries.flush().unwrap())];
+        let draft = Draft { collections, ..Draft::new("fill".into(), InvocationSource::Call) };
+        history.commit(Some(draft), on_commit().0);
+        shard.commit_proposals();
+    }
+    let proof = crate::verify_actor(&*shard.replica.tables, &ALICE.parse().unwrap(), u64::MAX).unwrap();
+    assert_eq!((proof.steps, proof.is_whole), (2, true));
+}

@@ -62,3 +62,12 @@ fn objects_of_a_snapshot_that_a_cut_has_deleted_are_not_damaged() {
     assert_eq!(failure.code, FailureCode::NotDelivered, "{failure}");
     assert!(shard.node.damages.lock().is_empty());
 }
+
+#[test]
+fn a_snapshot_does_not_see_later_reminders() {
+    let mut shard = Shard::new();
+    let snapshot = shard.open("tenant0:account/0").snapshot().unwrap();
+    shard.varied_step(0, 2);
+    assert_eq!(shard.open("tenant0:account/0").reminders().len(), 1);
+    assert_eq!(snapshot.reminders(), []);
+}

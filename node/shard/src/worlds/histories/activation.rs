@@ -1,0 +1,140 @@
+//! An actor in memory: its history, and the model of what the history must return.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use gritmesh_actor::{Collection, Draft, InvocationSource, Persistence};
+use gritmesh_runtime::{Rng, Table};
+use gritmesh_store::ObjectId;
+
+use super::draws::pick;
+use super::leader::{Leader, ProposedStep};
+use super::model::{ActorData, Fill, ModelStep, Place, address, entry_key, key};
+use super::violation::{Checked, demand, same};
+use crate::fixtures::on_commit;
+use crate::{Command, Histories, HistoryLimits, ReminderRow, StepCommand, keys};
+
+/// Collections have keys below this number.
+pub(super) const KEYS: u64 = 20;
+
+pub(super) struct Activation {
+    pub(super) actor: usize,
+    pub(super) history: Box<dyn Persistence>,
+    /// The collections that stay open from one turn to the next.
+    pub(super) collections: [Option<Box<dyn Collection>>; 2],
+    /// The newest step, committed or not, with its number and its data.
+    pub(super) newest: Option<ObjectId>,
+    pub(super) number: usize,
+    pub(super) data: ActorData,
+    /// The rows that this activation has written or deleted, each with the number of its step.
+    pub(super) rows: BTreeMap<Place, (usize, Option<Bytes>)>,
+    /// The letters at the start, plus those that this activation has made, and the limit of letters.
+    pub(super) letters: (usize, usize),
+    pub(super) is_broken: Rc<Cell<bool>>,
+}
+
+impl Activation {
+    /// Loads an actor from the leader's disk.
+    pub(super) fn open(actor: usize, leader: &Leader, limits: HistoryLimits) -> Checked<Self> {
+        let histories = Histories::new(leader.store.replica.tables.clone(), leader.node.clone(), limits);
+        let (address, steps) = (address(actor), &leader.written().histories[actor].steps);
+        Ok(Self {
+            actor,
+            history: histories.open(&address, address.token())?,
+            collections: [None, None],
+            newest: steps.last().map(|step| step.id),
+            number: steps.len(),
+            data: steps.last().map(|step| step.data.clone()).unwrap_or_default(),
+            rows: BTreeMap::new(),
+            letters: (leader.written().letters(actor).len(), limits.letters),
+            is_broken: Rc::default(),
+        })
+    }
+
+    /// Lets a second activation propose a step, while steps of the first are in flight. Only one may win.
+    pub(super) fn rival(actor: usize, leader: &mut Leader) -> Checked {
+        if !leader.is_settled(actor) {
+            let draft = Draft::new("rival".into(), InvocationSource::Call);
+            Self::open(actor, leader, HistoryLimits::PRODUCTION)?
+                .propose(draft, leader, |_, _| Vec::new())?;
+        }
+        Ok(())
+    }
+
+    /// Makes a step. `rows` gets the step's id, completes the data, and returns the rows of the step.
+    pub(super) fn propose(
+        &mut self,
+        draft: Draft,
+        leader: &mut Leader,
+        rows: impl FnOnce(ObjectId, &mut ActorData) -> Vec<(Place, Option<Bytes>)>,
+    ) -> Checked<Box<StepCommand>> {
+        let (deletes, (on_commit, result)) = (draft.deletes, on_commit());
+        self.history.commit(Some(draft), on_commit);
+        same("the result of a step before its commit", result.lock().clone(), None)?;
+        let proposal = leader.node.queue.lock().pop().ok_or("a step is not proposed")?;
+        let Command::Step(step) = proposal.command.clone() else {
+            return Err("a proposal is no step".into());
+        };
+        let rows = rows(step.head, &mut self.data);
+        self.number += 1;
+        self.rows.extend(rows.iter().map(|(place, row)| (place.clone(), (self.number, row.clone()))));
+        let (id, previous, data) = (step.head, self.newest.replace(step.head), self.data.clone());
+        let model =
+            Rc::new(ModelStep { id, previous, time_unix_ms: leader.now_unix_ms(), deletes, data, rows });
+        let proposed =
+            ProposedStep { model, on_commit: proposal.on_commit, is_broken: Rc::clone(&self.is_broken) };
+        leader.propose(self.actor, proposal.command, Some(proposed));
+        Ok(step)
+    }
+
+    /// Checks that the history makes no step after a refused one.
+    pub(super) fn check_stopped(mut self, leader: &Leader) -> Checked {
+        let (on_commit, result) = on_commit();
+        self.history.commit(Some(Draft::new("late".into(), InvocationSource::Call)), on_commit);
+        let is_stopped = matches!(*result.lock(), Some(Err(_))) && leader.node.queue.lock().is_empty();
+        demand(is_stopped, || "a step builds on a refused one".into())
+    }
+
+    /// A row as the actor must see it: its own steps count before they are on disk.
+    pub(super) fn row(&self, place: &Place, leader: &Leader) -> Option<Bytes> {
+        match self.rows.get(place) {
+            Some((step, row)) if *step > leader.written().histories[self.actor].steps.len() => row.clone(),
+            _ => leader.written().rows.get(place).cloned(),
+        }
+    }
+
+    pub(super) fn reminder_place(&self, name: &str) -> Place {
+        (Table::Reminder, keys::reminder(&key(self.actor), name))
+    }
+}
+
+pub(super) fn check_state(history: &dyn Persistence, data: &ActorData) -> Checked {
+    same("the state", history.load().as_deref(), data.state.map(Fill::bytes).as_deref())
+}
+
+pub(super) fn check_reminders(history: &dyn Persistence, data: &ActorData) -> Checked {
+    let found: Vec<_> =
+        history.reminders().into_iter().map(|it| (it.name, it.due_unix_ms, it.every_ms)).collect();
+    let expected = |(name, row): (&String, &ReminderRow)| (name.clone(), row.due_unix_ms, row.every_ms);
+    same("the reminders", found, data.reminders.iter().map(expected).collect())
+}
+
+/// Reads an entry, a range and the length of a collection.
+pub(super) fn check_collection(
+    rng: &mut Rng,
+    collection: &dyn Collection,
+    field: usize,
+    data: &ActorData,
+) -> Checked {
+    let [at, from, to] = [(); 3].map(|()| rng.below(KEYS) as u8);
+    let entries = &data.collections[field];
+    same("an entry", collection.get(&entry_key(field, at))?, entries.get(&at).map(|value| value.bytes()))?;
+    let (to, limit) = (rng.chance(0.5).then(|| entry_key(field, to)), pick(rng, &[0, 1, 3, usize::MAX]));
+    let expected = data.entries(field, from).take_while(|(key, _)| to.as_ref().is_none_or(|to| key < to));
+    let found = collection.range(&entry_key(field, from), to.as_deref(), limit)?;
+    same("a range", found, expected.take(limit).collect())?;
+    // The length cannot report a missing object, so it is compared last.
+    same("the length of a collection", collection.len(), entries.len() as u64)
+}
