@@ -6,6 +6,7 @@ pub(crate) mod dead_letters_kept;
 mod deleted_stay_deleted;
 mod deployments_kept;
 mod ends_by_deadline;
+pub(crate) mod errands_done;
 pub(crate) mod everything_accounted;
 mod fields_survive;
 mod found;
@@ -52,6 +53,7 @@ pub(crate) fn all(history: &History, found: Found<'_>) {
         deployments_kept::check,
         violations::check,
         ends_by_deadline::check,
+        errands_done::check,
         everything_accounted::check,
         fields_survive::check,
         guests_contained::check,

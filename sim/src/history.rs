@@ -6,6 +6,7 @@ mod call;
 pub(crate) mod claims;
 mod deployed_carts;
 mod edn;
+mod errands;
 mod final_state;
 mod guest_call;
 mod inventories;
@@ -24,6 +25,7 @@ pub use build_mark::BuildMark;
 pub use call::{Call, End};
 pub use deployed_carts::{BuildAction, BuildRequest, CartOrder, DeployedCarts, OrderAnswer, RequestEnd};
 pub use edn::write_edn;
+pub use errands::{Errand, ErrandReports, Errands};
 pub use final_state::{
     ActorFinalState, AlarmState, Deferred, FinalState, NotebookState, ReminderRecord, ReplicaRows, Rows,
     StepSeen, VaultState,
@@ -117,6 +119,8 @@ pub struct History {
     pub guests: Option<Vec<GuestCallRecord>>,
     /// The actors whose whole state is in collections. `None` if the run has none.
     pub inventories: Option<Inventories>,
+    /// The errands of couriers. `None` if the run has none.
+    pub errands: Option<Errands>,
     /// The final state. `None` if the cluster did not recover from the faults.
     pub final_state: Option<FinalState>,
 }
@@ -171,6 +175,8 @@ pub enum Violation {
     Object,
     /// A call was refused although the build of some node can run it.
     Build,
+    /// The handler of an errand ran although it must not, or with a wrong caller.
+    Errand,
 }
 
 /// A durable actor's report to the simulator that it has executed an operation. The actor sends the report as
@@ -276,6 +282,7 @@ impl History {
             carts: None,
             guests: None,
             inventories: None,
+            errands: None,
             final_state: None,
         }
     }

@@ -25,6 +25,7 @@ mod clocks;
 mod copies;
 mod departures;
 mod disks;
+mod errands;
 mod extras;
 mod growth;
 mod idle_crash;
@@ -63,7 +64,7 @@ use crate::check;
 use crate::cluster::Sim;
 use crate::faults::{Classes, Plan, SEED_NAME};
 use crate::history::claims::Claims;
-use crate::history::{DeployedCarts, History, Inventories, Sessions};
+use crate::history::{DeployedCarts, Errands, History, Inventories, Sessions};
 use crate::options::TraceOptions;
 use crate::workload;
 
@@ -234,6 +235,7 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
         carts: plan.classes.deployments.then(DeployedCarts::default),
         guests: (plan.classes.deployments && plan.classes.guests).then(Vec::new),
         inventories: plan.classes.inventories.then(Inventories::default),
+        errands: plan.classes.errands.then(Errands::default),
         ..History::new(options.nodes)
     };
     let history = Arc::new(Mutex::new(history));
@@ -332,6 +334,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
     phases.safety(plan, load_percent);
     let recovered = phases.recovery();
     if recovered {
+        phases.resume_couriers();
         phases.finish_pending_work();
         phases.partial_partition(plan, &seed.child("cut pair"));
         phases.lies(plan, &seed.child("liar"));
@@ -345,6 +348,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
             phases.read_desk();
             phases.read_carts();
             phases.read_inventories();
+            phases.read_couriers();
             phases.restore_copies(plan);
             phases.must_upload(&seed.child("ranges"));
             phases.age_objects(&seed.child("ageing"));

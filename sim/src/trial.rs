@@ -192,6 +192,7 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         resets: false,
         bursts: false,
         inventories: false,
+        errands: false,
         ..classes
     }
 }

@@ -3,7 +3,9 @@
 
 mod alarm;
 mod answer;
+mod bags;
 mod cart;
+mod courier;
 mod failure;
 mod faulty_actor;
 mod gallery;
@@ -28,6 +30,9 @@ use parking_lot::Mutex;
 pub(crate) use alarm::{Alarm, AlarmStatement};
 pub(crate) use answer::{Answer, Ran};
 pub(crate) use cart::{CART, CART_BUILDS, GUEST, cart_loaders};
+pub(crate) use courier::{
+    CLERK, COURIERS, Courier, FAIL, FAIL_ATTEMPTS, FIRINGS, RELAY_CALLS, paused_for, sender_of,
+};
 pub(crate) use faulty_actor::{FaultyActor, REFUSES, SENDS_REFUSED_EVERY};
 pub(crate) use gallery::{GALLERY_TYPE, Gallery};
 pub(crate) use inventory::{COMPLAIN, INVENTORY};
@@ -91,6 +96,9 @@ pub(crate) fn registry(
     if history.lock().sessions.is_some() {
         registry.register::<Session>().expect(DISTINCT);
         registry.register::<Desk>().expect(DISTINCT);
+    }
+    if history.lock().errands.is_some() {
+        registry.register::<Courier>().expect(DISTINCT);
     }
     match (history.lock().inventories.is_some(), build == NEW_BUILD) {
         (true, true) => registry.register::<inventory::new::Inventory>().expect(DISTINCT),

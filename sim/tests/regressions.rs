@@ -48,6 +48,7 @@ impl Regression {
             bursts: drawn.classes.bursts && has("bursts"),
             inventories: drawn.classes.inventories && has("inventories"),
             guests: drawn.classes.guests && has("guests"),
+            errands: drawn.classes.errands && has("errands"),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);

@@ -19,7 +19,7 @@ const NODES: u16 = 3;
 const SECONDS: u64 = 20;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 12] = [
+const OF_NODES: [&str; 13] = [
     "flipped_bits",
     "lies",
     "names",
@@ -32,6 +32,7 @@ const OF_NODES: [&str; 12] = [
     "bursts",
     "inventories",
     "guests",
+    "errands",
 ];
 
 pub(crate) struct Options {

@@ -26,6 +26,7 @@ const fn code(violation: Violation) -> &'static str {
         Violation::Deletion => "deleted_stay_deleted",
         Violation::Restart => "restarts_in_place",
         Violation::Paused => "paused_types_wait",
+        Violation::Errand => "errands_done",
         Violation::Object => "objects_kept",
         Violation::Build => "updates_refuse_nothing",
     }

@@ -60,6 +60,8 @@ pub struct Classes {
     pub inventories: bool,
     #[serde(default)]
     pub guests: bool,
+    #[serde(default)]
+    pub errands: bool,
 }
 
 impl Classes {
@@ -106,6 +108,7 @@ impl Classes {
             bursts: on,
             inventories: on,
             guests: on,
+            errands: on,
         }
     }
 
@@ -167,6 +170,7 @@ impl Classes {
         classes.resets = seed.child("resets").rng().chance(0.3);
         classes.bursts = seed.child("bursts").rng().chance(0.35);
         classes.inventories = seed.child("inventories").rng().chance(0.4);
+        classes.errands = seed.child("errands").rng().chance(0.35);
         // Over slow links, answers may always come too late to found a cluster by host name.
         classes.slow_links &= !classes.names;
         classes

@@ -1,7 +1,8 @@
 //! In runs whose large objects expire soon, they get old at the end. Then the catalogs must still keep every object that
 //! a pin, a ref or an actor has, and must count only the objects that are left.
 //!
-//! In half of these runs the galleries are paused meanwhile, so that they cannot confirm their objects.
+//! In half of these runs the galleries are paused meanwhile, so that they cannot confirm their objects. In the others,
+//! they are deleted in the end, and must release their objects.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::load;
 use super::phases::{Phases, RECOVERY_LIMIT};
 use crate::cluster::Sim;
 use crate::history::Violation;
-use crate::workload::GALLERY_TYPE;
+use crate::workload::{GALLERY_TYPE, Gallery};
 
 /// The phase is skipped if objects are kept for longer.
 const KEPT_MAX: Duration = Duration::from_secs(60);
@@ -25,6 +26,9 @@ const USED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The time that the nodes have for a round through their pieces.
 const ROUND_TIME: Duration = Duration::from_secs(15);
+
+/// The time in which a catalog gets the message that releases the objects of a deleted actor.
+const RELEASED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Maximum number of objects in a catalog.
 const OBJECTS_MAX: usize = 1_000;
@@ -53,7 +57,8 @@ impl Phases<'_> {
         self.at(0, |caller| load::release_object(caller, rng.below(stored) as usize));
         self.sim.advance(USED_WITHIN);
         let Some(node) = self.sim.node(0).cloned() else { return };
-        if rng.chance(0.5) {
+        let is_paused = rng.chance(0.5);
+        if is_paused {
             // The checks hold whether or not the pause has begun.
             drop(self.sim.block_on(node.pause_type(GALLERY_TYPE, None, "ageing")));
         }
@@ -63,6 +68,28 @@ impl Phases<'_> {
         self.sim.restart(rng.below(nodes) as u16);
         self.sim.advance(ROUND_TIME);
         load::tenants_of(0).into_iter().for_each(|tenant| self.check_catalog(tenant));
+        if !is_paused {
+            load::tenants_of(0).into_iter().for_each(|tenant| self.delete_gallery(tenant));
+        }
+    }
+
+    /// Deletes the gallery of a tenant. Then no object may be attached any more.
+    fn delete_gallery(&mut self, tenant: &'static str) {
+        let Some(node) = self.sim.node(0).cloned() else { return };
+        let gallery = node.tenant(tenant).actor::<Gallery>(load::GALLERY);
+        if !matches!(self.sim.block_on(node.delete(gallery.address())), Ok(Ok(()))) {
+            return;
+        }
+        self.sim.advance(RELEASED_WITHIN);
+        let Ok(Some((entries, _))) = self.sim.block_on(read_catalog(&node, tenant)) else { return };
+        let mut history = self.history.lock();
+        // An attempt that a fault has interrupted may leave an attachment that no actor has, until a round removes it.
+        let is_new =
+            |id: &str| history.large_objects.iter().rev().take(NEW_OBJECTS).any(|it| it.id.to_string() == id);
+        if let Some((id, _)) = entries.iter().find(|(id, entry)| entry.attachments > 0 && is_new(id)) {
+            let wrong = format!("the object {id} of {tenant} is still attached to a deleted actor");
+            history.violations.push((self.sim.now(), Violation::Object, wrong));
+        }
     }
 
     fn check_catalog(&mut self, tenant: &'static str) {

@@ -25,7 +25,7 @@ struct World {
     play: fn(u64) -> Result<(), String>,
 }
 
-const WORLDS: [World; 6] = [
+const WORLDS: [World; 8] = [
     World { name: "replicas", runs: 8, play: gritmesh_sharding::worlds::play_replicas },
     World {
         name: "placement",
@@ -35,7 +35,9 @@ const WORLDS: [World; 6] = [
     World { name: "members", runs: 1, play: |seed| caught(gritmesh_membership::worlds::play, seed) },
     World { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
     World { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
-    World { name: "deployments", runs: 1, play: deployments::play },
+    World { name: "exchange", runs: 2, play: gritmesh_store::worlds::play_exchange },
+    World { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },
+    World { name: "deployments", runs: 4, play: deployments::play },
 ];
 
 /// Runs all worlds, and returns the violations in each, with the seed of the failed run.

@@ -9,7 +9,7 @@ use gritmesh_store::{CHAIN_STEPS_MAX, ObjectId, walk};
 use super::load::{self, Kind};
 use super::partitions::{self, Voters};
 use crate::check::outside_messages_kept::complaint_in;
-use crate::check::{dead_letters_kept, everything_accounted};
+use crate::check::{dead_letters_kept, errands_done, everything_accounted};
 use crate::cluster::Sim;
 use crate::history::{FinalState, History, ReplicaRows, Rows, StepSeen};
 use crate::world::NodeIndex;
@@ -200,7 +200,9 @@ pub(super) fn given_up(replicas: &[ReplicaRows]) -> Vec<String> {
         for (key, value) in replica.tables.get(&table).into_iter().flatten() {
             let is_expected = match table {
                 Table::DeadLetter => {
-                    dead_letters_kept::is_expected(value) || everything_accounted::protested(value).is_some()
+                    dead_letters_kept::is_expected(value)
+                        || errands_done::is_expected(value)
+                        || everything_accounted::protested(value).is_some()
                 }
                 Table::Reminder => !is_letter_from_outside(key, value) || complaint_in(value).is_some(),
                 _ => false,

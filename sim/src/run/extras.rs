@@ -20,6 +20,7 @@ pub(super) struct Extras {
     /// `None` if the run has no sandboxed actors.
     guests: Option<Rng>,
     pub(super) inventories: Rng,
+    pub(super) errands: Rng,
     pub(super) bursts: Bursts,
 }
 
@@ -32,6 +33,7 @@ impl Extras {
             carts: history.carts.is_some().then(|| seed.child("carts").rng()),
             guests: history.guests.is_some().then(|| seed.child("guest calls").rng()),
             inventories: seed.child("inventories").rng(),
+            errands: seed.child("errands").rng(),
             bursts: Bursts::new(&seed.child("bursts")),
         }
     }
@@ -49,6 +51,9 @@ impl Phases<'_> {
         }
         if classes.inventories {
             self.use_inventory();
+        }
+        if classes.errands {
+            self.give_errand();
         }
         if classes.bursts {
             self.continue_burst();

@@ -29,13 +29,6 @@ const NEW_EVERY: u64 = 3;
 /// Number of inventories that clients call at any time.
 const IN_USE: u64 = 4;
 
-/// Maximum number of attempts to read an inventory without faults. If bits have flipped, each of them but the last may
-/// fail and repair one object.
-const ATTEMPTS_MAX: u32 = 5;
-
-/// Time between two attempts.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-
 impl Phases<'_> {
     /// Calls an inventory with the probability [`USED_SHARE`].
     pub(super) fn use_inventory(&mut self) {
@@ -67,18 +60,9 @@ impl Phases<'_> {
     }
 
     fn read_inventory(&mut self, id: &str) -> Option<Vec<u64>> {
-        let (node, mut wrong) = (self.sim.node(0).cloned()?, String::new());
-        for _ in 0..ATTEMPTS_MAX {
-            match self.sim.block_on(load::ask_in_bytes(&node, &address_of(id), "numbers", &())) {
-                Ok(Ok(numbers)) => return Some(numbers),
-                Ok(Err(error)) => wrong = error,
-                Err(error) => wrong = error.to_string(),
-            }
-            self.sim.advance(RETRY_AFTER);
-        }
-        let wrong = format!("inventory {id} does not report its receipts: {wrong}");
-        self.history.lock().not_served.push((self.sim.now(), wrong));
-        None
+        self.insist(&format!("inventory {id} does not report its receipts"), async |node| {
+            load::ask_in_bytes(node, &address_of(id), "numbers", &()).await
+        })
     }
 
     /// Gives the new build to one node only. No node may then refuse the method that only this build has.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use gritmesh_core::LargeObjects;
-use gritmesh_runtime::Seed;
+use gritmesh_runtime::{Seed, Table};
+use gritmesh_store::exchange::Piece;
 
 use super::load;
 use super::phases::{Phases, RECOVERY_LIMIT};
@@ -47,7 +48,10 @@ impl Phases<'_> {
             let objects =
                 node.objects(load::tenants_of(LAST_OBJECT)[0]).expect("the tenants are valid names");
             match self.sim.block_on(load::upload(&objects, LAST_OBJECT, false, || ())) {
-                Ok(Ok(())) => return self.read_ranges(&objects, seed),
+                Ok(Ok(())) => {
+                    self.read_ranges(&objects, seed);
+                    return self.read_rotten_piece(seed);
+                }
                 Ok(Err(error)) => wrong = error.to_string(),
                 Err(error) => {
                     wrong = error.to_string();
@@ -66,6 +70,29 @@ impl Phases<'_> {
             if let Ok(Some(wrong)) = self.sim.block_on(load::read_range(objects, LAST_OBJECT, &mut rng)) {
                 self.history.lock().violations.push((self.sim.now(), Violation::Object, wrong));
             }
+        }
+    }
+
+    /// Flips a bit of the last object on one disk, and reads the object through the node of this disk. Random rot seldom
+    /// hits a piece that a client reads before the scrubber does.
+    fn read_rotten_piece(&mut self, seed: &Seed) {
+        let (mut rng, [tenant, _]) = (seed.child("rot").rng(), load::tenants_of(LAST_OBJECT));
+        // Other objects have the first piece, too.
+        let id = load::pieces_of(LAST_OBJECT)[1];
+        let key = load::piece_key(&Piece { id, tenant: tenant.into() });
+        let has_piece = |node: &NodeIndex| {
+            self.sim.world().disk_contents(*node).get(Table::Piece, &key).is_ok_and(|copy| copy.is_some())
+        };
+        let holders: Vec<NodeIndex> = self.sim.running().map(|(node, _)| node).filter(has_piece).collect();
+        if holders.len() < 2 {
+            return;
+        }
+        let holder = holders[rng.below(holders.len() as u64) as usize];
+        self.sim.world_mut().flip_bit(holder, Table::Piece, &key, rng.below(8));
+        let Some(Ok(objects)) = self.sim.node(holder.0).map(|node| node.objects(tenant)) else { return };
+        if let Ok(ObjectAnswer::Wrong(_)) = self.sim.block_on(load::read_large_object(objects, LAST_OBJECT)) {
+            let wrong = format!("{holder} serves a damaged copy of the piece {id}");
+            self.history.lock().violations.push((self.sim.now(), Violation::Object, wrong));
         }
     }
 

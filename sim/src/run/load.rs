@@ -20,8 +20,8 @@ pub(super) use durable::{
 };
 pub(super) use guests::call_guest;
 pub(super) use large_objects::{
-    has_large_objects, piece_key, pieces_of, read_large_object, read_range, release_object, store_object,
-    tenants_of, upload, use_large_object,
+    GALLERY, has_large_objects, piece_key, pieces_of, read_large_object, read_range, release_object,
+    store_object, tenants_of, upload, use_large_object,
 };
 pub(super) use sessions::use_session;
 pub(super) use volatile::{PROBES, probe_now};

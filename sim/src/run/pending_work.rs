@@ -19,6 +19,10 @@ use crate::history::ReplicaRows;
 /// Interval between checks of the disks.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
+/// Additional time for each pending row. Receivers refuse some messages on purpose, and all later messages of the pair
+/// wait for the backoff. Over slow links and with small limits, a long backlog moves by two messages a second.
+const TIME_PER_ROW: Duration = Duration::from_millis(500);
+
 /// A row of pending work: its shard, table, key and value.
 type Row = (u32, Table, Vec<u8>, Vec<u8>);
 
@@ -31,13 +35,14 @@ impl Phases<'_> {
             true => &[Table::Outbox],
             false => &[Table::Outbox, Table::Reminder],
         };
-        let until = self.sim.now() + QUIESCE_LIMIT;
         let mut left = under_way(&disks::rows(self.sim), tables);
+        let limit = QUIESCE_LIMIT + TIME_PER_ROW * left.len() as u32;
+        let until = self.sim.now() + limit;
         while let Some((shard, table, key, _)) = left.first() {
             if self.sim.now() >= until {
                 let (count, table, key) = (left.len(), table.as_str(), key.escape_ascii());
                 let wrong = format!(
-                    "{count} rows have not changed for {QUIESCE_LIMIT:?} without faults, first of shard {shard}, table \
+                    "{count} rows have not changed for {limit:?} without faults, first of shard {shard}, table \
                      {table}, key {key}:{}",
                     causes(self.sim)
                 );

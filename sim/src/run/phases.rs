@@ -46,7 +46,7 @@ pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (12, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.
-const LAST_CALLS: Duration = Duration::from_secs(6);
+pub(super) const LAST_CALLS: Duration = Duration::from_secs(6);
 
 /// Timeout of each call in the liveness phase.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,9 +2,11 @@
 //! state is recorded.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_actor::{Call, Handler, Message};
+use gritmesh_core::Node;
 use gritmesh_runtime::FailureCode;
 use gritmesh_shard::BackoffLimits;
 
@@ -31,6 +33,9 @@ pub(super) const QUIESCE_LIMIT: Duration =
 /// Maximum number of calls to an actor if bits have flipped. Each of the first four calls may fail and repair one
 /// object: a step, its state or one of two mailboxes. The fifth must succeed.
 const REPAIRS_MAX: u32 = 5;
+
+/// Time between two attempts of a request that must succeed.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Interval between comparisons of the disks.
 const QUIESCE_POLL: Duration = Duration::from_millis(250);
@@ -213,6 +218,25 @@ impl Phases<'_> {
             Err(error) => error.to_string(),
         };
         self.history.lock().not_served.push((self.sim.now(), format!("{wrong}: {error}")));
+        None
+    }
+
+    /// Makes a request that must succeed, because no fault is active. It may first fail to repair damaged objects.
+    pub(super) fn insist<T>(
+        &mut self,
+        wrong: &str,
+        request: impl AsyncFn(&Arc<Node>) -> Result<T, String>,
+    ) -> Option<T> {
+        let (node, mut why) = (self.sim.node(0).cloned()?, String::new());
+        for _ in 0..REPAIRS_MAX {
+            match self.sim.block_on(request(&node)) {
+                Ok(Ok(answer)) => return Some(answer),
+                Ok(Err(error)) => why = error,
+                Err(error) => why = error.to_string(),
+            }
+            self.sim.advance(RETRY_AFTER);
+        }
+        self.history.lock().not_served.push((self.sim.now(), format!("{wrong}: {why}")));
         None
     }
 

@@ -36,6 +36,24 @@ impl Observer {
         self.history.lock().inventories.as_ref().is_some_and(|inventories| inventories.accept_complaints)
     }
 
+    /// Counts an attempt of an errand's handler. See [`Errands::attempt`](crate::history::Errands::attempt).
+    pub(super) fn attempt_errand(&self, number: u64, invocation: &[u8]) -> (usize, u32) {
+        self.history.lock().errands.get_or_insert_default().attempt(number, invocation)
+    }
+
+    /// Whether a firing of an errand is refused, now or since an earlier attempt.
+    pub(super) fn refuses_firing(&self, firing: (u64, usize), from_now_on: bool) -> bool {
+        let mut history = self.history.lock();
+        let refused = &mut history.errands.get_or_insert_default().refused;
+        refused.extend(from_now_on.then_some(firing));
+        refused.contains(&firing)
+    }
+
+    /// Whether the actor of an errand is certainly paused now.
+    pub(super) fn is_paused_for(&self, number: u64) -> bool {
+        self.history.lock().errands.as_ref().is_some_and(|errands| errands.paused.contains(&number))
+    }
+
     /// Whether the run has lasted for as long as nodes keep the answers of idempotency keys.
     pub(super) fn may_have_forgotten_answers(&self) -> bool {
         self.notes.now() - Instant::ZERO >= self.history.lock().answers_kept

@@ -158,8 +158,8 @@ fn pieces_follow_their_shards() {
     assert!(cluster.read(1, id).unwrap() == content(1));
 }
 
-#[test]
-fn a_former_holder_keeps_a_piece_that_the_new_one_cannot_store() {
+/// Four nodes with one object. Node 1 has just received its shards, and still lacks most of their pieces.
+fn cluster_with_a_new_holder() -> Cluster {
     // The shards move much faster than the pieces.
     let mut options = NodeOptions { copy_rate: CopyRate::Limited(10_000), ..NodeOptions::default() };
     options.limits.objects.settled_after = Duration::from_secs(10);
@@ -171,6 +171,27 @@ fn a_former_holder_keeps_a_piece_that_the_new_one_cannot_store() {
     cluster.0.come_back(1);
     assert!(cluster.0.run_until(Duration::from_secs(60), Sim::is_ready));
     cluster.0.advance(Duration::from_secs(3));
+    cluster
+}
+
+#[test]
+fn a_former_holder_keeps_a_piece_while_the_new_one_is_down() {
+    let mut cluster = cluster_with_a_new_holder();
+    cluster.0.crash(1);
+    // Each second is checked, because later copies would hide an early deletion.
+    for _ in 0..60 {
+        cluster.0.advance(Duration::from_secs(1));
+        assert!(
+            cluster.copies().into_values().all(|count| count >= 3),
+            "{:?}",
+            cluster.copies().into_values()
+        );
+    }
+}
+
+#[test]
+fn a_former_holder_keeps_a_piece_that_the_new_one_cannot_store() {
+    let mut cluster = cluster_with_a_new_holder();
     cluster.0.world_mut().set_disk_faults(NodeIndex(1), DiskFaults { full: true, ..DiskFaults::default() });
     cluster.0.advance(Duration::from_secs(120));
     assert!(cluster.copies().into_values().all(|count| count >= 3), "{:?}", cluster.copies().into_values());

@@ -25,7 +25,7 @@ use crate::world::TraceWriter;
 const SHARE: f64 = 0.3;
 
 /// The id of the actor that keeps large objects. Each tenant has one.
-const GALLERY: &str = "g";
+pub(crate) const GALLERY: &str = "g";
 
 /// The tenants that store objects.
 const TENANTS: [&str; 2] = ["default", "twin"];

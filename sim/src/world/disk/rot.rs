@@ -49,7 +49,7 @@ impl World {
     /// Flips one bit of a pack or a piece on a disk, whether or not a process runs. `pick` determines which one. Does
     /// nothing if the disk has no such record with an intact copy on another disk.
     pub fn rot(&mut self, node: NodeIndex, pick: u32) {
-        let mut state = self.shared.lock();
+        let state = self.shared.lock();
         let all: Vec<Arc<Records>> =
             state.hosts.iter().map(|host| Arc::clone(host.disk.tables.now())).collect();
         let (before, after) = all.split_at(usize::from(node.0));
@@ -59,8 +59,15 @@ impl World {
         // copied.
         drop((all, others));
         if let Some((table, key, bit)) = chosen {
-            state.host_mut(node).disk.tables.rot(table, &key, bit);
-            state.record(Kind::BitFlipped, Some(node), None, [table as u64, digest(&key)]);
+            drop(state);
+            self.flip_bit(node, table, &key, bit);
         }
+    }
+
+    /// Flips one bit of a record on a disk.
+    pub(crate) fn flip_bit(&mut self, node: NodeIndex, table: Table, key: &[u8], bit: u64) {
+        let mut state = self.shared.lock();
+        state.host_mut(node).disk.tables.rot(table, key, bit);
+        state.record(Kind::BitFlipped, Some(node), None, [table as u64, digest(key)]);
     }
 }
