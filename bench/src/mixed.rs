@@ -14,7 +14,7 @@ use gritmesh_store_rocksdb::{Options, RocksDisk};
 use crate::counting_disk::{CountingDisk, RowBytes, name_of};
 use crate::durable::{Cluster, NODES};
 use crate::figures::Figures;
-use crate::mixed_load::{self, MixedLoad};
+use crate::mixed_load::{self, ALL_PAYEES, MixedLoad};
 use crate::{floors, load};
 
 /// The loads: the number of concurrent callers, and the number by which the number of calls is divided. One
@@ -58,7 +58,7 @@ async fn run(figures: &mut Figures, calls: usize) -> Result<()> {
     let rows = Arc::new(RowBytes::default());
     let counted = Arc::clone(&rows);
     let mut cluster = Cluster::start(|disk| Arc::new(CountingDisk::new(disk, counted))).await?;
-    let load = MixedLoad::start(&cluster.here.core).await?;
+    let load = MixedLoad::start(&cluster.here.core, ALL_PAYEES).await?;
     let mut first = 0;
     for (callers, part) in LOADS {
         let calls = calls.div_ceil(part).next_multiple_of(callers);

@@ -15,6 +15,8 @@ use crate::retries::retried;
 
 /// The number of counters, and of accounts. They are distributed over all shards.
 const ACTORS: usize = 1024;
+/// The greatest number of accounts to which one account can pay.
+pub(crate) const ALL_PAYEES: usize = ACTORS - 1;
 /// The money that each account gets. It is enough for all transfers.
 const DEPOSIT: u64 = 1_000_000;
 /// The number of callers that activate the actors.
@@ -28,14 +30,16 @@ const POLL: Duration = Duration::from_millis(100);
 pub(crate) struct MixedLoad {
     counters: Vec<CounterRef>,
     accounts: Vec<AccountRef>,
+    payees: usize,
 }
 
 impl MixedLoad {
-    /// Activates all actors through this node, and gives each account its money.
-    pub(crate) async fn start(node: &Node) -> Result<Arc<Self>> {
+    /// Activates all actors through this node, and gives each account its money. Each account then pays `payees` others
+    /// in turn.
+    pub(crate) async fn start(node: &Node, payees: usize) -> Result<Arc<Self>> {
         let counters = (0..ACTORS).map(|number| node.actor::<Counter>(&format!("c{number}"))).collect();
         let accounts = (0..ACTORS).map(|number| node.actor::<Account>(&account(number))).collect();
-        let load = Arc::new(Self { counters, accounts });
+        let load = Arc::new(Self { counters, accounts, payees });
         let opened = Arc::clone(&load);
         load::run(CALLERS, ACTORS, move |_, number| {
             let load = Arc::clone(&opened);
@@ -56,7 +60,7 @@ impl MixedLoad {
     /// used only once.
     pub(crate) async fn call(&self, number: usize) -> Result<()> {
         let round = number / KINDS;
-        let (from, to) = transfer(round);
+        let (from, to) = transfer(round, self.payees);
         let (counter, account) = (&self.counters[from], &self.accounts[from]);
         match number % KINDS {
             0..=2 => retried(|| async { counter.add(1).await }).await.map(drop)?,
@@ -103,8 +107,8 @@ fn account(number: usize) -> String {
 }
 
 /// The accounts of a transfer: the one that pays, and the one that gets the money.
-const fn transfer(round: usize) -> (usize, usize) {
-    let (from, distance) = (round % ACTORS, 1 + round / ACTORS % (ACTORS - 1));
+const fn transfer(round: usize, payees: usize) -> (usize, usize) {
+    let (from, distance) = (round % ACTORS, 1 + round / ACTORS % payees);
     (from, (from + distance) % ACTORS)
 }
 
@@ -119,6 +123,10 @@ mod tests {
 
     #[test]
     fn no_account_pays_itself() {
-        assert!((0..3 * ACTORS * ACTORS).map(transfer).all(|(from, to)| from != to && to < ACTORS));
+        assert!(
+            (0..3 * ACTORS * ACTORS)
+                .map(|round| transfer(round, ALL_PAYEES))
+                .all(|(from, to)| from != to && to < ACTORS)
+        );
     }
 }

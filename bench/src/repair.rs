@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use gritmesh::samples::Counter;
-use gritmesh::{LargeObjects, Node, ObjectId};
+use gritmesh::{CallError, LargeObjects, Node, ObjectId};
 use gritmesh_runtime::DEFAULT_TENANT;
 
 use crate::cluster::{self, Cluster};
@@ -104,17 +104,21 @@ async fn under_load(
     figures.add("calls_before_repair_p99", "us", before);
     figures.add("calls_during_repair_p99", "us", during);
     figures.add("calls_during_repair_p99_to_before", "times", during / before);
-    // Calls that were on their way to the killed node have an unknown outcome.
     let failed = ended.iter().filter(|call| call.failure.is_some()).count();
     figures.add("repair_failed_calls", "calls", failed as f64);
     Ok(())
 }
 
-/// Makes one call. Each number is an idempotency key.
+/// Makes one call. Each number is an idempotency key. A call that was on its way to the killed node has an unknown
+/// outcome, and the key makes it safe to repeat it once.
 async fn call(client: &Node, number: usize) -> Result<()> {
     let counter = client.actor::<Counter>(&format!("c{}", number % COUNTERS));
     let key = format!("call {number}");
-    Ok(retried(|| async { counter.add(1).key(&key).await }).await.map(drop)?)
+    let add = || retried(|| async { counter.add(1).key(&key).await });
+    match add().await {
+        Err(CallError::Unknown { .. }) => Ok(add().await.map(drop)?),
+        outcome => Ok(outcome.map(drop)?),
+    }
 }
 
 /// The 99th percentile of the calls that were due in a period.

@@ -26,6 +26,9 @@ const KEPT: Duration = Duration::from_secs(60);
 /// The load: the calls per second, which make as many steps, and the number of callers that share them.
 const CALLS_PER_SECOND: f64 = 1000.0;
 const CALLERS: usize = 64;
+/// The number of accounts that each account pays. Two actors keep a cursor for their messages forever, so with ever new
+/// pairs the state itself would grow for hours.
+const PAYEES: usize = 4;
 const SAMPLED_EVERY: Duration = Duration::from_secs(5);
 /// The number of samples between two progress messages.
 const TOLD_EVERY: usize = 12;
@@ -83,7 +86,7 @@ pub(crate) fn measure(minutes: u32, report: Option<&Path>) -> Result<Figures> {
 
 async fn run(duration: Duration) -> Result<Vec<Sample>> {
     let mut nodes = Nodes::start().await?;
-    let load = MixedLoad::start(&nodes.caller.core).await?;
+    let load = MixedLoad::start(&nodes.caller.core, PAYEES).await?;
     let calls =
         Arc::new(Calls { started: Instant::now(), stop: AtomicBool::default(), took: Mutex::default() });
     let callers: Vec<_> = (0..CALLERS)

@@ -66,6 +66,9 @@ const HOW: &str = "
 The sizes are the average of the three nodes. The live data is the size of all rows that a reader finds, without deleted ones
 that still take space. The load is that of `./run bench mixed`, at a constant rate: calls with and without an idempotency key,
 transfers and reads. Each call makes one step on average.
+
+Here each account pays only four others. Two actors that have exchanged a message keep a cursor of about 130 bytes forever, and a
+step stores the part of the mailbox that it changes, up to 4 KiB. If accounts pay ever new ones, the live data keeps growing.
 ";
 
 fn svg(samples: &[Sample]) -> String {
