@@ -1,13 +1,13 @@
 //! In runs whose large objects expire soon, they get old at the end. Then the catalogs must still keep every object that
 //! a pin, a ref or an actor has, and must count only the objects that are left.
 //!
-//! In half of these runs the galleries are paused meanwhile, so that they cannot confirm their objects. In the others,
-//! they are deleted in the end, and must release their objects.
+//! In half of these runs the galleries are paused meanwhile, so that they cannot confirm their objects. In all other runs
+//! with large objects, the galleries are deleted in the end, and must release their objects.
 
 use std::time::Duration;
 
 use gritmesh_core::{CATALOG_ID, Catalog, CatalogEntry, Node};
-use gritmesh_runtime::Seed;
+use gritmesh_runtime::{Rng, Seed};
 
 use super::load;
 use super::phases::{Phases, RECOVERY_LIMIT};
@@ -15,7 +15,7 @@ use crate::cluster::Sim;
 use crate::history::Violation;
 use crate::workload::{GALLERY_TYPE, Gallery};
 
-/// The phase is skipped if objects are kept for longer.
+/// No run waits for objects that are kept for longer.
 const KEPT_MAX: Duration = Duration::from_secs(60);
 
 /// Number of new objects. Each kind of keeper gets at least two.
@@ -34,7 +34,7 @@ const RELEASED_WITHIN: Duration = Duration::from_secs(10);
 const OBJECTS_MAX: usize = 1_000;
 
 impl Phases<'_> {
-    /// Stores and releases some objects, waits until they are old enough to expire, and checks the catalogs.
+    /// Stores and releases some objects, lets them get old if they expire soon, and deletes the galleries.
     pub(super) fn age_objects(&mut self, seed: &Seed) {
         let (known, kept, applies) = {
             let history = self.history.lock();
@@ -44,7 +44,7 @@ impl Phases<'_> {
                 history.has_large_objects && !history.bits_flip,
             )
         };
-        if !applies || kept > KEPT_MAX || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
+        if !applies || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
             return;
         }
         let (mut rng, nodes) = (seed.rng(), u64::from(self.sim.len()));
@@ -56,7 +56,16 @@ impl Phases<'_> {
         let stored = self.history.lock().large_objects.len() as u64;
         self.at(0, |caller| load::release_object(caller, rng.below(stored) as usize));
         self.sim.advance(USED_WITHIN);
-        let Some(node) = self.sim.node(0).cloned() else { return };
+        let is_paused = kept <= KEPT_MAX && self.wait_for_expiry(kept, &mut rng);
+        if !is_paused {
+            let by_itself = rng.chance(0.5);
+            load::tenants_of(0).into_iter().for_each(|tenant| self.delete_gallery(tenant, by_itself));
+        }
+    }
+
+    /// Lets the objects get old, and checks the catalogs. Returns whether the galleries are paused.
+    fn wait_for_expiry(&mut self, kept: Duration, rng: &mut Rng) -> bool {
+        let Some(node) = self.sim.node(0).cloned() else { return false };
         let is_paused = rng.chance(0.5);
         if is_paused {
             // The checks hold whether or not the pause has begun.
@@ -65,19 +74,21 @@ impl Phases<'_> {
         drop(node);
         self.sim.advance(kept);
         // A restart begins a round on all nodes. Otherwise the next one may be an hour away.
-        self.sim.restart(rng.below(nodes) as u16);
+        self.sim.restart(rng.below(u64::from(self.sim.len())) as u16);
         self.sim.advance(ROUND_TIME);
         load::tenants_of(0).into_iter().for_each(|tenant| self.check_catalog(tenant));
-        if !is_paused {
-            load::tenants_of(0).into_iter().for_each(|tenant| self.delete_gallery(tenant));
-        }
+        is_paused
     }
 
-    /// Deletes the gallery of a tenant. Then no object may be attached any more.
-    fn delete_gallery(&mut self, tenant: &'static str) {
+    /// Deletes the gallery of a tenant, through its handler or as an operator. Then no object may be attached any more.
+    fn delete_gallery(&mut self, tenant: &'static str, by_itself: bool) {
         let Some(node) = self.sim.node(0).cloned() else { return };
         let gallery = node.tenant(tenant).actor::<Gallery>(load::GALLERY);
-        if !matches!(self.sim.block_on(node.delete(gallery.address())), Ok(Ok(()))) {
+        let is_deleted = match by_itself {
+            true => matches!(self.sim.block_on(gallery.close().into_future()), Ok(Ok(()))),
+            false => matches!(self.sim.block_on(node.delete(gallery.address())), Ok(Ok(()))),
+        };
+        if !is_deleted {
             return;
         }
         self.sim.advance(RELEASED_WITHIN);

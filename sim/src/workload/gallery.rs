@@ -48,6 +48,10 @@ impl Gallery {
             _ => self.in_collection.remove(&id).map(drop).map_err(of_state),
         }
     }
+
+    async fn close(&mut self, ctx: &mut Context<'_>) {
+        ctx.delete_self();
+    }
 }
 
 fn place(id: &str) -> u8 {
