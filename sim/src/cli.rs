@@ -63,14 +63,18 @@ impl SimArgs {
     /// Executes the command. Returns the exit code.
     ///
     /// # Errors
-    /// If the output cannot be written.
+    /// If the reader of the output has closed it, or an error cannot be reported.
     pub fn run(self, context: &mut CliContext<'_>) -> io::Result<u8> {
-        match self.command {
+        let ended = match self.command {
             Command::Run(arguments) => run::run_once(&arguments, context),
             Command::Replay(arguments) => replay::replay(&arguments, context),
             Command::Shrink(arguments) => shrink::shrink_run(&arguments, context),
             Command::Sweep(arguments) => sweep::sweep(&arguments, context),
             Command::Scale(arguments) => scale::scale(&arguments, context),
+        };
+        match ended {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => context::refused(error, context),
+            ended => ended,
         }
     }
 }

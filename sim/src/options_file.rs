@@ -17,6 +17,7 @@ use std::{fs, io};
 use gritmesh_core::Mark;
 use serde::Serialize;
 
+use read::{FIRST_LINE, LAST_LINE};
 pub use read::{OptionsFileError, Overrides, read};
 
 use crate::faults::Plan;
@@ -26,8 +27,7 @@ impl RunOptions {
     /// The options as TOML for [`read()`], including all values that the seed draws.
     pub fn to_toml(&self) -> String {
         let plan = crate::run::plan(self);
-        let mut text =
-            String::from("# A run of the simulator. The seed determines every value that is missing here.\n");
+        let mut text = format!("{FIRST_LINE}\n");
         let seed = toml::Value::from(self.seed.as_str());
         let (nodes, shards, engines) = (self.nodes, self.shards, self.engines);
         let seconds = self.duration.as_secs();
@@ -50,6 +50,7 @@ impl RunOptions {
         text.push_str(&table("scheduling", &plan.scheduling));
         text.push_str(&table("network", &plan.network));
         text.push_str(&table("disk", &plan.disk));
+        text.push_str(&format!("\n{LAST_LINE}\n"));
         text
     }
 

@@ -68,6 +68,9 @@ use crate::history::{DeployedCarts, Errands, History, Inventories, Sessions};
 use crate::options::TraceOptions;
 use crate::workload;
 
+/// The code of the finding that the sink of the trace has failed.
+pub(crate) const UNWRITTEN_TRACE: &str = "trace";
+
 /// Number of shards of a run: enough that every node leads some, and few enough that a run is fast.
 pub(crate) const SHARDS: u32 = 8;
 
@@ -278,13 +281,22 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     for wrong in alone::play(&parse_seed(&options.seed).child("machines alone")) {
         sim.world_mut().report_past_finding(Instant::ZERO, alone::CODE, wrong);
     }
-    if let Err(error) = sim.world_mut().finish_trace() {
-        sim.world_mut().report_finding(None, "trace", format!("the trace cannot be written: {error}"));
-    }
+    finish_trace(&mut sim);
     let states = sim.take_captured_states();
     let history = history.lock();
     inspect(&history);
     Report::new(&options, (plan, small), (&sim, &aiming.lock(), states), &history)
+}
+
+/// Writes the rest of the trace. A failure becomes a finding, because a run returns only its report.
+fn finish_trace(sim: &mut Sim) {
+    if let Err(error) = sim.world_mut().finish_trace() {
+        sim.world_mut().report_finding(
+            None,
+            UNWRITTEN_TRACE,
+            format!("the trace cannot be written: {error}"),
+        );
+    }
 }
 
 /// Makes the scrubbers of the nodes so fast that they find rotten data within a run.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gritmesh_sim::{Aim, Classes, LimitChoice, Plan, RunOptions, Verdict, plan, run};
+use gritmesh_sim::{Aim, ChosenLimit, Classes, LimitChoice, Plan, RunOptions, Verdict, plan, run};
 use serde::Deserialize;
 
 /// A file of the folder `regressions`: a run that once found a bug.
@@ -90,7 +90,11 @@ fn all() -> Vec<(String, Regression)> {
 fn regressions_stay_fixed() {
     let mut failed = Vec::new();
     for (name, regression) in all() {
-        let limit = |text: &String| text.parse().unwrap_or_else(|error| panic!("{name}: {error}"));
+        // Some files have values that seeds no longer draw, and that the command line refuses.
+        let limit = |text: &String| {
+            let (name, value) = text.split_once('=').unwrap_or_else(|| panic!("{name}: {text}"));
+            ChosenLimit { name: name.to_owned(), value: value.to_owned() }
+        };
         let mut options = RunOptions {
             limits: LimitChoice::Chosen(regression.limits.iter().map(limit).collect()),
             nodes: regression.nodes,

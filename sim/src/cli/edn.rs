@@ -38,10 +38,13 @@ impl Edn {
     /// # Errors
     /// If the history could not be written.
     pub(super) fn finish(self, log: &mut dyn Write) -> io::Result<()> {
-        self.written?;
-        match self.file {
-            Some((path, _)) => writeln!(log, "the history is in {}", path.display()),
-            None => Ok(()),
+        let Some((path, _)) = self.file else { return Ok(()) };
+        if let Err(error) = self.written {
+            return Err(io::Error::other(format!(
+                "the history cannot be written to {}: {error}",
+                path.display()
+            )));
         }
+        writeln!(log, "the history is in {}", path.display())
     }
 }

@@ -16,7 +16,7 @@ use super::edn::Edn;
 use super::shape::OneRun;
 use super::show;
 use crate::options::TraceOptions;
-use crate::run::{Report, RunOptions, plan, run, run_and_inspect};
+use crate::run::{Report, RunOptions, UNWRITTEN_TRACE, plan, run, run_and_inspect};
 use crate::space_time::{LINES_MAX, SpaceTime};
 
 /// How long the trace continues after the last event on a page, so that the page can show which of the last
@@ -26,18 +26,21 @@ const ARRIVALS: Duration = Duration::from_secs(1);
 /// The page ends this long after the first finding.
 const AFTERMATH: Duration = Duration::from_millis(20);
 
+/// The arguments that show a moment instead of the whole run. They write no files.
+const MOMENTS: [&str; 4] = ["until", "text", "between", "node"];
+
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     #[command(flatten)]
     run: OneRun,
     /// File for all events as text
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = MOMENTS)]
     trace: Option<PathBuf>,
     /// File for the clients' operations, in Jepsen format
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = MOMENTS)]
     edn: Option<PathBuf>,
     /// File for an HTML page that shows what led to the first finding
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = MOMENTS)]
     html: Option<PathBuf>,
     /// Shows one event after another, as the commands on the standard input request; `help` lists them. --until, --break
     /// and --node choose the first event
@@ -74,6 +77,9 @@ pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io:
     write!(context.out, "{}", plan(&options))?;
     let again = options.again(TraceOptions::default());
     let (report, took) = timed(options, &mut edn, context);
+    if let Some(unwritten) = report.findings.iter().find(|finding| finding.code == UNWRITTEN_TRACE) {
+        return refused(&unwritten.detail, context);
+    }
     if let Some(path) = &arguments.html {
         if let Err(error) = write_page(path, &report, &again) {
             return refused(format!("the page cannot be written to {}: {error}", path.display()), context);

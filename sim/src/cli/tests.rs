@@ -54,6 +54,35 @@ fn a_replay_prints_the_plan_and_writes_the_trace() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_full_disk_is_an_error_and_no_verdict() {
+    for (option, said) in
+        [("--trace", "the trace cannot be written"), ("--edn", "the history cannot be written")]
+    {
+        let (code, out, log) = sim(&format!("replay --seed 9 --nodes 2 --seconds 1 {option} /dev/full"));
+        assert_eq!(code, USAGE, "{out}");
+        assert!(log.contains(said) && !out.contains("verdict    safety"), "{log}");
+    }
+}
+
+#[test]
+fn arguments_that_would_be_ignored_are_refused() {
+    let replay = "replay --seed 9 --nodes 2 --seconds 1";
+    assert!(sim(&format!("{replay} --node n1")).2.contains("--node needs"));
+    assert!(sim(&format!("{replay} --between 2 1")).2.contains("the earlier one first"));
+    assert!(
+        Program::try_parse_from(format!("sim {replay} --until 1 --html a.html").split_whitespace()).is_err()
+    );
+}
+
+#[test]
+fn the_command_that_repeats_a_run_quotes_its_seed() {
+    let options = RunOptions { nodes: 1, duration: Duration::from_secs(1), ..RunOptions::of_seed("it's") };
+    let report = crate::run::run(options);
+    assert!(report.replay_command.contains(r"--seed 'it'\''s' "), "{}", report.replay_command);
+}
+
+#[test]
 fn printed_options_repeat_the_run() {
     let shape = "--seed 9 --nodes 2 --seconds 1";
     let (code, options, _) = sim(&format!("run {shape} --print-options"));
@@ -102,7 +131,7 @@ fn a_replay_stops_where_it_is_told_to() {
     let (_, changes, _) = sim("replay --seed 12 --nodes 3 --seconds 2 --between 0 1.5");
     assert!(changes.contains("+ alive, start 1") && changes.contains("shard"), "{changes}");
     for (words, said) in [
-        ("--break finding", "no line of the trace has the text \"finding\""),
+        ("--break finding", "the run is clean"),
         ("--until 5000", "before the requested time"),
         ("--until 1 --node 2", "there is no node 2"),
     ] {
@@ -202,6 +231,9 @@ fn limits_are_set_by_name_and_a_wrong_one_is_refused() {
         ("delivery.window", "NAME=VALUE"),
         ("delivery.windows=1", "no limit with the name delivery.windows"),
         ("delivery.window=1s", "which is 50 in production"),
+        ("delivery.window=0", "choose a value from 1 to 50"),
+        ("delivery.window=51", "choose a value from 1 to 50"),
+        ("backoff.min=4999us", "choose a value from 5ms to"),
     ] {
         let words = format!("sim {run} --limit {limit}");
         let refused = Program::try_parse_from(words.split_whitespace()).unwrap_err().to_string();

@@ -141,7 +141,7 @@ impl Intervention {
     }
 
     /// Whether a class to which the intervention belongs is active.
-    pub(super) fn is_on(&self, classes: Classes) -> bool {
+    pub(crate) fn is_on(&self, classes: Classes) -> bool {
         match self {
             Self::Partition(Partition::Groups(_)) => classes.partitions,
             Self::Partition(Partition::OneWay { .. }) => classes.one_way_partitions,

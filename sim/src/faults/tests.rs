@@ -139,6 +139,16 @@ fn a_change_at_the_end_does_not_excuse_a_lost_majority() {
     assert!(lost.is_err_and(since_2_s));
     assert_eq!(check(&[crash(1, 0), crash(2, 1), restart(60, 1)]), Ok(()), "the majority comes back");
     assert_eq!(check(&[crash(1, 0), crash(60, 1)]), Ok(()), "the majority is there until the end");
+
+    let resume = (3, Intervention::Resume(NodeIndex(1)));
+    assert!(check(&[crash(1, 0), crash(2, 1), resume]).is_err_and(since_2_s), "only a stalled node resumes");
+    let (one, other) = (NodeIndex(1), NodeIndex(2));
+    let cut = (2, Intervention::CutPair { one, other, one_way: true });
+    assert!(check(&[crash(1, 0), cut.clone()]).is_err_and(since_2_s));
+    assert_eq!(check(&[crash(1, 0), cut, (3, Intervention::MendPair { one: other, other: one })]), Ok(()));
+    let partition = |second, groups| (second, Intervention::Partition(crate::Partition::Groups(groups)));
+    let twice = [crash(1, 0), partition(2, vec![vec![one], vec![other]]), partition(3, Vec::new())];
+    assert!(check(&twice).is_err_and(since_2_s), "a partition does not end an earlier one");
 }
 
 #[test]

@@ -6,6 +6,12 @@ use std::time::Duration;
 use super::{Intervention, Plan, PlannedIntervention};
 use crate::world::{NodeIndex, Partition};
 
+/// The greatest drift of a clock. Leases tolerate a difference of one percent between two clocks.
+const DRIFT_PPM_MAX: u32 = 5_000;
+
+/// The greatest delay of each task and timer. The delays last for the whole run; a stall stops a node for longer.
+const LATE_MICROS_MAX: u32 = 100_000;
+
 /// Why a plan cannot be carried out, or would test nothing.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum PlanError {
@@ -73,6 +79,16 @@ pub enum PlanError {
         /// The value that is no probability.
         value: f64,
     },
+    /// A drift or a delay is so large that no node could keep its promises.
+    #[error("`{name}` is {value}, and must be at most {most}")]
+    TooLarge {
+        /// The name of the option.
+        name: &'static str,
+        /// The value that is too large.
+        value: u32,
+        /// The largest allowed value.
+        most: u32,
+    },
     /// The least latency is greater than the greatest latency.
     #[error("`{name}.latency_micros_min` is more than `{name}.latency_micros_max`")]
     Latency {
@@ -124,6 +140,14 @@ impl Plan {
         if let Some((name, value)) = chances.into_iter().find(|(_, chance)| !(0.0..=1.0).contains(chance)) {
             return Err(PlanError::Chance { name, value });
         }
+        let bounded = [
+            ("drift_ppm_max", self.drift_ppm_max, DRIFT_PPM_MAX),
+            ("scheduling.late_micros_max", self.scheduling.late_micros_max, LATE_MICROS_MAX),
+            ("scheduling.timers_late_micros_max", self.scheduling.timers_late_micros_max, LATE_MICROS_MAX),
+        ];
+        if let Some((name, value, most)) = bounded.into_iter().find(|(_, value, most)| value > most) {
+            return Err(PlanError::TooLarge { name, value, most });
+        }
         let latencies = [
             ("network", self.network.latency_micros_min, self.network.latency_micros_max),
             ("disk", self.disk.latency_micros_min, self.disk.latency_micros_max),
@@ -156,52 +180,76 @@ impl Plan {
 
     /// Checks that the plan does not end with a period in which no majority of the nodes runs and can communicate.
     fn check_majority(&self, nodes: u16) -> Result<(), PlanError> {
-        let (mut away, mut groups, mut lost_since) = (BTreeSet::new(), Vec::new(), None);
+        let (mut outages, mut lost_since) = (Outages::default(), None);
         for planned in &self.schedule {
-            match &planned.intervention {
-                Intervention::Crash(node)
-                | Intervention::Leave(node)
-                | Intervention::Update { node, .. }
-                | Intervention::Stall(node)
-                | Intervention::ReplaceDisk(node)
-                | Intervention::Absent(node) => {
-                    away.insert(*node);
-                }
-                Intervention::Restart(node)
-                | Intervention::Return(node)
-                | Intervention::Updated(node)
-                | Intervention::Resume(node)
-                | Intervention::Join(node) => {
-                    away.remove(node);
-                }
-                Intervention::Partition(Partition::Groups(parts)) => groups.clone_from(parts),
-                Intervention::Heal => groups.clear(),
-                _ => continue,
-            }
-            let at = planned.at();
-            lost_since = if has_majority(nodes, &away, &groups) { None } else { lost_since.or(Some(at)) };
+            outages.apply(&planned.intervention);
+            lost_since =
+                if outages.leave_majority(nodes) { None } else { lost_since.or_else(|| Some(planned.at())) };
         }
         // A majority that is lost only at the end was there during the whole plan.
         let end = Duration::from_micros(self.duration_micros);
         let Some(since) = lost_since.filter(|since| *since < end) else { return Ok(()) };
-        let mut reasons: Vec<String> = away.iter().map(|node| format!("{node} does not come back")).collect();
-        if !groups.is_empty() {
-            reasons.push("a partition is not healed".to_owned());
-        }
-        Err(PlanError::NoMajority { since, nodes, away: reasons.join(", ") })
+        Err(PlanError::NoMajority { since, nodes, away: outages.reasons().join(", ") })
     }
 }
 
-/// Whether more than half of the nodes run and can communicate. `away` contains the nodes that do not run, and `groups`
-/// the sides of a partition.
-fn has_majority(nodes: u16, away: &BTreeSet<NodeIndex>, groups: &[Vec<NodeIndex>]) -> bool {
-    let running: Vec<NodeIndex> = (0..nodes).map(NodeIndex).filter(|node| !away.contains(node)).collect();
-    // A node in no group reaches all others.
-    let together = |group: &Vec<NodeIndex>| {
-        let apart = |node: &&NodeIndex| groups.iter().any(|other| other != group && other.contains(node));
-        running.iter().filter(|node| !apart(node)).count()
-    };
-    2 * groups.iter().map(together).max().unwrap_or(running.len()) > usize::from(nodes)
+/// The nodes and links that do not work at some time of a plan.
+#[derive(Default)]
+struct Outages {
+    stopped: BTreeSet<NodeIndex>,
+    stalled: BTreeSet<NodeIndex>,
+    /// The links that partitions block, each in one direction.
+    blocked: BTreeSet<(NodeIndex, NodeIndex)>,
+    /// The links that are cut in at least one direction.
+    cut: BTreeSet<(NodeIndex, NodeIndex)>,
+}
+
+impl Outages {
+    fn apply(&mut self, intervention: &Intervention) {
+        match intervention {
+            Intervention::Crash(node)
+            | Intervention::Leave(node)
+            | Intervention::Update { node, .. }
+            | Intervention::ReplaceDisk(node)
+            | Intervention::Absent(node) => self.stopped.extend([*node]),
+            Intervention::Restart(node)
+            | Intervention::Return(node)
+            | Intervention::Updated(node)
+            | Intervention::Join(node) => {
+                self.stopped.remove(node);
+                self.stalled.remove(node);
+            }
+            Intervention::Stall(node) => self.stalled.extend([*node]),
+            Intervention::Resume(node) => self.stalled.retain(|other| other != node),
+            Intervention::Partition(partition) => self.blocked.extend(partition.links()),
+            Intervention::Heal => self.blocked.clear(),
+            Intervention::CutPair { one, other, .. } => self.cut.extend([(*one, *other)]),
+            Intervention::MendPair { one, other } => {
+                self.cut.retain(|link| ![(*one, *other), (*other, *one)].contains(link));
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether some node runs and can exchange messages with enough others to lead.
+    fn leave_majority(&self, nodes: u16) -> bool {
+        let runs = |node: &NodeIndex| !self.stopped.contains(node) && !self.stalled.contains(node);
+        let running: Vec<NodeIndex> = (0..nodes).map(NodeIndex).filter(runs).collect();
+        let is_open = |link| !self.blocked.contains(&link) && !self.cut.contains(&link);
+        running.iter().any(|&leader| {
+            let reached =
+                running.iter().filter(|&&other| is_open((leader, other)) && is_open((other, leader)));
+            2 * reached.count() > usize::from(nodes)
+        })
+    }
+
+    fn reasons(&self) -> Vec<String> {
+        let nodes = self.stopped.union(&self.stalled).map(|node| format!("{node} does not come back"));
+        let links =
+            self.cut.iter().map(|(one, other)| format!("the link of {one} and {other} is not mended"));
+        let partition = (!self.blocked.is_empty()).then(|| "a partition is not healed".to_owned());
+        nodes.chain(links).chain(partition).collect()
+    }
 }
 
 impl Intervention {

@@ -8,9 +8,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::faults::{Aim, Classes, Plan, PlanError, PlannedIntervention};
+use crate::faults::{Aim, Classes, Intervention, Plan, PlanError, PlannedIntervention};
 use crate::options::{DiskFaults, NetworkFaults, SchedulingFaults};
-use crate::run::{ChosenLimit, LimitChoice, LimitError, RunOptions, limits_with, parse_seed, plan};
+use crate::run::{ChosenLimit, LimitChoice, LimitError, RunOptions, parse_seed, plan};
 
 /// Valid numbers of nodes.
 pub(crate) const NODES: RangeInclusive<u64> = 1..=64;
@@ -23,6 +23,13 @@ pub(crate) const SECONDS: RangeInclusive<u64> = 1..=86_400;
 /// Valid loads, in percent of the usual one. With more than ten times the usual load, calls would mostly wait
 /// for each other.
 pub(crate) const LOAD_PERCENT: RangeInclusive<u64> = 1..=1000;
+
+/// The first line of a file that the simulator has written.
+pub(super) const FIRST_LINE: &str =
+    "# A run of the simulator. The seed determines every value that is missing here.";
+
+/// The last line of such a file. Every key is optional, so only this line shows that the file is complete.
+pub(super) const LAST_LINE: &str = "# End of the run.";
 
 /// Why options are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +48,14 @@ pub enum OptionsFileError {
     /// Neither the file nor the command line gives a seed, from which the run follows.
     #[error("there is no `seed`: write one into the file, or give --seed")]
     NoSeed,
+    /// A file that the simulator has written lacks its end.
+    #[error("the file is cut short; if you have removed its end on purpose, add the line \"{LAST_LINE}\"")]
+    CutShort,
+    /// The file plans a fault that would not happen, although the file does not switch its class off.
+    #[error(
+        "the seed has switched off the class of the fault \"{0}\": set that class to true under [classes]"
+    )]
+    ClassIsOff(Intervention),
     /// A number is too small or too large.
     #[error("`{name}` is {value}, and must be {} to {}", range.start(), range.end())]
     Range {
@@ -107,6 +122,9 @@ struct OptionsFile {
 /// plan cannot be carried out.
 pub fn read(text: &str, overrides: &Overrides) -> Result<RunOptions, OptionsFileError> {
     let mut written: OptionsFile = toml::from_str(text)?;
+    if text.starts_with(FIRST_LINE) && !text.contains(LAST_LINE) {
+        return Err(OptionsFileError::CutShort);
+    }
     let seed = overrides
         .seed
         .clone()
@@ -153,14 +171,22 @@ fn plain(value: &Value) -> String {
 fn chosen(written: &BTreeMap<String, Value>) -> Result<Vec<ChosenLimit>, LimitError> {
     let limits = written.iter().map(|(name, value)| ChosenLimit { name: name.clone(), value: plain(value) });
     let limits: Vec<ChosenLimit> = limits.collect();
-    limits_with(&limits).map(|_| limits)
+    limits.iter().try_for_each(ChosenLimit::check).map(|()| limits)
 }
 
 impl OptionsFile {
     /// The plan that the seed draws, with the values of the file applied.
     fn plan(self, options: &RunOptions) -> Result<Plan, OptionsFileError> {
         let drawn = plan(options);
+        let allowed: Classes = merged("classes", Classes::ALL, self.classes.clone())?;
         let classes: Classes = merged("classes", drawn.classes, self.classes)?;
+        let mut faults = self.schedule.iter().flatten().map(|planned| &planned.intervention);
+        let is_lost = |fault: &&Intervention| {
+            **fault != Intervention::Heal && fault.is_on(allowed) && !fault.is_on(classes)
+        };
+        if let Some(fault) = faults.find(is_lost) {
+            return Err(OptionsFileError::ClassIsOff(fault.clone()));
+        }
         let seed = parse_seed(&options.seed).child("plan");
         let drawn = Plan::of_classes(&seed, classes, options.nodes, options.duration);
         let plan = Plan {

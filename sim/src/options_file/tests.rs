@@ -73,6 +73,8 @@ fn what_cannot_be_run_is_refused_with_its_name() {
             "seed = 1\n[limits]\n\"delivery.windows\" = 1".to_owned(),
             "no limit with the name delivery.windows",
         ),
+        ("seed = 1\n[limits]\n\"driver.batch_events\" = 0".to_owned(), "is out of range"),
+        ("seed = 1\ndrift_ppm_max = 2000000\nclasses.drift = true".to_owned(), "`drift_ppm_max` is 2000000"),
         (fault("{ at_micros = 1, intervention = { Crash = 3 } }"), "n3, but the run has 3 nodes, n0 to n2"),
         (fault("{ at_micros = 9000001, intervention = { Crash = 1 } }"), "after the end of the faults at 9s"),
         (fault("{ at_micros = 1, intervention = { Crush = 1 } }"), "unknown variant `Crush`"),
@@ -86,6 +88,24 @@ fn what_cannot_be_run_is_refused_with_its_name() {
         let refusal = refusal(&text);
         assert!(refusal.contains(said), "{text}\n{refusal}");
     }
+}
+
+#[test]
+fn a_file_that_is_cut_short_is_refused() {
+    let text = RunOptions::drawn("7").to_toml();
+    assert!(refusal(&text[..text.find("[limits]").unwrap()]).contains("cut short"));
+}
+
+#[test]
+fn a_planned_fault_is_ignored_only_if_the_file_says_so() {
+    let has_stalls = |seed: &u32| crate::run::plan(&RunOptions::drawn(seed.to_string())).classes.stalls;
+    let seed = (0..100).find(|seed| !has_stalls(seed)).unwrap();
+    let text = format!(
+        "seed = {seed}\nclasses.names = false\nschedule = [{{ at_micros = 1, intervention.Stall = 0 }}]"
+    );
+    assert!(refusal(&text).contains("set that class to true"));
+    let options = read(&format!("{text}\nclasses.stalls = false"), &Overrides::default()).unwrap();
+    assert_eq!(options.plan.unwrap().schedule, []);
 }
 
 #[test]

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use gritmesh_core::NodeLimits;
-use gritmesh_runtime::{LimitSet, Seed};
+use gritmesh_runtime::{Limit, LimitSet, Seed};
 
 /// One in `PRODUCTION_ONE_OF` runs uses only production limits.
 const PRODUCTION_ONE_OF: u64 = 3;
@@ -64,8 +65,34 @@ impl FromStr for ChosenLimit {
     fn from_str(text: &str) -> Result<Self, LimitError> {
         let (name, value) = text.split_once('=').ok_or_else(|| LimitError::Form { text: text.to_owned() })?;
         let limit = Self { name: name.to_owned(), value: value.to_owned() };
-        limits_with(std::slice::from_ref(&limit)).map(|_| limit)
+        limit.check().map(|()| limit)
     }
+}
+
+impl ChosenLimit {
+    /// Checks a limit that a user has chosen. Its value must lie between those that seeds draw and the one of
+    /// production. Nodes rely on that: with a window or a period of zero, they would never make progress.
+    pub(crate) fn check(&self) -> Result<(), LimitError> {
+        limits_with(std::slice::from_ref(self))?;
+        let mut tested = Vec::new();
+        NodeLimits::default().each(&mut |limit| {
+            if limit.name == self.name {
+                tested.extend(limit.small.iter().map(ToString::to_string).chain([limit.value.text()]));
+            }
+        });
+        tested.sort_by_key(|value| magnitude(value));
+        let (Some(least), Some(most)) = (tested.first(), tested.last()) else { return Ok(()) };
+        if (magnitude(least)..=magnitude(most)).contains(&magnitude(&self.value)) {
+            return Ok(());
+        }
+        Err(LimitError::Range { limit: self.clone(), least: least.clone(), most: most.clone() })
+    }
+}
+
+/// A valid value as a number: a duration in microseconds, or a count.
+fn magnitude(value: &str) -> u128 {
+    let mut duration = Duration::ZERO;
+    if duration.read(value) { duration.as_micros() } else { value.parse().unwrap_or(u128::MAX) }
 }
 
 /// The limits of a run.
@@ -104,6 +131,16 @@ pub enum LimitError {
         value: String,
         /// The value of the limit in production, as an example of the form.
         production: String,
+    },
+    /// The nodes are not made for such a small or large value.
+    #[error("{limit} is out of range: choose a value from {least} to {most}")]
+    Range {
+        /// The limit with its value.
+        limit: ChosenLimit,
+        /// The smallest allowed value.
+        least: String,
+        /// The largest allowed value.
+        most: String,
     },
 }
 
@@ -203,6 +240,7 @@ mod tests {
             for limit in small(number) {
                 let set = limits_with(std::slice::from_ref(&limit)).unwrap_or_else(|error| panic!("{error}"));
                 assert_ne!(set, NodeLimits::default(), "{limit}");
+                assert_eq!(limit.check(), Ok(()));
             }
         }
     }

@@ -154,16 +154,22 @@ impl Report {
 
 fn replay_command(options: &RunOptions) -> String {
     let RunOptions { seed, nodes, engines, shards, duration, .. } = options;
-    let file = options.file.as_ref().map_or_else(String::new, |file| format!(" --options {file}"));
+    let file = options.file.as_ref().map_or_else(String::new, |file| format!(" --options {}", quoted(file)));
     let limits = match &options.limits {
         LimitChoice::Drawn => String::new(),
         LimitChoice::Chosen(chosen) if chosen.is_empty() => " --production-limits".to_owned(),
         LimitChoice::Chosen(chosen) => chosen.iter().map(|limit| format!(" --limit {limit}")).collect(),
     };
-    let seconds = duration.as_secs();
+    let (seed, seconds) = (quoted(seed), duration.as_secs());
     format!(
         "gritmesh sim replay{file} --seed {seed} --nodes {nodes} --seconds {seconds} --engines {engines} --shards {shards}{limits}"
     )
+}
+
+/// A text as one argument for a shell.
+fn quoted(text: &str) -> String {
+    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "-_./".contains(letter));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 impl fmt::Display for Report {

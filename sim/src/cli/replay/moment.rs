@@ -34,8 +34,16 @@ pub(crate) struct Moments {
     #[arg(long, num_args = 2, value_names = ["SECONDS", "SECONDS"], value_parser = parse_time, conflicts_with_all = ["until", "text"])]
     between: Vec<Instant>,
     /// Shows only this node
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", value_parser = parse_node)]
     node: Option<u16>,
+}
+
+/// Parses a node as in the trace, for example n2, or its number.
+fn parse_node(text: &str) -> Result<u16, String> {
+    text.strip_prefix('n')
+        .unwrap_or(text)
+        .parse()
+        .map_err(|_| "expected a node, for example 2 or n2".to_owned())
 }
 
 /// Parses a time as in the trace, for example 12.000317.
@@ -46,9 +54,9 @@ fn parse_time(text: &str) -> Result<Instant, String> {
 }
 
 impl Moments {
-    /// Whether the user selected a moment.
+    /// Whether the user wants to see the state of nodes.
     pub(super) const fn is_any(&self) -> bool {
-        self.until.is_some() || self.text.is_some() || !self.between.is_empty()
+        self.until.is_some() || self.text.is_some() || !self.between.is_empty() || self.node.is_some()
     }
 
     /// The only node to show, if the user selected one.
@@ -70,10 +78,15 @@ impl Moments {
         let (moments, line) = match (&self.text, self.until) {
             (Some(text), _) => match first_with(text, options) {
                 Some((at, line)) => (vec![at], Some(line)),
+                None if text == FINDING => return refused("the run is clean: it has no finding", context),
                 None => return refused(format!("no line of the trace has the text {text:?}"), context),
             },
             (None, Some(until)) => (vec![until], None),
-            (None, None) => (self.between.clone(), None),
+            (None, None) => match self.between[..] {
+                [before, after] if before <= after => (vec![before, after], None),
+                [] => return refused("--node needs --until, --break, --between or --step", context),
+                _ => return refused("--between needs two times, the earlier one first", context),
+            },
         };
         let last = moments.iter().copied().max().unwrap_or(Instant::ZERO);
         let trace = TraceOptions { keep_until: last, ..TraceOptions::default() };

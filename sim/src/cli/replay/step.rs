@@ -180,6 +180,9 @@ impl<'a> Steps<'a> {
 
     /// Performs the run again up to the current event, and describes the nodes after all events of this instant.
     fn state(&self, node: Option<NodeIndex>, text: &str) -> Result<String, String> {
+        if let Some(node) = node.filter(|node| node.0 >= self.options.nodes) {
+            return Err(format!("there is no node {node}: the run has {}", self.options.nodes));
+        }
         let at = self.lines[self.at].record.at;
         let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
         let report = run(RunOptions { capture_at: vec![at], ..self.options.again(trace) });
