@@ -432,6 +432,12 @@ fn a_promotion_is_committed_by_the_next_leader() {
     assert_eq!(play(16_205_260_212_244_443_733), Ok(()));
 }
 
+/// With this seed the simulation itself once had a bug: it began a transfer while the leader was still stalled.
+#[test]
+fn the_last_transfer_waits_for_the_end_of_a_stall() {
+    assert_eq!(play(12_076_890_906_924_037_746), Ok(()));
+}
+
 /// A replica that learns of its removal from another one also learns which entry proves it. So it can pass
 /// this entry on to a candidate, even if the other replica has lost its records since.
 #[test]

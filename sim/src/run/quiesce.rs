@@ -227,12 +227,15 @@ impl Phases<'_> {
         wrong: &str,
         request: impl AsyncFn(&Arc<Node>) -> Result<T, String>,
     ) -> Option<T> {
-        let (node, mut why) = (self.sim.node(0).cloned()?, String::new());
+        let mut why = String::from("n0 does not run");
         for _ in 0..REPAIRS_MAX {
-            match self.sim.block_on(request(&node)) {
-                Ok(Ok(answer)) => return Some(answer),
-                Ok(Err(error)) => why = error,
-                Err(error) => why = error.to_string(),
+            // A write that failed in the last instant of the faults may still restart the node.
+            if let Some(node) = self.sim.node(0).cloned() {
+                match self.sim.block_on(request(&node)) {
+                    Ok(Ok(answer)) => return Some(answer),
+                    Ok(Err(error)) => why = error,
+                    Err(error) => why = error.to_string(),
+                }
             }
             self.sim.advance(RETRY_AFTER);
         }

@@ -116,6 +116,13 @@ pub(super) fn recover(world: &mut World) {
 fn check_transfer(world: &mut World) {
     world.rebalances = false;
     world.advance(Duration::from_secs(1));
+    // The events that a stall has put off still come at its planned end, so a leader may be silent until then.
+    let is_followed = |world: &World| {
+        let leader = world.leader().map(super::node);
+        // A voter in quarantine has no replica.
+        world.target.iter().filter_map(|at| world.replica(*at)).all(|it| it.status().leader == leader)
+    };
+    world.run_until(Duration::from_secs(3), is_followed);
     let Some(leader) = world.leader() else { return };
     let Some(next) = world.target.iter().copied().find(|at| *at != leader) else { return };
     let begun = world.with_replica(leader, |replica, now| replica.transfer(now, super::node(next)));
