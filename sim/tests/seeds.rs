@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use gritmesh_core::{Mark, Sabotage};
 use gritmesh_sim::{
-    Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions, Verdict,
-    parse_seed, run,
+    ChosenLimit, Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions,
+    Verdict, parse_seed, run,
 };
 
 /// Checks that the runs of these seeds have no findings. Every test run covers 100 seeds, in two parts so
@@ -69,9 +69,10 @@ fn with_classes(options: RunOptions, classes: Classes) -> RunOptions {
     RunOptions { plan: Some(plan), ..options }
 }
 
-/// The same run with these limits, and otherwise those of production.
+/// The same run with these limits, and otherwise those of production. They may be smaller than the command line allows.
 fn with_limits(options: RunOptions, limits: &[&str]) -> RunOptions {
-    let limits = limits.iter().map(|limit| limit.parse().expect("the limits exist")).collect();
+    let limits = limits.iter().map(|limit| limit.split_once('=').expect("a name and a value"));
+    let limits = limits.map(|(name, value)| ChosenLimit { name: name.into(), value: value.into() }).collect();
     RunOptions { limits: LimitChoice::Chosen(limits), ..options }
 }
 
