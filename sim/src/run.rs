@@ -358,6 +358,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
             phases.repeat_late(&seed.child("late repeats"));
             phases.liveness();
             phases.read_desk();
+            phases.purge_sessions();
             phases.read_carts();
             phases.read_inventories();
             phases.read_couriers();

@@ -40,7 +40,7 @@ pub(crate) use notebook::{RECALL, protest_of};
 pub(crate) use probe::{Probe, Relayed};
 pub(crate) use recorder::Recorder;
 pub(crate) use register::Register;
-pub(crate) use session::{DESK, Desk, Session};
+pub(crate) use session::{BRIEF, DESK, Desk, Session};
 pub(crate) use shelf::Shelf;
 pub(crate) use tally::Tally;
 pub(crate) use vault::{Entry, Statement, Vault};

@@ -71,6 +71,9 @@ pub enum InvocationSource {
         /// The first message that the sender still holds for this receiver, by its position. The receiver has
         /// processed all earlier ones, even if it has no record of them.
         held_from: u64,
+        /// The last entry of its log that the sender's shard had applied when it sent this copy of the message. By it,
+        /// the receiver recognizes a late copy after it has lost all records of the sender.
+        log_index: u64,
         /// The arguments of the message, which its dead letter needs. `None` until the message reaches its receiver.
         arguments: Option<Arc<[u8]>>,
     },
@@ -176,6 +179,7 @@ mod tests {
             id: [0; 32],
             refusals,
             held_from: 1,
+            log_index: 0,
             arguments: None,
         };
         let reminder = |refusals| InvocationSource::Reminder {

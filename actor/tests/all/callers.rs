@@ -152,6 +152,7 @@ fn messages_and_reminders_of_durable_actors_name_them() {
         id: [0; 32],
         refusals: 0,
         held_from: 1,
+        log_index: 0,
         arguments: None,
     };
     let reminder = InvocationSource::Reminder {

@@ -24,7 +24,7 @@ use serde::Serialize;
 use crate::status::{HistoryStatus, LetterStatus, MessageStatus, PausedStatus, StateStatus, StepStatus};
 
 pub use request::{ActorCommand, ActorQuery, read_sender};
-pub(crate) use request::{ActorRequest, sender_text};
+pub(crate) use request::{ActorRequest, released_call, sender_text};
 
 /// The first character of every administrative method.
 const MARK: char = '$';
@@ -152,7 +152,7 @@ pub(crate) fn done_before() -> Vec<u8> {
     gritmesh_actor::codec::encode(&true).expect("a boolean can be encoded")
 }
 
-fn write<T: Serialize>(answer: &T) -> Result<Vec<u8>, Failure> {
+pub(crate) fn write<T: Serialize>(answer: &T) -> Result<Vec<u8>, Failure> {
     let written = gritmesh_actor::codec::encode(answer);
     written.map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))
 }
@@ -167,11 +167,11 @@ pub(crate) fn volatile(address: &ActorAddress) -> Failure {
 }
 
 /// The failure for a step that cannot be read. If the newest step is missing, the failure says that the actor
-/// never existed.
+/// never existed, or was purged.
 fn missing(address: &ActorAddress, step: Option<ObjectId>, error: StateError) -> Failure {
     match (error, step) {
         (StateError::NotFound, None) => {
-            let detail = format!("{address} never existed: there is no step in its history");
+            let detail = format!("{address} never existed or was deleted: there is no step in its history");
             Failure::new(FailureCode::BadArguments, detail)
         }
         (error, _) => failed(error),

@@ -20,10 +20,10 @@ impl LogCodec for StepLog {
             .unwrap_or_else(|_| (command.to_vec(), Vec::new()))
     }
 
-    fn decode(&self, _: ShardId, stub: &[u8], disk: &dyn Reads) -> Result<Bytes, CommandReadError> {
+    fn decode(&self, index: u64, stub: &[u8], disk: &dyn Reads) -> Result<Bytes, CommandReadError> {
         // The entry may raise the shard to a format level that this node does not support.
         let known = Commands::check_level(&Bytes::copy_from_slice(stub), self.format_level);
-        known.and_then(|()| gritmesh_shard::attach_packs(stub, disk)).map_err(|error| match error {
+        known.and_then(|()| gritmesh_shard::attach_packs(stub, index, disk)).map_err(|error| match error {
             StateError::Disk(error) => CommandReadError::Disk(error),
             newer if newer.needs_newer_release() => CommandReadError::Newer(newer.to_string()),
             damage => CommandReadError::Damaged(damage.to_string()),

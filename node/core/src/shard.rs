@@ -26,6 +26,7 @@ mod error;
 mod event;
 pub(crate) mod expiry;
 mod expiry_scan;
+mod outcome;
 mod outputs;
 mod placement;
 mod serving;
@@ -50,14 +51,14 @@ pub(crate) use snapshots::Follower;
 
 use crate::engine::context::Context;
 use crate::engine::effect::{Effect, Effects, Metric, Run};
-use crate::engine::inspection::{ReplicaReport, SnapshotFetch};
+use crate::engine::inspection::{ReplicaReport, ShardRole, SnapshotFetch};
 use crate::engine::options::Options;
 use crate::engine::receivers::Received;
 use crate::watcher::Mark;
 use crate::wire::Bulk;
 use commits::Commits;
 use expiry_scan::ExpiryScan;
-use placement::{Rebalancer, TargetPlacement};
+use placement::Rebalancer;
 use serving::{Evicted, Phase, Serving};
 use snapshots::Snapshots;
 use tables::{Tables, supported_level};
@@ -96,7 +97,10 @@ impl Shard {
 
     /// Creates a shard of a new cluster.
     pub(crate) fn bootstrap(id: ShardId, now: Instant, options: &Options) -> Self {
-        Self::new(id, FIRST_LEVEL, Replica::bootstrap(options.replica_setup(id), now), options)
+        let mut shard =
+            Self::new(id, FIRST_LEVEL, Replica::bootstrap(options.replica_setup(id), now), options);
+        shard.tables.handle_founded();
+        shard
     }
 
     /// Creates the shard on this node after its leader has added a new replica here.
@@ -200,15 +204,6 @@ impl Shard {
     /// Refuses the changes that are not proposed yet, because the disk is full.
     pub(crate) fn refuse_queued(&mut self, out: &mut Effects) {
         self.commits.refuse_queued(out);
-    }
-
-    /// Sets the target placement, if this node leads the shard.
-    pub(crate) fn set_target(&mut self, voters: Vec<NodeId>, leader: NodeId, context: &mut Context<'_>) {
-        if self.serving.leads() {
-            self.rebalancer.set(context.now, TargetPlacement::new(voters, leader, context));
-            context.shared.agenda.advance(self.id);
-            self.rebalance(context);
-        }
     }
 
     /// Handles the end of an eviction: all actors that it found have been removed from memory.
@@ -369,6 +364,10 @@ impl Shard {
     /// Whether calls are delivered here.
     pub(crate) fn serves(&self) -> bool {
         self.serving.phase() == Phase::Active
+    }
+
+    pub(crate) fn role(&self) -> ShardRole {
+        ShardRole { leads: self.leads(), serves: self.serves(), level: self.tables.level() }
     }
 
     /// The replica's state for debugging. `pull` is the snapshot that it is fetching.

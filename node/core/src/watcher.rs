@@ -80,11 +80,13 @@ pub enum Mark {
     FiresAfterTakeover,
     /// A follower replaces some of its rows with those of a snapshot that is not complete yet.
     ReplacesRows,
+    /// The last step and the head of a deleted actor were removed.
+    Purges,
 }
 
 impl Mark {
     /// Every rare event. New ones are added at the end, because faults aim at them by their index.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Votes,
         Self::Leads,
         Self::LeadsInJoint,
@@ -121,6 +123,7 @@ impl Mark {
         Self::SplitsWrite,
         Self::FiresAfterTakeover,
         Self::ReplacesRows,
+        Self::Purges,
     ];
 }
 

@@ -235,6 +235,7 @@ impl ArchivedOrigin<'_> {
                 id: *id,
                 refusals: refusals.to_native(),
                 held_from: 1,
+                log_index: 0,
                 arguments: None,
             },
             Self::Outside { name, refusals } => {

@@ -24,7 +24,9 @@ use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::objects::check_pack;
+use crate::purge_record::PurgeRecord;
 use crate::state::read_head;
+use crate::step_index::is_indexed;
 
 /// Removes the packs from an entry. Returns the stub for the log, and the packs to write in the same batch.
 ///
@@ -62,11 +64,12 @@ pub fn detach_packs(entry: &Bytes) -> Result<(Vec<u8>, Vec<Change>), StateError>
     Ok((stub, changes))
 }
 
-/// Puts back the packs that [`detach_packs`] removed. An entry that has its packs is returned unchanged.
+/// Puts back the packs that [`detach_packs`] removed from the entry with this index. An entry that has its packs is
+/// returned unchanged.
 ///
 /// # Errors
 /// If the bytes are not a valid entry, or a pack is missing or damaged on disk.
-pub fn attach_packs(stub: &[u8], reads: &dyn Reads) -> Result<Bytes, StateError> {
+pub fn attach_packs(stub: &[u8], index: u64, reads: &dyn Reads) -> Result<Bytes, StateError> {
     let stub = Bytes::copy_from_slice(stub);
     let mut entry = Vec::with_capacity(stub.len() * 2);
     if !stub.is_empty() {
@@ -85,7 +88,7 @@ pub fn attach_packs(stub: &[u8], reads: &dyn Reads) -> Result<Bytes, StateError>
             continue;
         }
         let Some(pack) = reads.get(Table::Object, &keys::object(step.token, &step.head))? else {
-            if step.was_cut(reads)? {
+            if step.was_cut(reads)? || step.was_purged(index, reads)? {
                 entry.u32(step.body.len() as u32);
                 entry.u32(CUT);
                 entry.extend_from_slice(&step.body[4..]);
@@ -146,6 +149,13 @@ impl StepPrefix {
     fn was_cut(&self, reads: &dyn Reads) -> Result<bool, StateError> {
         let head = read_head(&ActorKey::read(self.actor.clone())?, reads)?;
         Ok(head.is_some_and(|head| self.number < head.oldest()))
+    }
+
+    /// Whether the step belongs to an actor that was purged. Such an actor has no head, or the head of a new history. But
+    /// the entry `index` was applied before a purge, and an applied step stays in the index as long as its pack exists.
+    fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, StateError> {
+        let is_before = PurgeRecord::read(reads, self.token)?.is_some_and(|purges| index < purges.index());
+        Ok(is_before && !is_indexed(reads, self.token, self.number, &self.head)?)
     }
 }
 

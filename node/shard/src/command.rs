@@ -27,6 +27,7 @@
 
 mod cut;
 mod encoding;
+mod purge;
 
 use bytes::Bytes;
 use gritmesh_actor::REMINDERS_MAX;
@@ -38,6 +39,8 @@ use crate::rows::PausedRow;
 
 pub use cut::{CutCommand, LooseEntry};
 pub(crate) use encoding::{CUT, STEP, VERSION, bodies};
+pub use purge::{Fence, PurgeCommand};
+pub(crate) use purge::{read_tokens, write_tokens};
 
 /// Size limit of an entry. The entry and the fields that the log adds must fit into one frame.
 pub const COMMANDS_BYTES_MAX: usize = FRAME_BYTES_MAX - 256 * 1024;
@@ -110,6 +113,8 @@ pub enum Command {
     },
     /// Cuts the oldest steps from the history of an actor.
     CutHistory(Box<CutCommand>),
+    /// Removes the last step and the head of a deleted actor.
+    Purge(Box<PurgeCommand>),
 }
 
 /// Moves the head of one actor by one step and stores the step's outputs. This is a compare-and-set: it happens

@@ -86,6 +86,9 @@ limits! {
         looked_at: usize = 1_000, small ["5"];
         /// Number of histories that a node checks before other tasks can run.
         looked_at_once: usize = 20, small ["1"];
+        /// Maximum number of deleted actors that a node purges at the same time. Each may wait for the answer of another
+        /// node. Further ones are found again in the next round.
+        purges: usize = 1_000, small ["1", "2"];
         /// Maximum number of steps that an actor keeps, whatever its type and the settings say. Only simulated clusters
         /// have such a maximum, so that short runs have cuts.
         steps_kept: u64 = u64::MAX, small ["2", "5", "20"];
@@ -239,7 +242,7 @@ pub fn cut_due_unix_ms(
     head: &HeadRow,
     kept: &KeptHistory,
 ) -> Result<Option<u64>, StateError> {
-    if head.deleted > 0 || head.remainder.is_some() {
+    if head.has_deleted_steps() || head.remainder.is_some() {
         return Ok(Some(0));
     }
     let late = KeptHistory {

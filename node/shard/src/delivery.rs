@@ -106,6 +106,17 @@ impl Delivery {
         self.outbox.contains(pair)
     }
 
+    /// If the pair has no work left, returns the index of a log entry. Each earlier message of the pair was sent with a
+    /// lower `log_index`, and no later message of the shard is. The caller must have added the whole backlog.
+    pub fn released_at(&self, pair: &PairName) -> Option<u64> {
+        (!self.contains(pair)).then(|| self.outbox.log_index())
+    }
+
+    /// Reports that the log is applied up to this entry, after all its messages and prunes were reported.
+    pub const fn handle_applied(&mut self, index: u64) {
+        self.outbox.handle_applied(index);
+    }
+
     /// Adds a message of a step that was applied.
     pub fn handle_committed(&mut self, now: Instant, message: PendingMessage, out: &mut Vec<DeliveryEffect>) {
         self.outbox.handle_committed(message, &mut EventContext { now, counters: &mut self.counters, out });

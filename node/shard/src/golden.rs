@@ -8,9 +8,10 @@ use gritmesh_store::{Object, ObjectId, ObjectKind};
 
 use crate::step_index::IndexedStep;
 use crate::{
-    ActorKey, Command, Commands, Cursor, CutCommand, CutReason, DeadLetterEntry, DeadLetterRow, HeadRow,
-    Horizon, IdempotencyRow, KnownHistory, LooseEntry, NextPack, OutboxEntry, OutboxRow, OutsideMessage,
-    PausedRow, ReminderEntry, ReminderRow, StepCommand, TransferRequest, detach_packs, keys, loose_object,
+    ActorKey, Command, Commands, Cursor, CutCommand, CutReason, DeadLetterEntry, DeadLetterRow, Fence,
+    HeadRow, Horizon, IdempotencyRow, KnownHistory, LooseEntry, NextPack, OutboxEntry, OutboxRow,
+    OutsideMessage, PausedRow, PurgeCommand, PurgeRecord, ReminderEntry, ReminderRow, StepCommand,
+    TransferRequest, detach_packs, keys, loose_object,
 };
 
 fn actor(text: &str) -> ActorKey {
@@ -174,6 +175,26 @@ fn rows_of_cuts() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
+fn purge() -> PurgeCommand {
+    PurgeCommand {
+        actor: actor("account/alice"),
+        head: id(5),
+        located: vec![id(6)],
+        has_loose: true,
+        tokens: (Token(1), Token(u64::MAX)),
+        sequence: 9,
+        fences: vec![Fence { tokens: (Token(2), Token(3)), index: 4 }],
+    }
+}
+
+/// The key of the record of purged actors, and its row.
+fn purge_record() -> Vec<u8> {
+    let mut record = PurgeRecord::new(purge().tokens);
+    record.add(&purge(), 7);
+    let (key, row) = written_row(record.row());
+    [key, row].concat()
+}
+
 fn request() -> TransferRequest {
     let next = NextPack::Step(id(7));
     TransferRequest {
@@ -227,6 +248,8 @@ fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("entry-stub-1", detach_packs(&entry().into()).expect("it is an entry").0),
         ("entry-cut-1", cut((None, None))),
         ("entry-cut-remainder-1", cut((Some(id(9)), Some(id(8))))),
+        ("entry-purge-2", Commands::encode(&[Command::Purge(Box::new(purge()))])),
+        ("purges-2", purge_record()),
         ("transfer-request-1", request().encode()),
     ];
     samples.into_iter().chain(rows_of_cuts()).collect()
@@ -257,6 +280,10 @@ fn samples_can_be_decoded() {
         let cuts = Commands::decode(&cut(remainders).into()).unwrap();
         assert_eq!(Commands::encode(&cuts), cut(remainders));
     }
+    let purge = [Command::Purge(Box::new(purge()))];
+    let entry = Bytes::from(Commands::encode(&purge));
+    assert_eq!(Commands::decode(&entry).unwrap(), purge);
+    assert!(Commands::check_level(&entry, 1).unwrap_err().needs_newer_release());
     assert_eq!(TransferRequest::decode(request().encode().into()).unwrap(), request());
     assert_eq!(Table::Head as u8, 3, "chunks identify tables by number");
 }

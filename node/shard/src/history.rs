@@ -23,6 +23,7 @@ mod actor;
 mod collection;
 mod letters;
 mod limits;
+mod mailbox;
 mod pool;
 mod proposer;
 mod reminder_changes;

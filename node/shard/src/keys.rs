@@ -193,6 +193,11 @@ pub fn occurrences(token: Token, id: &ObjectId) -> Vec<u8> {
     key
 }
 
+/// The range of the keys of a token's loose objects and of their numbers of occurrences.
+pub(crate) fn loose_objects(token: Token) -> (Vec<u8>, Vec<u8>) {
+    (indexed_step(token, u64::MAX), objects_end(token))
+}
+
 /// The end of a token's keys in the table Object, exclusive.
 pub fn objects_end(token: Token) -> Vec<u8> {
     token_range(token, token).end

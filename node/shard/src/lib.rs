@@ -21,7 +21,7 @@
 //! * `state` applies commands. A step is a compare-and-set on the head, so a step has at most one committed child.
 //! * `history` gives an activation access to its past and builds its next step.
 //! * `cut_planner` chooses old steps that are deleted. A `horizon` stands for them, and `loose_object` keeps the objects
-//!   that the other steps still need.
+//!   that the other steps still need. `purge` removes the last step of a deleted actor.
 //! * `delivery` sends the messages of committed steps, and `reminders` fires their reminders. Both retry
 //!   until they succeed. `replay` names the dead letter that a call runs again.
 //! * `transfer` copies the leader's state to a lagging replica. `queries` answers operators and tools. `scrub` finds damaged
@@ -52,6 +52,8 @@ mod objects;
 mod outside;
 mod page;
 mod pending;
+mod purge;
+mod purge_record;
 mod queries;
 mod reminders;
 mod replay;
@@ -71,7 +73,8 @@ pub use backoff::{ATTEMPTS_BEFORE_PAUSE, BackoffLimits, Refusals};
 pub use codec::{attach_packs, detach_packs};
 pub use command::{
     COMMANDS_BYTES_MAX, COMMANDS_MAX, Command, Commands, CutCommand, DeadLetterEntry, EXPIRED_RECORDS_MAX,
-    LOCATED_MAX, LooseEntry, OutboxEntry, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
+    Fence, LOCATED_MAX, LooseEntry, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX, ReminderEntry,
+    StepCommand,
 };
 pub use cut_planner::{CutLimits, CutPlanner, PlannedCut, cut_due_unix_ms, excess_history};
 pub use dead_letter::{StoredDeadLetter, date_letter};
@@ -83,7 +86,7 @@ pub use error::StateError;
 pub use history::{Damage, Histories, HistoryLimits, Proposal, Proposer};
 pub use horizon::{CutReason, Horizon};
 pub use keys::ActorKey;
-pub use level::{FIRST_LEVEL, FORMAT_LEVEL, check_level, delete_level, put_level, stored_level};
+pub use level::{FIRST_LEVEL, FORMAT_LEVEL, PURGE_LEVEL, check_level, delete_level, put_level, stored_level};
 pub use limits::ShardLimits;
 pub use objects::{DiskObjects, intact_pack, repair};
 pub use outside::{
@@ -92,6 +95,8 @@ pub use outside::{
 };
 pub use page::ReadLimits;
 pub use pending::{Backlog, first_pending, pending_of_pair, pending_pairs, pending_reminders};
+pub use purge::{PlannedPurge, is_purgeable, plan_purge};
+pub use purge_record::PurgeRecord;
 pub use queries::{
     HistoryProof, LISTED_MAX, LoggedStep, RowPage, StateAtStep, Verification, all_dead_letters, dead_letters,
     dead_letters_page, head, letter_from_actor, log, newest_build, newest_state, object, outbox, paused,

@@ -160,7 +160,11 @@ pub fn show(
 /// [`StateError::NotFound`] if the actor has no step.
 pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Vec<u8>>, StateError> {
     let head = read_head(actor, reads)?.ok_or(StateError::NotFound)?;
-    let objects = StepObjects::read(reads, actor, &head.id)?;
+    let objects = match StepObjects::read(reads, actor, &head.id) {
+        // The actor was purged between the two reads.
+        Err(_) if read_head(actor, reads)?.is_none() => return Err(StateError::NotFound),
+        objects => objects?,
+    };
     let core = SortedMap::tree(&objects, Some(objects.step().core()));
     let state = core.get_bytes(STATE).map_err(|error| objects.explain(error))?;
     Ok(state.filter(|state| !state.is_empty()))

@@ -136,8 +136,15 @@ mod tests {
         for sequence in 1..=20 {
             shard.node.now.store(sequence, Ordering::Relaxed);
             let (from, id) = ("t/b".parse().unwrap(), [1; 32]);
-            let origin =
-                InvocationSource::Message { from, sequence, id, refusals: 0, held_from: 1, arguments: None };
+            let origin = InvocationSource::Message {
+                from,
+                sequence,
+                id,
+                refusals: 0,
+                held_from: 1,
+                log_index: 0,
+                arguments: None,
+            };
             let dead_letter = Some(Failure::new(FailureCode::ActorError, "no"));
             history.commit(Some(Draft { dead_letter, ..Draft::new("pay".into(), origin) }), on_commit().0);
             shard.commit_proposals();

@@ -9,7 +9,7 @@ use gritmesh_store::ObjectId;
 
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
-use crate::horizon::Horizon;
+use crate::horizon::{CutReason, Horizon};
 
 /// The version of the encoding of every row.
 const VERSION: u8 = 1;
@@ -28,7 +28,7 @@ pub struct HeadRow {
     pub epoch: u64,
     /// The record that stands for the steps that were cut; `None` if the history still has all steps.
     pub horizon: Option<Horizon>,
-    /// The number of the last step that deleted the actor; zero if none did, or the steps before it are cut.
+    /// The number of the last step that deleted the actor, while earlier steps are kept or it is the only step; else 0.
     pub deleted: u64,
     /// The first page of the list of loose objects that the last cuts have not deleted yet. `None` if there are none.
     pub remainder: Option<ObjectId>,
@@ -43,6 +43,18 @@ impl HeadRow {
     /// The number of steps that were not cut.
     pub fn steps(&self) -> u64 {
         self.number.saturating_add(1).saturating_sub(self.oldest())
+    }
+
+    /// Whether steps from before a deletion of the actor are still to be cut.
+    pub const fn has_deleted_steps(&self) -> bool {
+        self.deleted > 1
+    }
+
+    /// Whether only the step that deleted the actor is left of its history.
+    pub fn is_tombstone(&self) -> bool {
+        let was_cut =
+            |horizon: Horizon| horizon.reason == CutReason::Deletion && horizon.number == self.number;
+        self.remainder.is_none() && (self.deleted == 1 || self.horizon.is_some_and(was_cut))
     }
 
     /// Whether this is the newest step that was cut. A walk back through the history ends there.
@@ -402,7 +414,7 @@ mod tests {
 
     #[test]
     fn rows_round_trip() {
-        let (time_unix_ms, reason) = (77, crate::CutReason::Retention);
+        let (time_unix_ms, reason) = (77, CutReason::Retention);
         let horizon = Horizon { oldest: id(), number: 4, previous: id(), time_unix_ms, reason };
         for (horizon, deleted, remainder) in [
             (None, 0, None),

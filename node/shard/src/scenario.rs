@@ -111,6 +111,7 @@ impl Shard {
                     id: [1; 32],
                     refusals: 0,
                     held_from: 1,
+                    log_index: 0,
                     arguments: Some(vec![seed as u8; usize::from(seed % 1_500)].into()),
                 };
                 draft.dead_letter = Some(Failure::new(FailureCode::BadArguments, "no"));

@@ -4,8 +4,9 @@
 //! disk at its own pace. A command must also see the effects of earlier commands that are not on disk yet.
 //!
 //! **Design.** [`ShardStateMachine`] turns an entry into changes of tables and reports the outcomes. A command
-//! depends on one thing only, the head of an actor: a step is a compare-and-set, and so is a cut of the history. Heads
+//! depends on one thing only, the head of an actor: a step is a compare-and-set, and so are a cut and a purge. Heads
 //! stay in memory until the engine reports that they are on disk. A limited number stays longer, which saves reads.
+//! A purge also adds to the shard's [`PurgeRecord`], which a snapshot replaces in one batch with the heads.
 //! No command may read another table, because an interrupted snapshot transfer leaves newer rows there.
 //!
 //! **Deliberately absent.** Writing. The caller puts the changes of an entry into one batch with the index of the
@@ -17,9 +18,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use gritmesh_runtime::{Change, Reads, Table, limits};
 
-use crate::command::{Command, CutCommand, ReminderEntry, StepCommand};
+use crate::command::{Command, CutCommand, PurgeCommand, ReminderEntry, StepCommand};
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
+use crate::level::{FIRST_LEVEL, PURGE_LEVEL};
+use crate::purge_record::PurgeRecord;
 use crate::rows::HeadRow;
 use crate::step_index::{IndexedStep, location_rows};
 
@@ -54,6 +57,10 @@ pub struct ShardStateMachine {
     compares: bool,
     /// The last acknowledged sequence number for each pair of sender and receiver.
     acknowledged: BTreeMap<(ActorKey, ActorKey), u64>,
+    /// The shard's format level.
+    level: u8,
+    /// The record of the purged actors; `None` until a purge needs it.
+    purges: Option<PurgeRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +90,14 @@ impl ShardStateMachine {
             set: VecDeque::new(),
             compares: true,
             acknowledged: BTreeMap::new(),
+            level: FIRST_LEVEL,
+            purges: None,
         }
+    }
+
+    /// Sets the shard's format level for the next entries.
+    pub const fn set_level(&mut self, level: u8) {
+        self.level = level;
     }
 
     /// A deliberate bug that the simulator must find: any step becomes the head, without a comparison.
@@ -117,6 +131,7 @@ impl ShardStateMachine {
             match command {
                 Command::Step(step) => self.load_head(&step.actor, reads)?,
                 Command::CutHistory(cut) => self.load_head(&cut.actor, reads)?,
+                Command::Purge(purge) => self.load_for_purge(purge, reads)?,
                 _ => {}
             }
         }
@@ -138,7 +153,7 @@ impl ShardStateMachine {
 
     /// Reloads the state from disk after a snapshot transfer. The rows include every entry up to `applied`.
     pub fn reload(&mut self, applied: u64) {
-        *self = Self { compares: self.compares, ..Self::at(applied, self.limits) };
+        *self = Self { compares: self.compares, level: self.level, ..Self::at(applied, self.limits) };
     }
 
     /// The current head of an actor, including entries that are not on disk yet.
@@ -162,6 +177,14 @@ impl ShardStateMachine {
             self.heads.insert(actor, KnownHead { head, index: 0 });
         }
         Ok(())
+    }
+
+    fn load_for_purge(&mut self, purge: &PurgeCommand, reads: &dyn Reads) -> Result<(), StateError> {
+        if self.purges.is_none() {
+            let stored = PurgeRecord::read(reads, purge.actor.token())?;
+            self.purges = Some(stored.unwrap_or_else(|| PurgeRecord::new(purge.tokens)));
+        }
+        self.load_head(&purge.actor, reads)
     }
 
     fn command(&mut self, command: Command, changes: &mut Vec<Change>) -> Outcome {
@@ -197,6 +220,10 @@ impl ShardStateMachine {
                 let steps = self.cut_history(&cut, changes);
                 Outcome::HistoryCut { actor: cut.actor, steps }
             }
+            Command::Purge(purge) => {
+                let is_done = self.purge(&purge, changes);
+                Outcome::Purged { actor: purge.actor, is_done }
+            }
         }
     }
 
@@ -210,7 +237,13 @@ impl ShardStateMachine {
         }
         let (horizon, deleted, remainder) =
             current.map_or((None, 0, None), |head| (head.horizon, head.deleted, head.remainder));
-        let deleted = if step.deletes && number > 0 { step.number } else { deleted };
+        // A first step that deletes its actor leaves nothing to cut. The head notes it only for a purge.
+        let deletes = step.deletes && (number > 0 || self.level >= PURGE_LEVEL);
+        let deleted = match deleted {
+            _ if deletes => step.number,
+            1 => 0,
+            earlier => earlier,
+        };
         let (id, number, epoch) = (step.head, step.number, step.epoch);
         let head = HeadRow { id, number, epoch, horizon, deleted, remainder };
         *known = KnownHead { head: Some(head), index: self.applied };
@@ -239,6 +272,21 @@ impl ShardStateMachine {
         changes.push(Change::put(Table::Head, cut.actor.as_bytes(), head.encode()));
         changes.extend(cut.rows());
         Some(cut.steps.len() as u64)
+    }
+
+    /// Removes the tombstone of an actor. Returns false if the actor has another history than the expected one.
+    fn purge(&mut self, purge: &PurgeCommand, changes: &mut Vec<Change>) -> bool {
+        let known = self.heads.get_mut(&purge.actor).expect("heads are loaded before commands are applied");
+        let Some(head) = known.head.filter(|head| head.id == purge.head && head.is_tombstone()) else {
+            return false;
+        };
+        *known = KnownHead { head: None, index: self.applied };
+        self.set.push_back((self.applied, purge.actor.detached()));
+        let record = self.purges.as_mut().expect("the record is loaded before commands are applied");
+        record.add(purge, self.applied);
+        changes.extend(purge.rows(head.number));
+        changes.push(record.row());
+        true
     }
 
     fn acknowledge(&mut self, sender: &ActorKey, receiver: &ActorKey, up_to: u64, changes: &mut Vec<Change>) {

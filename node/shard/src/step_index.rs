@@ -94,6 +94,21 @@ pub(crate) fn indexed_steps(
     rows.into_iter().map(IndexedStep::read).collect()
 }
 
+/// Whether the index has this step under this number.
+///
+/// # Errors
+/// If the disk cannot be read, or the row is damaged.
+pub(crate) fn is_indexed(
+    reads: &dyn Reads,
+    token: Token,
+    number: u64,
+    id: &ObjectId,
+) -> Result<bool, StateError> {
+    let key = keys::indexed_step(token, number);
+    let Some(row) = reads.get(Table::Object, &key)? else { return Ok(false) };
+    Ok(IndexedStep::read((key, row))?.id == *id)
+}
+
 /// Whether at most one actor has this token.
 ///
 /// # Errors

@@ -31,7 +31,8 @@
 //! committed entries before it serves its shard or sends a snapshot.
 //!
 //! If the replica still has steps of an actor that were [cut](crate::Horizon) meanwhile, it gets the actor's
-//! whole history again with its loose objects, and deletes its other rows of the actor at the end.
+//! whole history again with its loose objects, and deletes its other rows of the actor at the end. The same
+//! happens if the actor was [purged](crate::PurgeRecord) and has begun again. `leftovers` deletes those that have not.
 //!
 //! **Deliberately absent.** Trust in the leader's data: the replica checks every pack, key and row before it
 //! stores them.
@@ -40,6 +41,7 @@ mod assembly;
 mod chunk;
 mod chunk_builder;
 mod incoming;
+mod leftovers;
 mod limits;
 mod request;
 mod row_replacement;

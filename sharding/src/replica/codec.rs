@@ -14,11 +14,11 @@ pub trait LogCodec: fmt::Debug + Send + Sync {
     /// batch.
     fn encode(&self, shard: ShardId, command: &[u8]) -> (Vec<u8>, Vec<Change>);
 
-    /// Restores the command from its part in the log and the other tables.
+    /// Restores the command of the entry `index` from its part in the log and the other tables.
     ///
     /// # Errors
     /// If the parts in other tables are missing or have changed.
-    fn decode(&self, shard: ShardId, stub: &[u8], disk: &dyn Reads) -> Result<Bytes, CommandReadError>;
+    fn decode(&self, index: u64, stub: &[u8], disk: &dyn Reads) -> Result<Bytes, CommandReadError>;
 }
 
 /// Why a command could not be restored.
@@ -44,7 +44,7 @@ impl LogCodec for WholeCommands {
         (command.to_vec(), Vec::new())
     }
 
-    fn decode(&self, _shard: ShardId, stub: &[u8], _disk: &dyn Reads) -> Result<Bytes, CommandReadError> {
+    fn decode(&self, _index: u64, stub: &[u8], _disk: &dyn Reads) -> Result<Bytes, CommandReadError> {
         Ok(Bytes::copy_from_slice(stub))
     }
 }

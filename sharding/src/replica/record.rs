@@ -240,7 +240,7 @@ impl Records<'_> {
         let bytes = if is_change || stub.is_empty() {
             stub.to_vec()
         } else {
-            let filled = codec.decode(self.shard, stub, self.disk);
+            let filled = codec.decode(index, stub, self.disk);
             let wrong = |error| match error {
                 CommandReadError::Disk(error) => RestoreError::Disk(error),
                 CommandReadError::Damaged(what) => self.damaged(format_args!("log {index}"), what),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{ActorAddress, NodeId, Reads, Table, Token};
-use gritmesh_shard::{ActorKey, DiskObjects, HeadRow, ReminderRow, head, keys, verify_actor};
+use gritmesh_shard::{ActorKey, DiskObjects, HeadRow, PurgeRecord, ReminderRow, head, keys, verify_actor};
 use gritmesh_store::{CHAIN_STEPS_MAX, ObjectId, walk};
 
 use super::load::{self, Kind};
@@ -99,7 +99,11 @@ pub(super) fn rows(sim: &Sim) -> Vec<ReplicaRows> {
                 let rows = contents.scan(table, &range.start..&range.end, ROWS_MAX);
                 (table, rows.expect("rows are never damaged in the simulator").into_iter().collect::<Rows>())
             };
-            found.push(ReplicaRows { shard, node, tables: REPLICATED.map(read).into() });
+            let purges =
+                PurgeRecord::read(&*contents, *first).expect("rows are never damaged in the simulator");
+            let purges = (Table::Node, purges.iter().map(|it| (b"purges".to_vec(), it.encode())).collect());
+            let tables = REPLICATED.map(read).into_iter().chain([purges]).collect();
+            found.push(ReplicaRows { shard, node, tables });
         }
     }
     found

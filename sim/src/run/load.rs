@@ -23,7 +23,7 @@ pub(super) use large_objects::{
     GALLERY, has_large_objects, piece_key, pieces_of, read_large_object, read_range, release_object,
     store_object, tenants_of, upload, use_large_object,
 };
-pub(super) use sessions::use_session;
+pub(super) use sessions::{sessions, use_session};
 pub(super) use volatile::{PROBES, probe_now};
 
 use self::caller::TIMEOUT_MS;

@@ -1,19 +1,23 @@
 //! Clients visit sessions and delete them during all faults. At the end, the actor `desk` reports which messages it got
-//! from sessions.
+//! from sessions, and the deleted sessions must disappear from the disks.
 //!
 //! Only some runs have sessions. The use of sessions has its own random generator, so all other calls of a run are the
 //! same with and without it.
 
 use std::time::Duration;
 
-use super::load;
+use gritmesh_runtime::{ActorAddress, Reads, ShardId, Table};
+use gritmesh_shard::{ActorKey, PURGE_LEVEL, head, is_purgeable, keys, stored_level};
+
 use super::phases::Phases;
+use super::{disks, load, partitions};
+use crate::cluster::Sim;
 use crate::history::DeskState;
 use crate::workload::{DESK, Desk};
 use crate::world::NodeIndex;
 
 /// Share of the clients' calls that are followed by the use of a session.
-const USED_SHARE: f64 = 0.15;
+const USED_SHARE: f64 = 0.25;
 
 /// Timeout of a call to the desk.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +27,12 @@ const QUESTIONS_MAX: u32 = 5;
 
 /// Time between two calls to the desk.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
+
+/// Time limit for the next purge. With small limits, a node needs half a minute to look at all histories once.
+const PURGE_LIMIT: Duration = Duration::from_secs(90);
+
+/// Interval between checks of the disks.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 impl Phases<'_> {
     /// Uses a session with the probability [`USED_SHARE`], if the run has any.
@@ -35,6 +45,24 @@ impl Phases<'_> {
             self.at(through.0, |caller| load::use_session(caller, &mut rng));
         }
         self.extras.sessions = Some(rng);
+    }
+
+    /// Waits until no disk has anything of a deleted session that nothing needs.
+    pub(super) fn purge_sessions(&mut self) {
+        if self.extras.sessions.is_none() || self.history.lock().bits_flip {
+            return;
+        }
+        let (mut left, mut since) = (remains(self.sim), self.sim.now());
+        while let Some(first) = left.first() {
+            if self.sim.now() >= since + PURGE_LIMIT {
+                let wrong = format!("{first}, although nothing has needed it for {PURGE_LIMIT:?}");
+                return self.history.lock().not_served.push((self.sim.now(), wrong));
+            }
+            self.sim.advance(CHECK_EVERY);
+            let now = remains(self.sim);
+            since = if now.len() < left.len() { self.sim.now() } else { since };
+            left = now;
+        }
     }
 
     /// Records which messages of sessions have reached the desk. No message may be on its way any longer.
@@ -60,4 +88,29 @@ impl Phases<'_> {
         let wrong = format!("the desk does not report its messages: {wrong}");
         self.history.lock().not_served.push((self.sim.now(), wrong));
     }
+}
+
+/// Describes what the replicas have of deleted sessions and do not need.
+fn remains(sim: &Sim) -> Vec<String> {
+    let (voters, ranges, mut found) = (partitions::voters(sim), disks::ranges(sim), Vec::new());
+    for session in load::sessions() {
+        let shard = ranges.iter().find(|(_, (first, last))| (*first..=*last).contains(&session.token()));
+        let Some((shard, _)) = shard else { continue };
+        for node in disks::replicas_of(&voters, &ranges, session.token()) {
+            let remains = remains_on(&*sim.world().disk_contents(*node), ShardId(*shard), &session);
+            found.extend(remains.map(|what| format!("{node} has {what} of the deleted actor {session}")));
+        }
+    }
+    found
+}
+
+fn remains_on(disk: &dyn Reads, shard: ShardId, session: &ActorAddress) -> Option<&'static str> {
+    let Some(head) = head(disk, session).ok()? else {
+        // The packs of steps that were never committed may stay. The index and the loose objects follow them.
+        let (from, to) = (keys::indexed_step(session.token(), 0), keys::objects_end(session.token()));
+        return (!disk.scan(Table::Object, &from..&to, 1).ok()?.is_empty()).then_some("objects");
+    };
+    // A shard keeps the first level if its founder has crashed at once.
+    let purges = stored_level(disk, shard).ok()? >= PURGE_LEVEL;
+    (purges && is_purgeable(disk, &ActorKey::of(session), &head).ok()?).then_some("the tombstone")
 }

@@ -18,7 +18,11 @@ use crate::history::Violation;
 /// The id of the only desk.
 pub(crate) const DESK: &str = "d";
 
-/// The desk's answer to every n-th visit deletes the session.
+/// The ids of *brief* sessions begin with this letter. Each answer of the desk deletes them. They get few visits, and none
+/// with an idempotency key, so nodes often purge them between two visits.
+pub(crate) const BRIEF: char = 'f';
+
+/// The desk's answer to every n-th visit deletes any session.
 const DELETES_EVERY: u64 = 7;
 
 /// The delay of the reminder that each visit sets.
@@ -65,7 +69,7 @@ impl Session {
     /// Receives the answer of the desk, and confirms it.
     async fn thank(&mut self, number: u64, ctx: &mut Context<'_>) -> Result<(), Refusal> {
         ctx.actor::<Desk>(DESK).confirm(number).send()?;
-        if number.is_multiple_of(DELETES_EVERY) {
+        if number.is_multiple_of(DELETES_EVERY) || ctx.address().id().starts_with(BRIEF) {
             ctx.delete_self();
         }
         Ok(())

@@ -13,6 +13,7 @@ mod migration;
 mod objects;
 mod partial;
 mod pauses;
+mod purges;
 mod queries;
 mod refusals;
 mod renamed;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{NodeRefusal, NodeRequestError};
+use gritmesh_core::{NodeOptions, NodeRefusal, NodeRequestError};
 use gritmesh_sim::Sim;
 
 use crate::Tally;
@@ -23,7 +23,8 @@ struct Cluster {
 
 impl Cluster {
     fn start(seed: u64) -> Self {
-        Self { sim: Sim::new(seed).nodes(3).register::<Tally>().start(), added: 0 }
+        let options = NodeOptions { format_level: OLD, ..NodeOptions::default() };
+        Self { sim: Sim::new(seed).nodes(3).node_options(options).register::<Tally>().start(), added: 0 }
     }
 
     /// Adds 1 to counters in many shards. Checks that every counter is served, and that no earlier addition

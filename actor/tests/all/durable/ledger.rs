@@ -245,7 +245,15 @@ pub(crate) fn message(sequence: u64) -> InvocationSource {
 /// A message that its handler has refused `refusals` times.
 pub(crate) fn tried(sequence: u64, refusals: u32) -> InvocationSource {
     let from = "ledger/sender".parse().unwrap();
-    InvocationSource::Message { from, sequence, id: [0; 32], refusals, held_from: 1, arguments: None }
+    InvocationSource::Message {
+        from,
+        sequence,
+        id: [0; 32],
+        refusals,
+        held_from: 1,
+        log_index: 0,
+        arguments: None,
+    }
 }
 
 pub(crate) fn keyed(key: &str) -> InvocationSource {

@@ -24,6 +24,7 @@ const RESUME: &str = "$resume";
 const DROP_LETTER: &str = "$drop_letter";
 const SKIP: &str = "$skip";
 const SEND: &str = "$send";
+const RELEASED: &str = "$released";
 
 /// The text that stands for the sender of a message from outside. Lists and arguments contain it instead of
 /// an address. It is not a valid address itself.
@@ -126,6 +127,14 @@ pub enum ActorCommand {
 pub(crate) enum ActorRequest {
     Query(ActorQuery),
     Command(ActorCommand),
+    /// Whether the actor holds no message for this receiver. See [`released_call`].
+    Released(ActorAddress),
+}
+
+/// The method and the arguments of the call that asks whether an actor holds no message for a receiver. If it holds none,
+/// the answer is the index of an entry in its shard's log, and otherwise `None`.
+pub(crate) fn released_call(receiver: &ActorAddress) -> (&'static str, Vec<u8>) {
+    (RELEASED, encode(&(receiver.to_string(),)))
 }
 
 impl ActorQuery {
@@ -204,6 +213,10 @@ impl ActorRequest {
             SENT => {
                 let (id,) = decode::<(String,)>(&arguments)?;
                 ActorQuery::Sent { id: object_id(id)? }
+            }
+            RELEASED => {
+                let (receiver,) = decode::<(String,)>(&arguments)?;
+                return receiver.parse().map(Self::Released).map_err(bad);
             }
             _ => return read_command(method, arguments).map(Self::Command),
         };
@@ -344,6 +357,14 @@ mod tests {
             assert_eq!(cut.code, FailureCode::BadArguments, "{length} bytes");
         }
         assert_eq!(ActorRequest::read(method, encoded), Ok(ActorRequest::Command(message)));
+    }
+
+    #[test]
+    fn the_question_of_a_purge_keeps_its_form() {
+        let alice: ActorAddress = "acme:account/alice".parse().unwrap();
+        let (method, encoded) = released_call(&alice);
+        assert_eq!((method, codec::to_json(&encoded).unwrap()), ("$released", json!(["acme:account/alice"])));
+        assert_eq!(ActorRequest::read(method, encoded), Ok(ActorRequest::Released(alice)));
     }
 
     #[test]

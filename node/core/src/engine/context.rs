@@ -35,8 +35,8 @@ pub(crate) struct Shared {
     /// Whether the node drains or stops. Then calls that cannot be routed fail instead of waiting, and any voter may
     /// take over a shard.
     pub(crate) is_draining: bool,
-    /// The number of snapshot streams that this engine has sent.
-    streams: u64,
+    /// How many numbers [`Self::next_number`] has returned.
+    numbers: u64,
 }
 
 /// The state that a shard can use while it handles an event.
@@ -60,7 +60,7 @@ impl Shared {
             deliveries: Vec::new(),
             reminders: Vec::new(),
             is_draining: false,
-            streams: 0,
+            numbers: 0,
             options,
         }
     }
@@ -117,10 +117,10 @@ impl Shared {
             .then(|| disk_full("the shard's replicas with free disks are no majority"))
     }
 
-    /// Returns a new id for a snapshot stream that this node sends.
-    pub(crate) const fn next_stream(&mut self) -> u64 {
-        self.streams += 1;
-        self.streams
+    /// Returns a number that this engine has not used yet, to identify a snapshot stream or the plan of a cut.
+    pub(crate) const fn next_number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
     }
 
     /// Removes the objects of a shard that has no replica here.

@@ -94,7 +94,13 @@ pub(crate) enum Run {
     EvictActor(ActorAddress),
     /// Deliver a message of a committed step, then report `ShardEvent::Delivered`. `held_from` is the first message
     /// that the sender still holds for the receiver.
-    Message { shard: ShardId, message: Arc<PendingMessage>, refusals: Refusals, held_from: u64 },
+    Message {
+        shard: ShardId,
+        message: Arc<PendingMessage>,
+        refusals: Refusals,
+        held_from: u64,
+        log_index: u64,
+    },
     /// Deliver a reminder, then report `ShardEvent::Fired`. With `skip`, the reminder is too late to run, and
     /// the actor only records a step.
     Fire { shard: ShardId, reminder: Arc<PendingReminder>, skip: bool, refusals: Refusals },
@@ -130,8 +136,8 @@ pub(crate) enum BulkTask {
     /// and report [`Event::Checked`](super::Event::Checked).
     Check { shard: ShardId, pull: u64, assembly: Box<SnapshotAssembly>, chunk: Option<Vec<u8>> },
     /// Plan the next cut of an actor's history, then report `ShardEvent::CutPlanned`. `now_unix_ms` is the
-    /// time at which the age of the steps is measured.
-    PlanCut { shard: ShardId, actor: ActorKey, steps: u64, kept: KeptHistory, now_unix_ms: u64 },
+    /// time at which the age of the steps is measured, and `plan` identifies the plan.
+    PlanCut { shard: ShardId, actor: ActorKey, plan: u64, steps: u64, kept: KeptHistory, now_unix_ms: u64 },
 }
 
 /// An update of a metric.

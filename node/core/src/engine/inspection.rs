@@ -49,4 +49,6 @@ pub struct SnapshotFetch {
 pub(crate) struct ShardRole {
     pub(crate) leads: bool,
     pub(crate) serves: bool,
+    /// The format level after the entries that the replica has applied.
+    pub(crate) level: u8,
 }

@@ -15,9 +15,9 @@ pub(super) fn perform_delivery_effect(
     context: &mut Context<'_>,
 ) {
     match effect {
-        DeliveryEffect::Send { shard, message, refusals, held_from } => {
+        DeliveryEffect::Send { shard, message, refusals, held_from, log_index } => {
             context.out.push(Effect::Reach(shard, Mark::SendsMessage));
-            context.out.push(Run::Message { shard, message, refusals, held_from });
+            context.out.push(Run::Message { shard, message, refusals, held_from, log_index });
         }
         DeliveryEffect::Prune { shard, pair, up_to } => {
             context.out.push(Effect::Reach(shard, Mark::ForgetsMessage));

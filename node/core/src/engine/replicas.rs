@@ -7,7 +7,7 @@
 use gritmesh_runtime::{
     ActorAddress, Change, DiskError, Failure, FailureCode, Instant, NodeId, ShardId, Table,
 };
-use gritmesh_shard::{FIRST_LEVEL, PendingReminder, stored_level};
+use gritmesh_shard::{FIRST_LEVEL, PairName, PendingReminder, stored_level};
 use gritmesh_sharding::{self as sharding, MessageHeader, QuarantinedReplica, SHARDS_MAX, Tombstone};
 
 use super::context::Context;
@@ -272,8 +272,7 @@ impl Engine {
 
     /// The role of this node for each shard with a replica here.
     pub(crate) fn shards_here(&self) -> Vec<(ShardId, ShardRole)> {
-        let here = |shard: &Shard| ShardRole { leads: shard.leads(), serves: shard.serves() };
-        self.shards.iter().map(|(id, shard)| (*id, here(shard))).collect()
+        self.shards.iter().map(|(id, shard)| (*id, shard.role())).collect()
     }
 
     /// Shards whose replica here is damaged.
@@ -309,6 +308,11 @@ impl Engine {
         to: &[&ActorAddress],
     ) -> Option<Failure> {
         self.shards.get(&shard).and_then(Shard::outputs)?.why_full(sender, to)
+    }
+
+    /// See [`Outputs::released_at`].
+    pub(crate) fn released_at(&self, shard: ShardId, pair: &PairName) -> Option<u64> {
+        self.shards.get(&shard).and_then(Shard::outputs)?.released_at(pair)
     }
 
     /// The messages from outside that wait for an actor of a shard that is served here.

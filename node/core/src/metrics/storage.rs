@@ -28,6 +28,7 @@ pub(crate) struct StorageMetrics {
     /// When the tenants may be measured again, in seconds since the node started.
     due_s: AtomicU32,
     pub(crate) expired_letters: Count,
+    pub(crate) purged_actors: Count,
     pub(crate) copied_bytes: Count,
     pub(crate) copy_limit: Level,
     pub(crate) bytes_to_copy: Level,
@@ -47,6 +48,7 @@ impl StorageMetrics {
                 "expired_letters",
                 "Dead letters deleted because of their age",
             ),
+            purged_actors: registered(registry, "purged_actors", "Deleted actors of which nothing is left"),
             copied_bytes: registered(registry, "copied_bytes", "Bytes sent to nodes that lacked a copy"),
             copy_limit: registered(
                 registry,

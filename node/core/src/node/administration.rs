@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use gritmesh_actor::{Caller, Envelope, Header, OnCommit, Payload};
 use gritmesh_runtime::{ActorAddress, Failure, ShardId};
-use gritmesh_shard::{ActorKey, Command, OutsideLetter, OutsideMessage, PausedRow, letter_from_outside};
+use gritmesh_shard::{
+    ActorKey, Command, OutsideLetter, OutsideMessage, PairName, PausedRow, letter_from_outside,
+};
 
-use super::{DynamicCall, Node, calls, outside};
+use super::{DynamicCall, Node, calls, outside, released};
 use crate::admin::{self, ActorCommand, ActorQuery, ActorRequest};
 use crate::shard::{Commit, ShardEvent};
 
@@ -56,6 +58,9 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
     let is_message = matches!(request, Ok(ActorRequest::Command(ActorCommand::Send { .. })));
     let command = match request {
         Ok(ActorRequest::Query(query)) => return look_up(node, header, query, payload),
+        Ok(ActorRequest::Released(receiver)) => {
+            return released::answer(node, shard, PairName { sender: header.address, receiver }, payload);
+        }
         Ok(ActorRequest::Command(command)) => execute(node, shard, &header.address, command),
         Err(failure) => Err(failure),
     };

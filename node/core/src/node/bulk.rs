@@ -112,9 +112,9 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
                 }
                 node.machines.tell_engine(shard, Event::Checked { shard, pull, result });
             }
-            BulkTask::PlanCut { shard, actor, steps, kept, now_unix_ms } => {
+            BulkTask::PlanCut { shard, actor, plan, steps, kept, now_unix_ms } => {
                 drop(node);
-                history_cuts::cut(weak, shard, (actor, steps), kept, now_unix_ms).await;
+                history_cuts::cut(weak, (shard, plan), (actor, steps), kept, now_unix_ms).await;
             }
         }
     }));

@@ -56,8 +56,8 @@ fn run(node: &Arc<Node>, effect: Run) {
         Run::Notify { on_commit, result } => on_commit(result),
         Run::Evict { shard, leads } => evict(node, shard, leads),
         Run::EvictActor(address) => pausing::evict(node, &address),
-        Run::Message { shard, message, refusals, held_from } => {
-            deliveries::deliver(node, shard, message, (refusals, held_from));
+        Run::Message { shard, message, refusals, held_from, log_index } => {
+            deliveries::deliver(node, shard, message, refusals, (held_from, log_index));
         }
         Run::Fire { shard, reminder, skip, refusals } => {
             deliveries::fire(node, shard, reminder, (skip, refusals));

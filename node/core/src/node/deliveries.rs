@@ -19,9 +19,10 @@ pub(super) fn deliver(
     node: &Arc<Node>,
     shard: ShardId,
     message: Arc<PendingMessage>,
-    (refusals, held_from): (Refusals, u64),
+    refusals: Refusals,
+    (held_from, log_index): (u64, u64),
 ) {
-    let origin = message.origin(refusals.count, held_from);
+    let origin = message.origin(refusals.count, (held_from, log_index));
     let header = header(node, message.receiver.clone(), &message.method, origin);
     let header = header.with_refused_for(refusals.age(node.environment.clock.now()));
     let (weak, arguments) = (Arc::downgrade(node), message.arguments.to_vec());

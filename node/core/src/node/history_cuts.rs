@@ -13,6 +13,8 @@
 //!
 //! Each cut deletes a limited number of steps and objects, so a long history delays nothing else. If this node does not
 //! host a type, the actors of that type keep their steps, because only the type says how many they need.
+//!
+//! The same task finds the deleted actors that can be [purged](super::purges).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,6 +27,7 @@ use gritmesh_shard::{
     excess_history, head,
 };
 
+use super::purges::Purges;
 use super::stored::Heads;
 use super::{Node, counts};
 use crate::admin::yield_once;
@@ -72,6 +75,7 @@ struct Round {
     excess: (u64, u64, u64),
     /// When the previous round and this one began, by the wall clock.
     begun_unix_ms: (u64, u64),
+    purges: Purges,
 }
 
 impl Round {
@@ -101,11 +105,13 @@ impl Round {
         // A dry run reports its counts after each round, so each round must count everything.
         let look_every = node.options.limits.cut.look_every;
         let age = kept.age.filter(|age| node.options.history_dry_run || self.reads_age(*age, look_every));
-        let Some((head, due_unix_ms)) = due(node, actor, address, &KeptHistory { age, ..kept })? else {
-            return Ok(());
-        };
+        let Some(head) = head(&*node.environment.disk, address)? else { return Ok(()) };
+        if head.is_tombstone() {
+            return self.purges.begin(node, (actor, address), &head);
+        }
+        let Some(due_unix_ms) = due(node, actor, &head, &KeptHistory { age, ..kept })? else { return Ok(()) };
         let wall_ms = node.now_unix_ms();
-        if node.options.history_dry_run && head.deleted == 0 {
+        if node.options.history_dry_run && !head.has_deleted_steps() {
             let (steps, bytes) = excess_history(&*node.environment.disk, actor, &head, &kept, wall_ms)?;
             let (histories, all_steps, all_bytes) = self.excess;
             self.excess = (histories + u64::from(steps > 0), all_steps + steps, all_bytes + bytes);
@@ -144,18 +150,9 @@ impl Round {
     }
 }
 
-/// If steps of the actor's history should be cut now by the wall clock, returns the head of the history, and the time
-/// since which the cut is due.
-fn due(
-    node: &Node,
-    actor: &ActorKey,
-    address: &ActorAddress,
-    kept: &KeptHistory,
-) -> Result<Option<(HeadRow, u64)>, StateError> {
-    let disk = &*node.environment.disk;
-    let Some(head) = head(disk, address)? else { return Ok(None) };
-    let due = cut_due_unix_ms(disk, actor, &head, kept)?.filter(|due| *due <= node.now_unix_ms());
-    Ok(due.map(|due| (head, due)))
+/// If steps of the actor's history should be cut now by the wall clock, returns the time since which the cut is due.
+fn due(node: &Node, actor: &ActorKey, head: &HeadRow, kept: &KeptHistory) -> Result<Option<u64>, StateError> {
+    Ok(cut_due_unix_ms(&*node.environment.disk, actor, head, kept)?.filter(|due| *due <= node.now_unix_ms()))
 }
 
 /// The number of steps that would be cut from a history now, and their approximate size in bytes.
@@ -165,8 +162,12 @@ pub(super) fn excess(
     address: &ActorAddress,
 ) -> Result<(u64, u64), StateError> {
     let kept = kept_history(node, address);
-    let Some((head, _)) = due(node, actor, address, &kept)? else { return Ok((0, 0)) };
-    excess_history(&*node.environment.disk, actor, &head, &kept, node.now_unix_ms())
+    match head(&*node.environment.disk, address)? {
+        Some(head) if due(node, actor, &head, &kept)?.is_some() => {
+            excess_history(&*node.environment.disk, actor, &head, &kept, node.now_unix_ms())
+        }
+        _ => Ok((0, 0)),
+    }
 }
 
 /// How much of its history an actor keeps. It keeps all of it if this node does not know its type.
@@ -178,10 +179,11 @@ fn kept_history(node: &Node, address: &ActorAddress) -> KeptHistory {
 }
 
 /// Plans the next cut of a history and waits until it is committed. `now_unix_ms` is the time of the clock that
-/// the replicas of the shard share, see `shard::time`. `steps` is the length of the history.
+/// the replicas of the shard share, see `shard::time`. `steps` is the length of the history, and `number`
+/// identifies the plan.
 pub(super) async fn cut(
     weak: Weak<Node>,
-    shard: ShardId,
+    (shard, number): (ShardId, u64),
     (actor, steps): (ActorKey, u64),
     kept: KeptHistory,
     now_unix_ms: u64,
@@ -209,18 +211,19 @@ pub(super) async fn cut(
     // the reserved space only if it writes much less than it deletes.
     let may_begin = |cut: &PlannedCut| disk.has_room() || cut.bytes / WORTH >= cut.command.size_hint() as u64;
     let Some(PlannedCut { command, bytes, has_more }) = planned.filter(may_begin) else {
-        return node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, cut: None });
+        return node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, plan: number, cut: None });
     };
     // Many short histories are cut at once, so large commands of them would fill the log.
     if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
-        node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), cut: None });
+        node.machines
+            .tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut: None });
         return begin_long(&node, shard, actor, kept);
     }
     let (steps, (sender, committed)) = (command.steps.len() as u64, oneshot::channel());
     // If the node has stopped, nobody waits for the result.
     let on_commit: OnCommit = Box::new(move |result| drop(sender.send(result)));
     let cut = Some((Box::new(command), on_commit));
-    node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), cut });
+    node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut });
     drop(node);
     let is_committed = matches!(committed.await, Ok(Ok(())));
     if let Some(node) = weak.upgrade().filter(|_| is_committed) {

@@ -155,8 +155,8 @@ fn read_cause(call: &ArchivedCall, body: &[u8]) -> Result<(Chain, InvocationSour
         false => links.into_iter().collect(),
     };
     let mut origin = call.origin.read().map_err(|error| bad("of the sender", &error))?;
-    if let InvocationSource::Message { held_from, .. } = &mut origin {
-        *held_from = held_from::read(body);
+    if let InvocationSource::Message { held_from, log_index, .. } = &mut origin {
+        (*held_from, *log_index) = (held_from::read(body), held_from::read_log_index(body));
     }
     Ok((chain, origin))
 }

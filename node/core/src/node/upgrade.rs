@@ -11,7 +11,7 @@ use futures::future::join_all;
 use gritmesh_actor::OnCommit;
 use gritmesh_membership::MemberState;
 use gritmesh_runtime::{Failure, NodeId, ShardId};
-use gritmesh_shard::{Command, FIRST_LEVEL, stored_level};
+use gritmesh_shard::{Command, FIRST_LEVEL};
 
 use super::Node;
 use super::cluster_view::shards;
@@ -26,12 +26,14 @@ pub(super) async fn raise(node: &Node, level: u8, dry_run: bool) -> Result<NodeA
         return Err(NodeRefusal::OlderRelease { names: node.info.name.clone() });
     }
     let led = node.machines.shards_here().into_iter().filter(|(_, here)| here.leads);
-    let (finalized, outdated): (Vec<ShardId>, Vec<ShardId>) =
-        led.map(|(shard, _)| shard).partition(|shard| level_of(node, *shard) >= level);
+    let (finalized, outdated): (Vec<_>, Vec<_>) = led.partition(|(_, here)| here.level >= level);
     let mut count = finalized.len();
     if !dry_run && !outdated.is_empty() {
         tracing::info!(level, shards = outdated.len(), "raising the format level of shards by command");
-        let raised = outdated.into_iter().filter(|shard| replicas_support(node, *shard, level));
+        let raised = outdated
+            .into_iter()
+            .map(|(shard, _)| shard)
+            .filter(|shard| replicas_support(node, *shard, level));
         let results = join_all(raised.map(|shard| set_level(node, shard, level))).await;
         count += results.iter().filter(|result| matches!(result, Ok(Ok(())))).count();
     }
@@ -50,10 +52,10 @@ pub(super) fn needs_newer_release(node: &Node) -> Option<String> {
     })
 }
 
-/// A note for operators if all members support a higher format level than some shard on this node has.
+/// A note for operators if all members support a higher format level than some shard that this node serves.
 pub(super) fn unfinalized_note(node: &Node) -> Option<String> {
     let level = common_level(node).ok().filter(|level| *level > FIRST_LEVEL)?;
-    let is_outdated = node.machines.shards_here().keys().any(|shard| level_of(node, *shard) < level);
+    let is_outdated = node.machines.shards_here().values().any(|here| here.serves && here.level < level);
     is_outdated.then(|| {
         "the upgrade of Gritmesh is not finalized: until `gritmesh cluster finalize-upgrade`, you can go back to the \
          release before"
@@ -85,12 +87,6 @@ pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
         true => Ok(highest),
         false => Err(NodeRefusal::OlderRelease { names: older.join(", ") }),
     }
-}
-
-/// The format level of a shard with a replica here. It is read from the disk, which is up to half a second
-/// behind the shard's log.
-fn level_of(node: &Node, shard: ShardId) -> u8 {
-    stored_level(&*node.environment.disk, shard).unwrap_or(FIRST_LEVEL)
 }
 
 /// Whether all replicas of a shard are on members that support a level.

@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Instant, NodeId};
-use gritmesh_shard::{Command, Commands, Outcome, PairName, StateError};
+use gritmesh_shard::{Command, Commands, Outcome, PURGE_LEVEL, StateError};
 use gritmesh_sharding::{Committed, Descriptor, Progress, Role, SnapshotMeta, Version};
 
-use super::commits::{Proposed, Proposing, notify, result_of};
+use super::commits::{Commit, Proposed, Proposing, notify, result_of};
 use super::outputs::Outputs;
-use super::placement::{Step, marks_of, remove_lost};
+use super::placement::{Step, TargetPlacement, marks_of, remove_lost};
 use super::serving::ActivationCheck;
 use super::snapshots::take_snapshot;
-use super::{Shard, ShardError};
+use super::{Shard, ShardError, outcome};
 use crate::engine::context::Context;
 use crate::engine::effect::{Effect, Metric, Report, Run};
 use crate::engine::receivers::{Offer, SnapshotReceivers};
@@ -143,10 +143,16 @@ impl Shard {
             }
             let result = result_of(outcome);
             match outcome {
+                // The actor was loaded just before it was purged, which is no sign of a second activation.
+                Outcome::Refused { current: None, .. } if self.tables.level() >= PURGE_LEVEL => {}
                 Outcome::Refused { actor, .. } => refused.push(actor.address()?),
                 Outcome::LevelSet { level } => context.out.push(Effect::Report(Report::Level(*level))),
                 // Delivery must know the messages of a step before the step's caller is notified.
-                _ if self.serving.leads() => damage = self.output(outcome, own, context).err().or(damage),
+                _ if self.serving.leads() => {
+                    damage = outcome::perform(self.id, self.outputs.as_mut(), (outcome, own), context)
+                        .err()
+                        .or(damage);
+                }
                 _ => {}
             }
             if result.is_ok() {
@@ -154,6 +160,7 @@ impl Shard {
             }
             opened.push((on_commit, result));
         }
+        self.outputs.iter_mut().for_each(|outputs| outputs.handle_applied(index));
         context.out.push(Effect::Count(Metric::Committed((applied.outcomes.len() - refused.len()) as u64)));
         if !refused.is_empty() {
             context.out.push(Effect::Count(Metric::Refused(refused)));
@@ -165,33 +172,6 @@ impl Shard {
             notify(on_commit, result, context.out);
         }
         damage.map_or(Ok(()), Err)
-    }
-
-    /// Performs the effects of a committed command. `own` says that this node has proposed it.
-    fn output(&mut self, outcome: &Outcome, own: bool, context: &mut Context<'_>) -> Result<(), StateError> {
-        match outcome {
-            Outcome::Stepped(step) => {
-                return self.outputs.as_mut().map_or(Ok(()), |it| it.handle_committed(step, own, context));
-            }
-            Outcome::Paused { actor, .. } => context.out.push(Run::EvictActor(actor.address()?)),
-            Outcome::Acknowledged { sender, receiver, up_to } => {
-                let pair = PairName { sender: sender.address()?, receiver: receiver.address()? };
-                if let Some(outputs) = &mut self.outputs {
-                    outputs.handle_pruned(pair, *up_to, context);
-                }
-            }
-            Outcome::IdempotencyRecordsExpired { count } => {
-                context.out.push(Effect::Count(Metric::Forgotten(*count as u64)));
-                context.out.push(Effect::Reach(self.id, Mark::ForgetsAnswers));
-            }
-            Outcome::OutsideMessage { actor, message } => {
-                let changed = |outputs: &mut Outputs| outputs.handle_reminder_change(actor, message, context);
-                return self.outputs.as_mut().map_or(Ok(()), changed);
-            }
-            Outcome::Refused { .. } | Outcome::Resumed { .. } | Outcome::DeadLetterDropped { .. } => {}
-            Outcome::LevelSet { .. } | Outcome::HistoryCut { .. } => {}
-        }
-        Ok(())
     }
 
     fn role_changed(&mut self, role: &Role, context: &mut Context<'_>) {
@@ -230,7 +210,10 @@ impl Shard {
         }
         self.serving.activate();
         self.drop_outputs(context);
-        self.outputs = Some(Outputs::recover(self.id, context));
+        self.outputs = Some(Outputs::recover(self.id, self.tables.applied_to(), context));
+        if let Some(command) = self.tables.take_first_command() {
+            self.commit_in_background(Commit::of(command, None), context);
+        }
         context.shared.agenda.routing_changed();
     }
 
@@ -344,6 +327,15 @@ impl Shard {
             return context.shared.writer.flush_soon();
         }
         receivers.handle_offer(Offer { shard, tokens, from, meta, applied }, context);
+    }
+
+    /// Sets the target placement, if this node leads the shard.
+    pub(crate) fn set_target(&mut self, voters: Vec<NodeId>, leader: NodeId, context: &mut Context<'_>) {
+        if self.serving.leads() {
+            self.rebalancer.set(context.now, TargetPlacement::new(voters, leader, context));
+            context.shared.agenda.advance(self.id);
+            self.rebalance(context);
+        }
     }
 
     /// Takes the next step towards the target placement.

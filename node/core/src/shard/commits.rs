@@ -381,10 +381,11 @@ pub(super) fn result_of(outcome: &Outcome) -> Result<(), Failure> {
             let detail = format!("another step of {actor:?} came first, so this one was refused");
             Err(Failure::new(FailureCode::NotDelivered, detail))
         }
-        Outcome::HistoryCut { steps: None, .. } => {
-            Err(Failure::new(FailureCode::NotDelivered, "the history has changed since the cut was planned"))
+        Outcome::HistoryCut { steps: None, .. } | Outcome::Purged { is_done: false, .. } => {
+            Err(Failure::new(FailureCode::NotDelivered, "the history has changed since this was planned"))
         }
         Outcome::Stepped(_)
+        | Outcome::Purged { .. }
         | Outcome::Acknowledged { .. }
         | Outcome::Paused { .. }
         | Outcome::Resumed { .. }

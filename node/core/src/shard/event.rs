@@ -52,7 +52,7 @@ pub(crate) enum ShardEvent {
     /// the wall clock, and `steps` the length of the history.
     BeginCut { actor: ActorKey, steps: u64, kept: KeptHistory, due_unix_ms: u64, wall_ms: u64 },
     /// The next cut of an actor's history is planned. `None` if nothing is to be deleted.
-    CutPlanned { actor: ActorKey, cut: Option<(Box<CutCommand>, OnCommit)> },
+    CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<CutCommand>, OnCommit)> },
 }
 
 impl ShardEvent {
@@ -74,7 +74,7 @@ impl ShardEvent {
             Self::Evicted => shard.handle_evicted(context),
             Self::CheckLeadership => shard.wake(context),
             Self::SnapshotRequested { from, stream_id, up_to, request } => {
-                let number = context.shared.next_stream();
+                let number = context.shared.next_number();
                 shard.snapshots.request(from, stream_id, (request, up_to), number, context);
             }
             Self::ChunksRequested { from, stream_id, up_to } => {
@@ -123,7 +123,7 @@ impl ShardEvent {
             Self::BeginCut { actor, steps, kept, due_unix_ms, wall_ms } => {
                 begin_cut(shard, (actor, steps), kept, due_unix_ms, wall_ms, context);
             }
-            Self::CutPlanned { actor, cut } => cut_planned(shard, &actor, cut, context),
+            Self::CutPlanned { actor, plan, cut } => cut_planned(shard, (&actor, plan), cut, context),
         }
         Ok(())
     }
@@ -175,11 +175,12 @@ fn begin_cut(
     let kept = KeptHistory { age: kept.age.filter(|age| !shard.time.is_doubted(context.now, *age)), ..kept };
     let now_unix_ms = time.min(wall_ms);
     let is_due = due_unix_ms == 0 || (kept.age.is_some() && due_unix_ms <= now_unix_ms);
+    let plan = context.shared.next_number();
     if is_due
         && let Some(outputs) = &mut shard.outputs
-        && outputs.cuts().begin(&actor, steps)
+        && outputs.cuts().begin(&actor, plan, steps)
     {
-        let task = BulkTask::PlanCut { shard: shard.id, actor, steps, kept, now_unix_ms };
+        let task = BulkTask::PlanCut { shard: shard.id, actor, plan, steps, kept, now_unix_ms };
         context.out.push(Run::Bulk(Box::new(task)));
     }
 }
@@ -187,12 +188,13 @@ fn begin_cut(
 /// Proposes a planned cut, if there is one. If it is not proposed, its callback is dropped.
 fn cut_planned(
     shard: &mut Shard,
-    actor: &ActorKey,
+    (actor, plan): (&ActorKey, u64),
     mut cut: Option<(Box<CutCommand>, OnCommit)>,
     context: &mut Context<'_>,
 ) {
     let command = cut.as_mut().map(|(command, _)| &mut **command);
-    let is_known = shard.outputs.as_mut().map(Outputs::cuts).is_some_and(|cuts| cuts.end(actor, command));
+    let is_known =
+        shard.outputs.as_mut().map(Outputs::cuts).is_some_and(|cuts| cuts.end(actor, plan, command));
     if let Some((command, on_commit)) = cut.filter(|_| is_known) {
         shard.commit_in_background(Commit::of(Command::CutHistory(command), Some(on_commit)), context);
     }

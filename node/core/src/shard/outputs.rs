@@ -31,12 +31,14 @@ pub(crate) struct Outputs {
 }
 
 impl Outputs {
-    /// Starts to read the pending messages and reminders.
-    pub(super) fn recover(shard: ShardId, context: &mut Context<'_>) -> Self {
+    /// Starts to read the pending messages and reminders. The log is applied up to the entry `applied`.
+    pub(super) fn recover(shard: ShardId, applied: u64, context: &mut Context<'_>) -> Self {
         let limits = &context.shared.options.limits.shard;
         context.shared.recovery.begin(shard);
+        let mut delivery = Delivery::new(shard, limits.delivery, limits.backoff);
+        delivery.handle_applied(applied);
         Self {
-            delivery: Delivery::new(shard, limits.delivery, limits.backoff),
+            delivery,
             reminders: Reminders::new(shard, limits.reminders, limits.backoff, context.shared.clock),
             unread: Some(Unread::default()),
             limits: limits.outbox,
@@ -47,6 +49,9 @@ impl Outputs {
     /// Returns a failure if the outbox has no room for the messages of a step. `uncommitted` counts the
     /// messages in earlier steps of the actor that are neither committed nor refused yet.
     pub(super) fn refusal(&mut self, now: Instant, commit: &Commit, uncommitted: u64) -> Option<Failure> {
+        if let Command::Purge(purge) = &commit.command {
+            self.cuts.discard(&purge.actor);
+        }
         let Command::Step(step) = &commit.command else { return None };
         self.cuts.proposed(step);
         self.delivery.refusal(now, step, commit.caused_by.as_ref(), uncommitted, &self.limits)
@@ -59,6 +64,16 @@ impl Outputs {
     /// See [`Delivery::why_full`].
     pub(crate) fn why_full(&self, sender: &ActorAddress, to: &[&ActorAddress]) -> Option<Failure> {
         self.delivery.why_full(sender, to, &self.limits)
+    }
+
+    /// See [`Delivery::released_at`]. `None` while the outbox is not read completely.
+    pub(crate) fn released_at(&self, pair: &PairName) -> Option<u64> {
+        self.delivery.released_at(pair).filter(|_| !self.unread.as_ref().is_some_and(Unread::has_pairs))
+    }
+
+    /// See [`Delivery::handle_applied`].
+    pub(super) const fn handle_applied(&mut self, index: u64) {
+        self.delivery.handle_applied(index);
     }
 
     /// Adds the messages and reminders of a committed step. `own` says that this node has proposed it.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, ShardId, Table, Token};
 use gritmesh_shard::keys::token_range;
 use gritmesh_shard::{
-    Applied, Command, Commands, FIRST_LEVEL, ShardStateMachine, SnapshotAssembly, StateError, check_level,
-    delete_level, put_level, stored_level,
+    Applied, Command, Commands, FIRST_LEVEL, PurgeRecord, ShardStateMachine, SnapshotAssembly, StateError,
+    check_level, delete_level, put_level, stored_level,
 };
 
 use super::error::ShardError;
@@ -19,6 +19,8 @@ pub(super) struct Tables {
     /// The shard's format level, and the highest one that this node supports.
     level: u8,
     supported_level: u8,
+    /// Whether this node has just founded the shard, and has not proposed a level for it yet.
+    is_founded: bool,
     /// The last log entry that is applied.
     applied_to: u64,
     /// The last log entry whose changes are on the disk.
@@ -50,6 +52,7 @@ impl Tables {
             state,
             level,
             supported_level,
+            is_founded: false,
             applied_to: applied,
             persisted_to: applied,
             installing: Installing::No,
@@ -72,6 +75,7 @@ impl Tables {
         });
         let level = levels.fold(self.level, u8::max);
         check_level(level, self.supported_level)?;
+        self.state.set_level(level);
         let mut applied = self.state.apply(index, commands, disk)?;
         if level > self.level {
             self.level = level;
@@ -84,6 +88,21 @@ impl Tables {
     /// the command.
     pub(super) const fn allows(&self, command: &Command) -> bool {
         command.level() <= self.level
+    }
+
+    pub(super) const fn level(&self) -> u8 {
+        self.level
+    }
+
+    pub(super) const fn handle_founded(&mut self) {
+        self.is_founded = true;
+    }
+
+    /// The first command of a shard that this node has just founded. A new cluster has no release to go back to, so it
+    /// uses the newest format.
+    pub(super) fn take_first_command(&mut self) -> Option<Command> {
+        let is_due = std::mem::take(&mut self.is_founded) && self.supported_level > self.level;
+        is_due.then_some(Command::SetLevel { level: self.supported_level })
     }
 
     /// Records that the log is applied up to `index`, including entries without commands. Returns whether
@@ -155,11 +174,13 @@ pub(super) fn supported_level(shard: ShardId, options: &Options) -> Result<u8, S
     level.map_err(|error| ShardError::unreadable(shard, "its format level", &error))
 }
 
-/// Changes that delete all rows of a shard's actors, the stored time of its clock, and its format level.
+/// Changes that delete all rows of a shard's actors, the stored time of its clock, its format level, and the record of
+/// its purged actors.
 pub(crate) fn key_ranges(shard: ShardId, tokens: (Token, Token)) -> Vec<Change> {
     let range = token_range(tokens.0, tokens.1);
     let delete = |table| Change::DeleteRange { table, from: range.start.clone(), to: range.end.clone() };
-    Table::OF_ACTORS.map(delete).into_iter().chain([time::key_range(shard), delete_level(shard)]).collect()
+    let of_shard = [time::key_range(shard), delete_level(shard), PurgeRecord::deletion(tokens)];
+    Table::OF_ACTORS.map(delete).into_iter().chain(of_shard).collect()
 }
 
 #[cfg(test)]

@@ -1,42 +1,57 @@
-//! Adds to a message of a durable actor which message is the first one that the sender still holds for the receiver.
+//! Adds to a message of a durable actor which message is the first one that the sender still holds for the receiver,
+//! and up to which entry the sender's shard has applied its log.
 //!
-//! A node of an earlier release could not read a call with another field. So this number stands in front of the call,
+//! A node of an earlier release could not read a call with another field. So these numbers stand in front of the call,
 //! like the sender of other calls (see [`sender`](super::sender)): nodes read a call from its end, and every release
 //! ignores additional bytes at its beginning.
 //!
 //! ```text
-//! 2 │ sequence number, u64 little-endian │ call
+//! 2 │ sequence number, u64 little-endian │ 4 │ index of the log, u64 little-endian │ call
 //! ```
 //!
-//! Other numbers may stand in front of it, each behind a mark of its own from 1 to 31. Without this number, the sender
-//! holds all messages from the first one on.
+//! Other numbers may stand in front of them, each behind a mark of its own from 1 to 31. Without the sequence number, the
+//! sender holds all messages from the first one on. Without the index, the message counts as older than any purge.
 
 use gritmesh_actor::InvocationSource;
 
 /// The first byte. Keys begin with the name of a tenant, which has no control characters.
 const MARK: u8 = 2;
 
-/// The bytes in front of a call with this origin. Calls and the first messages need none.
+/// The byte in front of the index of the log. The mark 3 belongs to [`sender`](super::sender).
+const LOG_INDEX: u8 = 4;
+
+/// The bytes in front of a call with this origin. Only messages need any.
 pub(crate) fn prefix(origin: &InvocationSource) -> Vec<u8> {
-    match origin {
-        InvocationSource::Message { held_from, .. } if *held_from > 1 => {
-            [&[MARK][..], &held_from.to_le_bytes()].concat()
-        }
-        _ => Vec::new(),
-    }
+    let InvocationSource::Message { held_from, log_index, .. } = origin else { return Vec::new() };
+    let numbers =
+        [(*held_from > 1).then_some((MARK, held_from)), (*log_index > 0).then_some((LOG_INDEX, log_index))];
+    numbers
+        .into_iter()
+        .flatten()
+        .flat_map(|(mark, number)| [mark].into_iter().chain(number.to_le_bytes()))
+        .collect()
 }
 
-/// Reads the number from the bytes of a message with its prefix.
-pub(crate) fn read(mut message: &[u8]) -> u64 {
+/// Reads the first sequence number that the sender holds, from the bytes of a message with its prefix.
+pub(crate) fn read(message: &[u8]) -> u64 {
+    find(MARK, message).unwrap_or(1)
+}
+
+/// Reads the index of the sender's log, from the bytes of a message with its prefix.
+pub(crate) fn read_log_index(message: &[u8]) -> u64 {
+    find(LOG_INDEX, message).unwrap_or(0)
+}
+
+fn find(wanted: u8, mut message: &[u8]) -> Option<u64> {
     while let [mark @ 1..=31, rest @ ..] = message
         && let Some((number, rest)) = rest.split_first_chunk()
     {
-        if *mark == MARK {
-            return u64::from_le_bytes(*number);
+        if *mark == wanted {
+            return Some(u64::from_le_bytes(*number));
         }
         message = rest;
     }
-    1
+    None
 }
 
 #[cfg(test)]
@@ -51,7 +66,15 @@ mod tests {
 
     fn message(held_from: u64) -> InvocationSource {
         let from = "shop/1".parse().unwrap();
-        InvocationSource::Message { from, sequence: 9, id: [0; 32], refusals: 0, held_from, arguments: None }
+        InvocationSource::Message {
+            from,
+            sequence: 9,
+            id: [0; 32],
+            refusals: 0,
+            held_from,
+            log_index: 0,
+            arguments: None,
+        }
     }
 
     #[test]
@@ -62,6 +85,22 @@ mod tests {
             let behind_another = [&[1, 7, 0, 0, 0, 0, 0, 0, 0][..], &bytes[..]].concat();
             assert_eq!(read(&behind_another), held_from);
         }
+    }
+
+    #[test]
+    fn the_index_of_the_log_is_read_again_and_names_no_sender() {
+        for first in [1, 2] {
+            let mut origin = message(first);
+            if let InvocationSource::Message { log_index, .. } = &mut origin {
+                *log_index = 77;
+            }
+            let bytes = [&prefix(&origin)[..], CALL].concat();
+            assert_eq!(
+                (read(&bytes), read_log_index(&bytes), sender::read(&bytes)),
+                (first, 77, Ok(Caller::Node))
+            );
+        }
+        assert_eq!(read_log_index(CALL), 0);
     }
 
     #[test]

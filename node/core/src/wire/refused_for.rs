@@ -54,7 +54,8 @@ mod tests {
     fn a_message_may_have_both_numbers() {
         let (from, time) = ("shop/1".parse().unwrap(), Duration::from_secs(7));
         let (sequence, id, refusals, arguments) = (9, [0; 32], 2, None);
-        let origin = InvocationSource::Message { from, sequence, id, refusals, held_from: 5, arguments };
+        let origin =
+            InvocationSource::Message { from, sequence, id, refusals, held_from: 5, log_index: 0, arguments };
         let call = [prefix(time), held_from::prefix(&origin), CALL.to_vec()].concat();
         assert_eq!((read(&call), held_from::read(&call)), (time, 5));
     }

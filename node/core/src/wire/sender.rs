@@ -112,6 +112,7 @@ mod tests {
             id: [0; 32],
             refusals: 0,
             held_from: 1,
+            log_index: 0,
             arguments: None,
         };
         assert!(prefix(&header(Caller::Node).with_origin(message)).is_empty());

@@ -40,10 +40,10 @@ fn an_entry_round_trips_with_and_without_its_packs() {
     };
     assert_eq!(bare, commands.iter().map(without_pack).collect::<Vec<_>>());
     let tables = MemoryDisk::default();
-    assert!(matches!(attach_packs(&stub, &tables), Err(StateError::Damaged { missing: true, .. })));
+    assert!(matches!(attach_packs(&stub, 1, &tables), Err(StateError::Damaged { missing: true, .. })));
     tables.apply(&changes);
-    assert_eq!(attach_packs(&stub, &tables).unwrap(), entry);
-    assert_eq!(attach_packs(&entry, &tables).unwrap(), entry, "an entry with its packs is unchanged");
+    assert_eq!(attach_packs(&stub, 1, &tables).unwrap(), entry);
+    assert_eq!(attach_packs(&entry, 1, &tables).unwrap(), entry, "an entry with its packs is unchanged");
     assert_eq!(
         detach_packs(&stub.clone().into()).unwrap(),
         (stub, Vec::new()),
@@ -54,7 +54,7 @@ fn an_entry_round_trips_with_and_without_its_packs() {
 #[test]
 fn an_empty_entry_is_empty() {
     assert_eq!(detach_packs(&Bytes::new()).unwrap(), (Vec::new(), Vec::new()));
-    assert!(attach_packs(&[], &MemoryDisk::default()).unwrap().is_empty());
+    assert!(attach_packs(&[], 1, &MemoryDisk::default()).unwrap().is_empty());
 }
 
 proptest! {
@@ -73,7 +73,7 @@ proptest! {
                 let tables = MemoryDisk::default();
                 tables.apply(&changes);
                 let _ = Commands::decode(&stub.clone().into());
-                let _ = attach_packs(&stub, &tables);
+                let _ = attach_packs(&stub, 1, &tables);
             }
         }
     }

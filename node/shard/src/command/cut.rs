@@ -91,7 +91,7 @@ impl CutCommand {
         let mut rows = Vec::with_capacity(2 * (self.steps.len() + self.loose.len()) + self.located.len() + 1);
         if self.reason == CutReason::Deletion {
             // The command has all loose objects that the actor still needs, so the others are deleted.
-            let (from, to) = (keys::indexed_step(token, u64::MAX), keys::objects_end(token));
+            let (from, to) = keys::loose_objects(token);
             rows.push(Change::DeleteRange { table: Table::Object, from, to });
         }
         for (number, id) in (self.from..).zip(&self.steps) {

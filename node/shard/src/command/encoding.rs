@@ -6,12 +6,12 @@ use gritmesh_store::ObjectId;
 
 use super::{
     COMMANDS_BYTES_MAX, COMMANDS_MAX, Command, Commands, CutCommand, DeadLetterEntry, EXPIRED_RECORDS_MAX,
-    LOCATED_MAX, OutboxEntry, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
+    LOCATED_MAX, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
 };
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey, PLAIN_IDEMPOTENCY_KEY_BYTES_MAX};
-use crate::level::{FIRST_LEVEL, check_level};
+use crate::level::{FIRST_LEVEL, PURGE_LEVEL, check_level};
 use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 
 /// The version of the encoding.
@@ -25,6 +25,7 @@ const DROP_DEAD_LETTER: u8 = 6;
 const OUTSIDE_MESSAGE: u8 = 7;
 const SET_LEVEL: u8 = 8;
 const CUT_HISTORY: u8 = 9;
+const PURGE: u8 = 10;
 
 /// Stands in place of the length of a pack that no longer exists, because its step was cut from the history.
 pub(crate) const CUT: u32 = u32::MAX;
@@ -71,6 +72,7 @@ impl Commands {
             match body? {
                 (SET_LEVEL, body) => check_level(Reader::new(body, "a command").u8()?, supported)?,
                 (STEP..=CUT_HISTORY, _) => {}
+                (PURGE, _) => check_level(PURGE_LEVEL, supported)?,
                 (tag, _) => return Err(StateError::UnknownCommand { tag }),
             }
         }
@@ -109,6 +111,7 @@ impl Command {
             | Self::OutsideMessage { .. }
             | Self::SetLevel { .. }
             | Self::CutHistory(_) => FIRST_LEVEL,
+            Self::Purge(_) => PURGE_LEVEL,
         }
     }
 
@@ -126,6 +129,7 @@ impl Command {
             }
             Self::OutsideMessage { message, .. } => 2 * ACTOR + message.name.len() + row_len(&message.row),
             Self::CutHistory(cut) => cut.size_hint(),
+            Self::Purge(purge) => purge.size_hint(),
         }
     }
 
@@ -140,6 +144,7 @@ impl Command {
             Self::OutsideMessage { .. } => OUTSIDE_MESSAGE,
             Self::SetLevel { .. } => SET_LEVEL,
             Self::CutHistory(_) => CUT_HISTORY,
+            Self::Purge(_) => PURGE,
         });
         let length_at = entry.len();
         entry.u32(0);
@@ -168,6 +173,7 @@ impl Command {
             }
             Self::SetLevel { level } => entry.u8(*level),
             Self::CutHistory(cut) => cut.write(entry),
+            Self::Purge(purge) => purge.write(entry),
         }
         let length = u32::try_from(entry.len() - length_at - 4).expect("an entry is smaller than a frame");
         entry[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
@@ -196,6 +202,7 @@ impl Command {
             OUTSIDE_MESSAGE => Self::OutsideMessage { actor: body.actor()?, message: body.reminder()? },
             SET_LEVEL => Self::SetLevel { level: body.u8()? },
             CUT_HISTORY => Self::CutHistory(Box::new(CutCommand::read(&mut body)?)),
+            PURGE => Self::Purge(Box::new(PurgeCommand::read(&mut body)?)),
             // The log's records have checksums, so the tag is not damaged: a newer release has written the
             // command.
             _ => return Err(StateError::UnknownCommand { tag }),
@@ -309,12 +316,12 @@ fn row_len(row: &Option<Bytes>) -> usize {
 
 /// Decodes the parts of a body. Rows are decoded as a check, so that every row that reaches a table is readable.
 impl Reader {
-    pub(super) fn actor(&mut self) -> Result<ActorKey, StateError> {
+    pub(crate) fn actor(&mut self) -> Result<ActorKey, StateError> {
         let key = self.short()?;
         if key.len() > ACTOR_KEY_BYTES_MAX { Err(self.malformed()) } else { ActorKey::read(key) }
     }
 
-    pub(super) fn id(&mut self) -> Result<ObjectId, StateError> {
+    pub(crate) fn id(&mut self) -> Result<ObjectId, StateError> {
         self.array().map(ObjectId::from_bytes)
     }
 

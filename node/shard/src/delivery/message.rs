@@ -57,14 +57,15 @@ impl PendingMessage {
     }
 
     /// The message's origin, by which the receiver detects duplicates. `refusals` says how often the handler refused
-    /// it, and `held_from` is the first message that the sender still holds for the receiver.
-    pub fn origin(&self, refusals: u32, held_from: u64) -> InvocationSource {
+    /// it, and the other numbers are those of [`DeliveryEffect::Send`].
+    pub fn origin(&self, refusals: u32, (held_from, log_index): (u64, u64)) -> InvocationSource {
         InvocationSource::Message {
             from: self.sender.clone(),
             sequence: self.sequence,
             id: self.id,
             refusals,
             held_from,
+            log_index,
             arguments: None,
         }
     }
@@ -89,6 +90,8 @@ pub enum DeliveryEffect {
         refusals: Refusals,
         /// The sequence number of the pair's first message that the receiver has not acknowledged.
         held_from: u64,
+        /// The last entry of the shard's log that is applied completely.
+        log_index: u64,
     },
     /// Propose the removal of outbox rows. A proposal may be lost: the next one includes these rows, or a new
     /// leader sends the messages again and then removes them.

@@ -38,6 +38,8 @@ pub(super) struct ShardOutbox {
     next_ticket: u64,
     /// When the next step may exceed the limits of the outbox. `None` if no step has needed that yet.
     exceeds_at: Option<Instant>,
+    /// The last entry of the shard's log that is applied completely.
+    log_index: u64,
 }
 
 impl ShardOutbox {
@@ -53,7 +55,16 @@ impl ShardOutbox {
             load_queue: BTreeMap::new(),
             next_ticket: 0,
             exceeds_at: None,
+            log_index: 0,
         }
+    }
+
+    pub(super) const fn handle_applied(&mut self, index: u64) {
+        self.log_index = index;
+    }
+
+    pub(super) const fn log_index(&self) -> u64 {
+        self.log_index
     }
 
     /// Adds pairs that are not in memory yet, without bodies.
@@ -232,7 +243,8 @@ impl ShardOutbox {
             pair.send(context.now, &self.budget.limits)
         {
             *(if is_first_time { &mut context.counters.sent } else { &mut context.counters.resent }) += 1;
-            context.out.push(DeliveryEffect::Send { shard: self.shard, message, refusals, held_from });
+            let (shard, log_index) = (self.shard, self.log_index);
+            context.out.push(DeliveryEffect::Send { shard, message, refusals, held_from, log_index });
         }
         if let Some(up_to) = pair.prune(context.now, &self.budget.limits) {
             context.counters.prunes += 1;

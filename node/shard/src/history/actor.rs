@@ -13,7 +13,7 @@ use gritmesh_store::{ObjectId, SortedMap, Value};
 
 use super::collection::TreeCollection;
 use super::letters::ActorLetters;
-use super::limits::HistoryLimits;
+use super::mailbox::Mailbox;
 use super::pool::ObjectPool;
 use super::proposer::Proposal;
 use super::reminder_changes::{self, ReminderRows};
@@ -35,9 +35,6 @@ pub(crate) const FIELD: &[u8] = b"fields/";
 /// checks, later turns omit the check to save time. If a step is refused then, the activation ends, and the
 /// next activation checks again.
 const CHECKED_TURNS: u32 = 256;
-
-/// The last message to or from another actor: the sequence number and the id.
-pub(super) type LastMessage = (u64, ObjectId);
 
 /// The newest step, committed or not.
 #[derive(Clone, Copy, Debug)]
@@ -70,47 +67,6 @@ pub(super) struct ActorHistory {
     /// The number of turns that still check for room in the outbox.
     unchecked: u32,
     pub(super) letters: ActorLetters,
-}
-
-/// A mailbox of the newest step.
-#[derive(Debug, Default)]
-pub(super) struct Mailbox {
-    pub(super) root: Option<ObjectId>,
-    recent: BTreeMap<Vec<u8>, Option<LastMessage>>,
-}
-
-impl Mailbox {
-    /// The last message to or from another actor.
-    pub(super) fn last(
-        &mut self,
-        pool: &ObjectPool,
-        peer: &ActorAddress,
-    ) -> Result<Option<LastMessage>, Failure> {
-        let key = peer.as_key().as_bytes();
-        if let Some(last) = self.recent.get(key) {
-            return Ok(*last);
-        }
-        let found = SortedMap::mailbox(pool, self.root).get(key).map_err(|error| pool.read_failed(error))?;
-        let last = match found {
-            Some(Value::Message { sequence, id }) => Some((sequence, id)),
-            Some(Value::Bytes(_) | Value::Blob(_) | Value::Tree(_)) | None => None,
-        };
-        self.keep(key.to_vec(), last, &pool.limits);
-        Ok(last)
-    }
-
-    /// Caches the last messages to or from some actors. The mailbox contains them too, so the cache may drop
-    /// any of them.
-    pub(super) fn keep_all(&mut self, lasts: Vec<(Vec<u8>, LastMessage)>, limits: &HistoryLimits) {
-        lasts.into_iter().for_each(|(peer, last)| self.keep(peer, Some(last), limits));
-    }
-
-    fn keep(&mut self, peer: Vec<u8>, last: Option<LastMessage>, limits: &HistoryLimits) {
-        if self.recent.len() >= limits.peers_kept {
-            self.recent.clear();
-        }
-        self.recent.insert(peer, last);
-    }
 }
 
 impl ActorHistory {
@@ -201,8 +157,12 @@ impl ActorHistory {
                     Err(error) => DedupResult::CachedReply(Err(self.pool.failed(error))),
                 }
             }
-            InvocationSource::Message { from, sequence, held_from, .. } => {
-                self.dedup_message(from, *sequence, *held_from)
+            InvocationSource::Message { .. } if self.pool.proposer.forgets_cursors() => DedupResult::Run,
+            InvocationSource::Message { from, sequence, held_from, log_index, .. } => {
+                let result = self.inbox.deduplicate(&self.pool, from, *sequence, (*held_from, *log_index));
+                // If the mailbox cannot be read, the sender keeps the message. The mailbox may be repaired before
+                // the next attempt.
+                result.unwrap_or(DedupResult::OutOfOrder)
             }
             InvocationSource::Reminder { name, due_unix_ms, set_by, .. } => {
                 match reminder_changes::is_due(self.reminders(), name, *due_unix_ms, set_by) {
@@ -222,28 +182,6 @@ impl ActorHistory {
                 DedupResult::CachedReply(Err(Failure::new(FailureCode::NotFound, detail)))
             }
             Err(error) => DedupResult::CachedReply(Err(self.pool.failed(error))),
-        }
-    }
-
-    fn dedup_message(&mut self, from: &ActorAddress, sequence: u64, held_from: u64) -> DedupResult {
-        if self.pool.proposer.forgets_cursors() {
-            return DedupResult::Run;
-        }
-        match self.inbox.last(&self.pool, from) {
-            Ok(last) => {
-                // The actor waits only for messages that can still arrive. Those before `first` were processed, some
-                // of them perhaps by a build in which the actor's type is volatile and has no cursor.
-                let first = held_from.clamp(1, sequence.max(1));
-                let last = last.map_or(0, |(sequence, _)| sequence).max(first - 1);
-                match sequence {
-                    _ if sequence <= last => DedupResult::Duplicate,
-                    _ if sequence - last == 1 => DedupResult::Run,
-                    _ => DedupResult::OutOfOrder,
-                }
-            }
-            // The mailbox cannot be read. The sender keeps the message, and the mailbox may be repaired
-            // before the next attempt.
-            Err(_) => DedupResult::OutOfOrder,
         }
     }
 

@@ -138,7 +138,15 @@ mod tests {
 
     fn message(sequence: u64, length: usize) -> InvocationSource {
         let (from, arguments) = (address("account/alice"), Some(vec![7_u8; length].into()));
-        InvocationSource::Message { from, sequence, id: [1; 32], refusals: 0, held_from: 1, arguments }
+        InvocationSource::Message {
+            from,
+            sequence,
+            id: [1; 32],
+            refusals: 0,
+            held_from: 1,
+            log_index: 0,
+            arguments,
+        }
     }
 
     /// Refuses a message with arguments of this length, if there is room for its letter.

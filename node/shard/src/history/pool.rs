@@ -12,6 +12,7 @@ use super::proposer::Proposer;
 use crate::error::StateError;
 use crate::keys::ActorKey;
 use crate::objects::DiskObjects;
+use crate::purge_record::PurgeRecord;
 use crate::state::read_head;
 
 /// The objects that a history and its collections can read.
@@ -113,6 +114,21 @@ impl ObjectPool {
         }
     }
 
+    /// The record of the shard's purged actors. An earlier actor with this address may be one of them.
+    pub(super) fn purges(&self) -> Result<Option<PurgeRecord>, Failure> {
+        PurgeRecord::read(&*self.reads, self.token).map_err(|error| {
+            if error.is_damage() {
+                self.proposer.found_damage(self.token, &error.to_string());
+            }
+            error.into_failure()
+        })
+    }
+
+    /// The sequence number of the actor's first message to a receiver.
+    pub(super) fn first_sequence(&self) -> Result<u64, Failure> {
+        Ok(self.purges()?.map_or(0, |purges| purges.sequence()) + 1)
+    }
+
     /// Whether another step is the newest one on disk. Then the objects of a snapshot may be gone, because the
     /// history was cut.
     fn is_outdated(&self) -> bool {
@@ -129,6 +145,11 @@ impl ObjectPool {
             return Failure::new(FailureCode::NotDelivered, detail);
         }
         if let Some(damage) = error.damage() {
+            // The history was opened just before its tombstone was purged.
+            if matches!(read_head(&self.actor, &*self.reads), Ok(None)) {
+                let detail = "the deleted actor was removed from the disk while it was being loaded";
+                return Failure::new(FailureCode::NotDelivered, detail);
+            }
             self.proposer.damaged(damage);
         } else if let StateError::Disk(DiskError::Corrupt { detail }) = &error {
             self.proposer.found_damage(self.token, detail);

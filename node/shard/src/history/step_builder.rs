@@ -11,7 +11,8 @@ use gritmesh_store::{
     ObjectId, ObjectKind, Pack, PackError, SortedMap, Step, Value, blob_of,
 };
 
-use super::actor::{ActorHistory, LastMessage, Newest, STATE, field};
+use super::actor::{ActorHistory, Newest, STATE, field};
+use super::mailbox::LastMessage;
 use super::reminder_changes::ChangedReminders;
 use crate::command::{DeadLetterEntry, OutboxEntry, ReminderEntry, StepCommand};
 use crate::keys::{self, ActorKey};
@@ -176,7 +177,10 @@ impl ActorHistory {
                 Some(Some(Value::Message { sequence, id })) => Some((*sequence, *id)),
                 _ => self.outbox.last(&self.pool, &sent.to)?,
             };
-            let (sequence, previous) = last.map_or((1, None), |(sequence, id)| (sequence + 1, Some(id)));
+            let (sequence, previous) = match last {
+                Some((sequence, id)) => (sequence + 1, Some(id)),
+                None => (self.pool.first_sequence()?, None),
+            };
             let (content, row_content) = if sent.arguments.len() > CONTENT_BYTES_MAX {
                 let (id, objects) = blob_of(&sent.arguments);
                 builder.objects.extend(objects);

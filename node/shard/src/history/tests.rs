@@ -38,7 +38,7 @@ fn message(from: &str, sequence: u64) -> InvocationSource {
 /// A message whose sender no longer holds the messages before `held_from`.
 fn message_held_from(held_from: u64, from: &str, sequence: u64) -> InvocationSource {
     let (from, id) = (address(from), [sequence as u8; 32]);
-    InvocationSource::Message { from, sequence, id, refusals: 0, held_from, arguments: None }
+    InvocationSource::Message { from, sequence, id, refusals: 0, held_from, log_index: 0, arguments: None }
 }
 
 #[test]

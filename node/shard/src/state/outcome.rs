@@ -76,4 +76,11 @@ pub enum Outcome {
         /// nothing was changed.
         steps: Option<u64>,
     },
+    /// The last step and the head of a deleted actor were removed.
+    Purged {
+        /// The deleted actor.
+        actor: ActorKey,
+        /// False if the actor has made another step, or was purged before. Then nothing was changed.
+        is_done: bool,
+    },
 }

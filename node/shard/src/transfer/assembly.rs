@@ -9,12 +9,14 @@ use gritmesh_store::ObjectId;
 
 use super::chunk::{Chunk, Item, ROW_TABLES};
 use super::incoming::{IncomingActor, UNREQUESTED};
+use super::leftovers::Leftovers;
 use super::limits::{HEADS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest, is_within};
 use super::row_replacement::RowReplacement;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, FORMAT_LEVEL, check_level};
+use crate::purge_record::PurgeRecord;
 use crate::rows::{DeadLetterRow, HeadRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 use crate::state::read_head;
 
@@ -45,6 +47,8 @@ pub struct SnapshotAssembly {
     /// The shard's format level, and the highest one that this release supports.
     level: u8,
     supported_level: u8,
+    /// `None` if the shard has purged no actor.
+    leftovers: Option<Leftovers>,
 }
 
 impl SnapshotAssembly {
@@ -65,6 +69,7 @@ impl SnapshotAssembly {
             window_end: None,
             level: FIRST_LEVEL,
             supported_level: FORMAT_LEVEL,
+            leftovers: None,
         }
     }
 
@@ -162,7 +167,7 @@ impl SnapshotAssembly {
         let mut written = Vec::new();
         for item in chunk.items {
             match item {
-                Item::Head { actor, row } => self.head(actor, row, reads, &mut written)?,
+                Item::Head { actor, row, is_new } => self.head(actor, (row, is_new), reads, &mut written)?,
                 Item::Pack(pack) => {
                     let current = self.current.as_mut().ok_or(UNREQUESTED)?;
                     current.pack(&pack, &self.limits, &mut written)?;
@@ -179,12 +184,16 @@ impl SnapshotAssembly {
                     check_level(level, self.supported_level)?;
                     self.level = level;
                 }
+                Item::Purges(record) => self.purges(&record, reads)?,
             }
         }
         if !matches!(chunk.next, Some(Cursor::Packs { .. })) {
             self.end_packs(&mut written)?;
         }
         self.check_cursor(chunk.next.as_ref())?;
+        if let Some(leftovers) = self.leftovers.as_mut().filter(|_| chunk.next.is_none()) {
+            leftovers.handle_end(reads)?;
+        }
         self.cursor = chunk.next;
         Ok(written)
     }
@@ -230,13 +239,24 @@ impl SnapshotAssembly {
         assert!(self.is_complete(), "only a complete transfer can be finished");
         let range = keys::token_range(self.tokens.0, self.tokens.1);
         let empty = Change::DeleteRange { table: Table::Head, from: range.start, to: range.end };
-        [empty].into_iter().chain(self.heads).chain(self.rows.finish()).collect()
+        let leftovers = self.leftovers.into_iter().flat_map(Leftovers::finish);
+        [empty].into_iter().chain(self.heads).chain(leftovers).chain(self.rows.finish()).collect()
+    }
+
+    fn purges(&mut self, record: &[u8], reads: &dyn Reads) -> Result<(), StateError> {
+        let record = PurgeRecord::decode(record)?;
+        // After a head, the search would take the objects of that head for leftovers.
+        if record.tokens() != self.tokens || self.last.is_some() {
+            return Err(StateError::Malformed { what: "the place of the record of purged actors" });
+        }
+        self.leftovers = Some(Leftovers::new(record, self.is_restarted, reads)?);
+        Ok(())
     }
 
     fn head(
         &mut self,
         actor: ActorKey,
-        row: Bytes,
+        (row, is_new): (Bytes, bool),
         reads: &dyn Reads,
         written: &mut Vec<Change>,
     ) -> Result<(), StateError> {
@@ -246,7 +266,15 @@ impl SnapshotAssembly {
         self.check_order(0, Bytes::copy_from_slice(actor.as_bytes()))?;
         self.add_bytes(actor.as_bytes().len() + row.len())?;
         self.heads.push(Change::put(Table::Head, actor.as_bytes(), row.as_ref()));
-        self.current = Some(IncomingActor::new(actor, head, known, reads, &self.limits)?);
+        if let Some(leftovers) = &mut self.leftovers {
+            leftovers.handle_head(actor.token(), reads)?;
+        }
+        // If the replica has no history of the actor and the leader's history is not cut, the local rows come
+        // from an interrupted transfer. They are still part of the history, unless the actor was purged since.
+        let may_be_purged = self.leftovers.as_ref().is_some_and(Leftovers::may_exist);
+        let may_have_stale = known.is_some() || head.horizon.is_some() || may_be_purged;
+        let usable = known.filter(|known| !is_new && known.oldest == head.oldest());
+        self.current = Some(IncomingActor::new(actor, head, (usable, may_have_stale), reads, &self.limits)?);
         Ok(())
     }
 

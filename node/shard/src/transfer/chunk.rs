@@ -34,8 +34,8 @@ impl Chunk {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item {
-    /// A head. Its packs follow.
-    Head { actor: ActorKey, row: Bytes },
+    /// A head. Its packs follow. `is_new` says that the replica's history of the actor is that of a purged one.
+    Head { actor: ActorKey, row: Bytes, is_new: bool },
     /// A pack of the actor whose head was sent last.
     Pack(Bytes),
     /// A loose object of the actor whose head was sent last.
@@ -44,13 +44,15 @@ pub(super) enum Item {
     Row { table: Table, key: Bytes, value: Bytes },
     /// The shard's format level, if it was ever raised.
     Level(u8),
+    /// The record of the shard's purged actors, if it has one. It precedes all heads.
+    Purges(Bytes),
 }
 
 impl Item {
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Head { actor, row } => 5 + actor.as_bytes().len() + row.len(),
-            Self::Pack(pack) => 5 + pack.len(),
+            Self::Head { actor, row, .. } => 5 + actor.as_bytes().len() + row.len(),
+            Self::Pack(bytes) | Self::Purges(bytes) => 5 + bytes.len(),
             Self::Loose { row, .. } => 45 + row.len(),
             Self::Row { key, value, .. } => 8 + key.len() + value.len(),
             Self::Level(_) => 2,

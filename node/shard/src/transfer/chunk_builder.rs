@@ -13,8 +13,10 @@ use crate::error::StateError;
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
 use crate::objects::{DiskObjects, check_pack};
+use crate::purge_record::PurgeRecord;
 use crate::rows::HeadRow;
 use crate::state::read_head;
+use crate::step_index::is_indexed;
 
 /// Minimum number of object rows in one read, so that a read gets beyond the first row.
 const OBJECTS_MIN: usize = 2;
@@ -34,7 +36,9 @@ pub fn next_chunk(
     verify: bool,
     limits: &TransferLimits,
 ) -> Result<Chunk, StateError> {
+    let purges = PurgeRecord::read(reads, request.tokens.0)?;
     let mut builder = ChunkBuilder {
+        has_purged: purges.is_some(),
         reads,
         request,
         items: Vec::new(),
@@ -45,6 +49,11 @@ pub fn next_chunk(
         heads: ReadAhead::default(),
         objects: ReadAhead::default(),
     };
+    let purges = purges.filter(|_| *cursor == Cursor::first(request.tokens));
+    let chunk = |items: Vec<Item>, next| {
+        let purges = purges.iter().map(|record| Item::Purges(record.encode().into()));
+        Ok(Chunk { items: purges.chain(items).collect(), next })
+    };
     let mut cursor = Some(cursor.clone());
     while let Some(here) = cursor {
         let next = match here {
@@ -54,10 +63,10 @@ pub fn next_chunk(
         };
         match next {
             Continue::InChunk(there) => cursor = there,
-            Continue::InNextChunk(there) => return Ok(Chunk { items: builder.items, next: Some(there) }),
+            Continue::InNextChunk(there) => return chunk(builder.items, Some(there)),
         }
     }
-    Ok(Chunk { items: builder.items, next: None })
+    chunk(builder.items, None)
 }
 
 /// Where the transfer continues.
@@ -77,6 +86,8 @@ struct ChunkBuilder<'a> {
     limits: &'a TransferLimits,
     /// Whether packs are compared with their ids.
     verify: bool,
+    /// Whether the shard has purged actors, so that the replica may have other histories under the same addresses.
+    has_purged: bool,
     /// The head that was added last.
     head: Option<HeadRow>,
     heads: ReadAhead,
@@ -143,10 +154,12 @@ impl ChunkBuilder<'_> {
         {
             let actor = ActorKey::read(key.clone().into())?;
             let head = HeadRow::decode(row.clone())?;
-            if !self.add(Item::Head { actor: actor.clone(), row: row.into() }) {
+            let known = self.known(&actor, &head)?;
+            let is_new = known.is_none() && self.listed(&actor, &head).is_some();
+            if !self.add(Item::Head { actor: actor.clone(), row: row.into(), is_new }) {
                 return Ok(Continue::InNextChunk(Cursor::Heads { from: key }));
             }
-            if let Some(next) = self.first_pack(&actor, &head) {
+            if let Some(next) = self.first_pack(known, &head) {
                 self.head = Some(head);
                 return Ok(Continue::InChunk(Some(Cursor::Packs { actor, head: head.id, next })));
             }
@@ -160,17 +173,32 @@ impl ChunkBuilder<'_> {
         }
     }
 
-    /// The part of an actor's history that the replica has. `None` if the replica's history begins with
-    /// another step, because the replica may then lack loose objects, too.
-    fn known(&self, actor: &ActorKey, head: &HeadRow) -> Option<KnownHistory> {
+    /// The part of an actor's history that the replica has. `None` if its steps are those of a purged actor.
+    fn known(&self, actor: &ActorKey, head: &HeadRow) -> Result<Option<KnownHistory>, StateError> {
+        let listed = self.listed(actor, head);
+        let Some(known) = listed.filter(|known| self.has_purged && known.head != head.id) else {
+            return Ok(listed);
+        };
+        let number = match DiskObjects::new(self.reads, actor.token()).pack(&known.head) {
+            Ok(pack) => pack.step().expect("the pack's step was checked when it was read").number(),
+            Err(StateError::Damaged { missing: true, .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let is_own = number < head.number && is_indexed(self.reads, actor.token(), number, &known.head)?;
+        Ok(listed.filter(|_| is_own))
+    }
+
+    /// The history that the request lists for an actor. `None` if it begins with a step of another number, because
+    /// the replica may then lack loose objects, too.
+    fn listed(&self, actor: &ActorKey, head: &HeadRow) -> Option<KnownHistory> {
         let heads = &self.request.heads;
         let at = heads.binary_search_by(|(known, _)| known.cmp(actor)).ok()?;
         Some(heads[at].1).filter(|known| known.oldest == head.oldest())
     }
 
     /// The position of an actor's first pack, if the replica lacks any.
-    fn first_pack(&self, actor: &ActorKey, head: &HeadRow) -> Option<NextPack> {
-        match self.known(actor, head) {
+    fn first_pack(&self, known: Option<KnownHistory>, head: &HeadRow) -> Option<NextPack> {
+        match known {
             Some(known) if known.head == head.id => None,
             None if head.steps() <= self.limits.scanned_steps => Some(NextPack::Object(FIRST)),
             _ => Some(NextPack::Step(head.id)),
@@ -182,12 +210,13 @@ impl ChunkBuilder<'_> {
             Some(head) => head,
             None => read_head(&actor, self.reads)?.ok_or(StateError::NotFound)?,
         };
+        let known = self.known(&actor, &head)?.map(|known| known.head);
         let left = match next {
-            NextPack::Step(step) => self.walk(&actor, &head, step)?.map(NextPack::Step),
+            NextPack::Step(step) => self.walk(&actor, &head, known, step)?.map(NextPack::Step),
             NextPack::Object(id) => self.scan(&actor, id)?.map(NextPack::Object),
             NextPack::Loose(id) => self.loose(&actor, id)?.map(NextPack::Loose),
         };
-        let lacks_loose = head.horizon.is_some() && self.known(&actor, &head).is_none();
+        let lacks_loose = head.horizon.is_some() && known.is_none();
         Ok(match left {
             Some(next) => Continue::InNextChunk(Cursor::Packs { actor, head: id, next }),
             None if lacks_loose && !matches!(next, NextPack::Loose(_)) => {
@@ -203,10 +232,10 @@ impl ChunkBuilder<'_> {
         &mut self,
         actor: &ActorKey,
         head: &HeadRow,
+        known: Option<ObjectId>,
         step: ObjectId,
     ) -> Result<Option<ObjectId>, StateError> {
         let objects = DiskObjects::new(self.reads, actor.token());
-        let known = self.known(actor, head).map(|known| known.head);
         let end = known.or_else(|| head.horizon.map(|horizon| horizon.previous));
         let mut next = Some(step);
         while let Some(step) = next.filter(|step| Some(*step) != end) {

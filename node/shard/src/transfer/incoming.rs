@@ -33,9 +33,10 @@ pub(super) struct IncomingActor {
     /// The keys of the local rows that the leader has not sent yet. At the end, the rows that are left are
     /// deleted.
     stale: BTreeSet<Vec<u8>>,
-    /// The numbers of occurrences of loose objects. They change with each cut, so they are written at the
-    /// end.
-    occurrences: Vec<Change>,
+    /// The steps in the local index by number, if the replica gets the whole history.
+    local_steps: BTreeMap<u64, ObjectId>,
+    /// Further changes for the end, such as the numbers of occurrences of loose objects, which change with each cut.
+    last_changes: Vec<Change>,
 }
 
 /// The packs that the leader still has to send for an actor.
@@ -50,15 +51,15 @@ enum ExpectedPacks {
 }
 
 impl IncomingActor {
-    /// The actor of a head, with the part of its history that this replica has.
+    /// The actor of a head, with the `usable` part of its history that this replica has. Without one, `may_have_stale`
+    /// says whether the replica may have rows of the actor that the leader does not have.
     pub(super) fn new(
         actor: ActorKey,
         head: HeadRow,
-        known: Option<KnownHistory>,
+        (usable, may_have_stale): (Option<KnownHistory>, bool),
         reads: &dyn Reads,
         limits: &TransferLimits,
     ) -> Result<Self, StateError> {
-        let usable = known.filter(|known| known.oldest == head.oldest());
         let end = usable.map(|known| known.head).or_else(|| head.horizon.map(|horizon| horizon.previous));
         let expected = match usable {
             Some(known) if known.head == head.id => ExpectedPacks::Nothing,
@@ -66,11 +67,17 @@ impl IncomingActor {
             _ => ExpectedPacks::Chain { end, next: Some(head.id), number: head.number },
         };
         let is_whole = usable.is_none();
-        // If the replica has no history of the actor and the leader's history is not cut, the local rows come
-        // from an interrupted transfer, and are still part of the history.
-        let has_stale = is_whole && (known.is_some() || head.horizon.is_some());
-        let stale = if has_stale { local_rows(reads, actor.token(), limits)? } else { BTreeSet::new() };
-        Ok(Self { actor, head, expected, is_whole, stale, occurrences: Vec::new() })
+        let has_stale = is_whole && may_have_stale;
+        let LocalRows { keys: stale, steps: local_steps } =
+            if has_stale { local_rows(reads, actor.token(), limits)? } else { LocalRows::default() };
+        let mut last_changes = Vec::new();
+        if is_full(&stale, limits) {
+            // The list is incomplete. Rows of a purged actor must not stay in the index as steps after the head.
+            let [from, to] =
+                [head.number.saturating_add(1), u64::MAX].map(|it| keys::indexed_step(actor.token(), it));
+            last_changes.push(Change::DeleteRange { table: Table::Object, from, to });
+        }
+        Ok(Self { actor, head, expected, is_whole, stale, local_steps, last_changes })
     }
 
     /// Checks a pack and adds its rows.
@@ -97,7 +104,7 @@ impl IncomingActor {
                 }
                 // Only the first step, number 1, has no predecessor. So the number does not become negative.
                 (*next, *number) = (step.previous(), *number - 1);
-                self.write(indexed.row(token), written);
+                self.index(&indexed, written);
             }
             // The leader may also have packs of steps that were never committed. So the replica accepts more
             // packs than the history has steps, up to a limit.
@@ -128,7 +135,7 @@ impl IncomingActor {
         self.write(Change::put(Table::Object, keys::loose_object(token, id), row.as_ref()), written);
         if occurrences > 1 {
             self.stale.remove(&keys::occurrences(token, id));
-            self.occurrences.push(loose_object::put_occurrences(token, id, occurrences));
+            self.last_changes.push(loose_object::put_occurrences(token, id, occurrences));
         }
         Ok(())
     }
@@ -156,7 +163,7 @@ impl IncomingActor {
             return Err(StateError::Broken { id: self.head.id, what: "steps before it are missing" });
         }
         let stale = self.stale.into_iter().map(|key| Change::delete(Table::Object, key));
-        Ok(stale.chain(self.occurrences).collect())
+        Ok(stale.chain(self.last_changes).collect())
     }
 
     /// Adds the steps from the head back to the oldest one to the index. Returns false if one is missing. The search
@@ -170,10 +177,21 @@ impl IncomingActor {
         let mut next = Some(self.head.id);
         while let Some(step) = next.filter(|step| Some(*step) != end) {
             let Some((previous, indexed)) = steps.get(&step) else { return false };
-            self.write(indexed.row(self.actor.token()), written);
+            self.index(indexed, written);
             next = *previous;
         }
         true
+    }
+
+    /// Adds a step to the index. If a step of a purged actor has its number, the row waits for the end of the transfer.
+    /// Otherwise a second attempt could not find the old pack, which must be deleted.
+    fn index(&mut self, step: &IndexedStep, written: &mut Vec<Change>) {
+        let token = self.actor.token();
+        if self.local_steps.get(&step.number).is_some_and(|local| *local != step.id) {
+            self.stale.remove(&keys::indexed_step(token, step.number));
+            return self.last_changes.push(step.row(token));
+        }
+        self.write(step.row(token), written);
     }
 
     fn write(&mut self, row: Change, written: &mut Vec<Change>) {
@@ -194,34 +212,42 @@ fn on_this_disk(error: StateError) -> StateError {
     }
 }
 
-/// The keys of the objects and of the index of an actor on this replica's disk.
-fn local_rows(
-    reads: &dyn Reads,
-    token: Token,
-    limits: &TransferLimits,
-) -> Result<BTreeSet<Vec<u8>>, StateError> {
-    let mut rows = BTreeSet::new();
+/// What this replica's disk has of an actor.
+#[derive(Default)]
+struct LocalRows {
+    /// The keys of the objects and of the index.
+    keys: BTreeSet<Vec<u8>>,
+    steps: BTreeMap<u64, ObjectId>,
+}
+
+fn local_rows(reads: &dyn Reads, token: Token, limits: &TransferLimits) -> Result<LocalRows, StateError> {
+    let mut rows = LocalRows::default();
     // The rows of two actors with the same token cannot be distinguished. Then all of them stay.
     if !is_alone(reads, token)? {
         return Ok(rows);
     }
     let mut next = 1;
-    // The list is limited, so that it needs little memory. Of a longer history, some old packs stay on the
-    // disk.
-    while (rows.len() as u64) < 4 * limits.scanned_steps {
+    while !is_full(&rows.keys, limits) {
         let steps = indexed_steps(reads, token, next, STEPS_PER_READ).map_err(on_this_disk)?;
         let Some(last) = steps.last() else { break };
         next = last.number + 1;
         for step in &steps {
-            rows.insert(keys::indexed_step(token, step.number));
-            rows.extend(step.located.iter().chain([&step.id]).map(|id| keys::object(token, id)));
+            rows.steps.insert(step.number, step.id);
+            rows.keys.insert(keys::indexed_step(token, step.number));
+            rows.keys.extend(step.located.iter().chain([&step.id]).map(|id| keys::object(token, id)));
         }
     }
-    let (mut from, end) = (keys::indexed_step(token, u64::MAX), keys::objects_end(token));
+    let (mut from, end) = keys::loose_objects(token);
     loop {
         let loose = reads.scan(Table::Object, &from..&end, limits.scan_rows)?;
         let Some((last, _)) = loose.last() else { return Ok(rows) };
         from = key_after(last);
-        rows.extend(loose.into_iter().map(|(key, _)| key));
+        rows.keys.extend(loose.into_iter().map(|(key, _)| key));
     }
+}
+
+/// The list of local rows is limited, so that it needs little memory. Of a longer history, some old packs stay on the
+/// disk.
+fn is_full(rows: &BTreeSet<Vec<u8>>, limits: &TransferLimits) -> bool {
+    rows.len() as u64 >= 4 * limits.scanned_steps
 }

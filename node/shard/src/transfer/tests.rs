@@ -366,7 +366,7 @@ fn loose_objects_may_follow_only_for_a_cut_history_that_the_replica_lacks() {
     // Whether the replica accepts the position of a loose object, and the object itself.
     let accepts = |leader: &MemoryDisk, replica: &MemoryDisk| {
         let head = crate::state::read_head(&actor, leader).unwrap().unwrap();
-        let first = Item::Head { actor: actor.clone(), row: head.encode().into() };
+        let first = Item::Head { actor: actor.clone(), row: head.encode().into(), is_new: false };
         let next = Some(Cursor::Packs { actor: actor.clone(), head: head.id, next: NextPack::Loose(id) });
         let take = |items, next| SnapshotAssembly::new(ALL, LIMITS).take(Chunk { items, next }, replica);
         let loose = take(vec![first.clone(), Item::Loose { id, occurrences: 1, row: row.clone() }], None);

@@ -21,6 +21,8 @@ const PACK: u8 = 2;
 const ROW: u8 = 3;
 const LEVEL: u8 = 4;
 const LOOSE: u8 = 5;
+const PURGES: u8 = 6;
+const NEW_HEAD: u8 = 7;
 
 impl TransferRequest {
     /// Encodes the request.
@@ -90,8 +92,8 @@ impl Chunk {
         }
         for item in &self.items {
             match item {
-                Item::Head { actor, row } => {
-                    bytes.u8(HEAD);
+                Item::Head { actor, row, is_new } => {
+                    bytes.u8(if *is_new { NEW_HEAD } else { HEAD });
                     bytes.short(actor.as_bytes());
                     bytes.short(row);
                 }
@@ -114,6 +116,10 @@ impl Chunk {
                 Item::Level(level) => {
                     bytes.u8(LEVEL);
                     bytes.u8(*level);
+                }
+                Item::Purges(record) => {
+                    bytes.u8(PURGES);
+                    bytes.long(record);
                 }
             }
         }
@@ -149,7 +155,11 @@ impl Chunk {
 impl Item {
     fn read(bytes: &mut Reader) -> Result<Self, StateError> {
         Ok(match bytes.u8()? {
-            HEAD => Self::Head { actor: ActorKey::read(bytes.short()?)?, row: bytes.short()? },
+            tag @ (HEAD | NEW_HEAD) => Self::Head {
+                actor: ActorKey::read(bytes.short()?)?,
+                row: bytes.short()?,
+                is_new: tag == NEW_HEAD,
+            },
             PACK => Self::Pack(bytes.long()?),
             LOOSE => {
                 let (id, occurrences) = (ObjectId::from_bytes(bytes.array()?), bytes.u64()?);
@@ -157,6 +167,7 @@ impl Item {
             }
             ROW => Self::Row { table: table(bytes)?, key: key(bytes)?, value: bytes.long()? },
             LEVEL => Self::Level(bytes.u8()?),
+            PURGES => Self::Purges(bytes.long()?),
             _ => return Err(bytes.malformed()),
         })
     }

@@ -90,6 +90,25 @@ fn a_paused_account_gets_its_money_when_it_goes_on() {
 }
 
 #[test]
+fn a_deleted_account_is_purged_and_its_address_pays_again_after_all_nodes_were_killed() {
+    let mut cluster = Cluster::start(3);
+    let call = |cluster: &Cluster, words: &[&str]| typed(cluster, &[&["call"], words].concat()).succeeded();
+    for balance in ["4\n", "8\n"] {
+        call(&cluster, &["account/alice", "deposit", "10"]);
+        assert_eq!(call(&cluster, &["account/alice", "transfer", "bob", "4"]), "6\n");
+        until("bob has it", || (call(&cluster, &["account/bob", "balance"]) == balance).then_some(()));
+        typed(&cluster, &["actor", "delete", "account/alice"]).succeeded();
+        until("nothing is left of alice", || {
+            let log = typed(&cluster, &["actor", "log", "account/alice"]);
+            log.stderr.starts_with("error[not_found]: ").then_some(())
+        });
+        cluster.nodes.iter_mut().for_each(|node| node.kill());
+        cluster.nodes.iter_mut().for_each(|node| node.start());
+        cluster.until_whole();
+    }
+}
+
+#[test]
 fn shards_are_listed_with_their_replicas() {
     let cluster = Cluster::start(3);
     until("every shard has three replicas", || {

@@ -69,8 +69,15 @@ fn refuse(world: &mut World, messages: u64) {
     let mut writer = world.writer(0, "bob");
     for sequence in 1..=messages {
         let (from, id) = ("t/alice".parse().expect("an address"), [1; 32]);
-        let origin =
-            InvocationSource::Message { from, sequence, id, refusals: 0, held_from: 1, arguments: None };
+        let origin = InvocationSource::Message {
+            from,
+            sequence,
+            id,
+            refusals: 0,
+            held_from: 1,
+            log_index: 0,
+            arguments: None,
+        };
         let dead_letter = Some(Failure::new(FailureCode::ActorError, "no"));
         let (commit, results) = writer.draft(Draft { dead_letter, ..Draft::new("pay".into(), origin) });
         world.feed(0, [Event::Shard(ZERO, ShardEvent::Commit(commit))]);

@@ -13,7 +13,7 @@ use gritmesh_runtime::{
     ShardId, Token,
 };
 use gritmesh_shard::{
-    ActorKey, CutPlanner, Damage, FORMAT_LEVEL, Histories, Proposal, Proposer, TransferRequest, intact_pack,
+    ActorKey, CutPlanner, Damage, FIRST_LEVEL, Histories, Proposal, Proposer, TransferRequest, intact_pack,
     next_chunk, repair, stored_level,
 };
 use gritmesh_sharding::{
@@ -236,8 +236,8 @@ impl World {
         let site = |number| {
             let disk = MemoryDisk::read_only();
             Site {
-                engine: start(number, &disk, limits, FORMAT_LEVEL),
-                format_level: FORMAT_LEVEL,
+                engine: start(number, &disk, limits, FIRST_LEVEL),
+                format_level: FIRST_LEVEL,
                 disk,
                 writes: VecDeque::new(),
                 seen: Arc::default(),
@@ -487,7 +487,7 @@ impl World {
                 let result = Box::new(check(*assembly, chunk, &self.sites[site].disk));
                 next.push(Event::Checked { shard, pull, result });
             }
-            BulkTask::PlanCut { shard, actor, kept, now_unix_ms, .. } => {
+            BulkTask::PlanCut { shard, actor, plan, kept, now_unix_ms, .. } => {
                 let (disk, limits) = (&self.sites[site].disk, NodeLimits::default().cut);
                 let planner = CutPlanner::begin(disk, &actor, &kept, now_unix_ms, &limits);
                 let cut = planner.expect("the history can be read").map(|mut planner| {
@@ -495,7 +495,7 @@ impl World {
                     let planned = planner.finish(disk).expect("the history can be read");
                     (Box::new(planned.command), on_commit().0)
                 });
-                next.push(Event::Shard(shard, ShardEvent::CutPlanned { actor, cut }));
+                next.push(Event::Shard(shard, ShardEvent::CutPlanned { actor, plan, cut }));
             }
         }
     }

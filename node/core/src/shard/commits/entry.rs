@@ -98,6 +98,7 @@ impl ProposedEntry {
 pub(super) fn stepping(command: &Command) -> Option<&ActorKey> {
     match command {
         Command::Step(step) => Some(&step.actor),
+        Command::Purge(purge) => Some(&purge.actor),
         Command::Pause { actor, .. } | Command::Resume { actor } => Some(actor),
         Command::DropDeadLetter { receiver, .. } => Some(receiver),
         Command::Acknowledged { .. }

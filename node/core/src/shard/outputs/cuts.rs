@@ -7,6 +7,9 @@
 //! adds them to the plan. A step that was proposed before the plan began may be missing in the snapshot. Then
 //! the command that makes the cut finds a newer head than it expects and changes nothing, and the cut is
 //! planned again later. See [`CutPlanner`](gritmesh_shard::CutPlanner) for the proof.
+//!
+//! The command compares only the numbers of steps, and these begin again after a purge. So a purge discards the plan of
+//! its actor, and each plan has a number, so that a discarded one cannot end in place of a later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +20,8 @@ use gritmesh_store::ObjectId;
 #[derive(Debug)]
 pub(in crate::shard) struct PlannedCuts {
     limits: CutLimits,
-    actors: BTreeMap<ActorKey, Vec<NewerStep>>,
+    /// The number of each plan, and its steps.
+    actors: BTreeMap<ActorKey, (u64, Vec<NewerStep>)>,
     /// The actors among them whose histories are long.
     long: BTreeSet<ActorKey>,
 }
@@ -39,7 +43,7 @@ impl PlannedCuts {
 
     /// Starts to collect the steps of an actor. Returns false if a cut of its history is already being
     /// planned, or if too many other cuts are. `steps` is the length of the history.
-    pub(in crate::shard) fn begin(&mut self, actor: &ActorKey, steps: u64) -> bool {
+    pub(in crate::shard) fn begin(&mut self, actor: &ActorKey, plan: u64, steps: u64) -> bool {
         let is_long = steps > self.limits.short_steps;
         let is_full = match is_long {
             true => self.long.len() >= self.limits.planned,
@@ -49,26 +53,31 @@ impl PlannedCuts {
             return false;
         }
         self.long.extend(is_long.then(|| actor.clone()));
-        self.actors.insert(actor.clone(), Vec::new());
+        self.actors.insert(actor.clone(), (plan, Vec::new()));
         true
     }
 
     /// Adds a step that is proposed now.
     pub(super) fn proposed(&mut self, step: &StepCommand) {
-        let Some(steps) = self.actors.get_mut(&step.actor) else { return };
+        let Some((_, steps)) = self.actors.get_mut(&step.actor) else { return };
         if steps.len() < self.limits.steps_meanwhile {
             let (number, id, located) = (step.number, step.head, step.located.clone());
             steps.push(NewerStep { number, id, located, is_committed: false });
         } else {
-            // The plan takes too long. Without this entry, [`Self::end`] rejects it.
-            self.actors.remove(&step.actor);
-            self.long.remove(&step.actor);
+            // The plan takes too long.
+            self.discard(&step.actor);
         }
+    }
+
+    /// Makes [`Self::end`] reject the present plan of an actor.
+    pub(super) fn discard(&mut self, actor: &ActorKey) {
+        self.actors.remove(actor);
+        self.long.remove(actor);
     }
 
     /// Records that a step is committed.
     pub(super) fn handle_committed(&mut self, step: &StepCommand) {
-        let newer = self.actors.get_mut(&step.actor).into_iter().flatten();
+        let newer = self.actors.get_mut(&step.actor).into_iter().flat_map(|(_, steps)| steps);
         if let Some(newer) = newer.rev().find(|newer| newer.id == step.head) {
             newer.is_committed = true;
         }
@@ -76,9 +85,17 @@ impl PlannedCuts {
 
     /// Ends the plan of an actor. Returns false if the plan cannot be used: not all steps are known, or only
     /// a step that may still be refused contains an object that was in deleted packs.
-    pub(in crate::shard) fn end(&mut self, actor: &ActorKey, command: Option<&mut CutCommand>) -> bool {
+    pub(in crate::shard) fn end(
+        &mut self,
+        actor: &ActorKey,
+        plan: u64,
+        command: Option<&mut CutCommand>,
+    ) -> bool {
+        if self.actors.get(actor).is_some_and(|(present, _)| *present != plan) {
+            return false;
+        }
         self.long.remove(actor);
-        let Some(steps) = self.actors.remove(actor) else { return false };
+        let Some((_, steps)) = self.actors.remove(actor) else { return false };
         let Some(command) = command else { return true };
         let (committed, others): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.is_committed);
         committed
@@ -139,22 +156,31 @@ mod tests {
     fn a_cut_knows_the_steps_that_were_made_during_its_plan() {
         let (mut cuts, mut command) = (PlannedCuts::new(CutLimits::default()), cut());
         cuts.proposed(&step(5, vec![id(6)]));
-        assert!(cuts.begin(&actor(), 5));
-        assert!(!cuts.begin(&actor(), 5), "the history is being cut already");
+        assert!(cuts.begin(&actor(), 1, 5));
+        assert!(!cuts.begin(&actor(), 1, 5), "the history is being cut already");
         cuts.proposed(&step(6, vec![id(7)]));
         cuts.handle_committed(&step(6, vec![id(7)]));
         cuts.proposed(&step(7, Vec::new()));
-        assert!(cuts.end(&actor(), Some(&mut command)));
+        assert!(cuts.end(&actor(), 1, Some(&mut command)));
         assert_eq!((command.newest, command.located), (7, vec![(id(6), None), (id(7), Some(id(9)))]));
-        assert!(!cuts.end(&actor(), Some(&mut cut())), "the plan has ended");
+        assert!(!cuts.end(&actor(), 1, Some(&mut cut())), "the plan has ended");
     }
 
     #[test]
     fn a_plan_is_ignored_if_a_step_that_may_be_refused_has_a_deleted_object_again() {
         let mut cuts = PlannedCuts::new(CutLimits::default());
-        assert!(cuts.begin(&actor(), 5));
+        assert!(cuts.begin(&actor(), 1, 5));
         cuts.proposed(&step(6, vec![id(7)]));
-        assert!(!cuts.end(&actor(), Some(&mut cut())));
+        assert!(!cuts.end(&actor(), 1, Some(&mut cut())));
+    }
+
+    #[test]
+    fn a_discarded_plan_does_not_end_in_place_of_a_later_one() {
+        let mut cuts = PlannedCuts::new(CutLimits::default());
+        assert!(cuts.begin(&actor(), 1, 5));
+        cuts.discard(&actor());
+        assert!(cuts.begin(&actor(), 2, 5));
+        assert_eq!([1, 2].map(|plan| cuts.end(&actor(), plan, Some(&mut cut()))), [false, true]);
     }
 
     #[test]
@@ -163,7 +189,7 @@ mod tests {
         let mut cuts = PlannedCuts::new(limits);
         let mut begun = |steps: u64| {
             let actors = (0..1_000).map(|id| ActorKey::of(&format!("t/{steps}-{id}").parse().unwrap()));
-            actors.filter(|actor| cuts.begin(actor, steps)).count()
+            actors.filter(|actor| cuts.begin(actor, 1, steps)).count()
         };
         assert_eq!([begun(5_000), begun(2), begun(3)], [limits.planned, limits.planned_short, 0]);
     }
@@ -171,8 +197,8 @@ mod tests {
     #[test]
     fn a_plan_that_takes_too_long_is_ignored() {
         let mut cuts = PlannedCuts::new(CutLimits { steps_meanwhile: 1, ..CutLimits::default() });
-        assert!(cuts.begin(&actor(), 5));
+        assert!(cuts.begin(&actor(), 1, 5));
         (6..8).for_each(|number| cuts.proposed(&step(number, Vec::new())));
-        assert!(!cuts.end(&actor(), Some(&mut cut())));
+        assert!(!cuts.end(&actor(), 1, Some(&mut cut())));
     }
 }

@@ -72,7 +72,7 @@ impl Follower {
             let outcomes = if index < leader.first_own || index.is_multiple_of(3) {
                 replica.commit(&entry.commands)
             } else {
-                let read = attach_packs(&entry.stub, leader.store.reads())?;
+                let read = attach_packs(&entry.stub, index as u64, leader.store.reads())?;
                 if read != Commands::encode(&entry.commands) {
                     let was_cut = |id| leader.written().histories.iter().any(|history| history.was_cut(id));
                     demand(entry.steps().any(was_cut), || {

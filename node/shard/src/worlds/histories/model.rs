@@ -145,7 +145,10 @@ impl Model {
             Command::DropDeadLetter { receiver, sender, sequence } => {
                 (Table::DeadLetter, vec![keys::dead_letter(receiver, sender, *sequence)])
             }
-            Command::Step(_) | Command::OutsideMessage { .. } | Command::SetLevel { .. } => {
+            Command::Step(_)
+            | Command::OutsideMessage { .. }
+            | Command::SetLevel { .. }
+            | Command::Purge(_) => {
                 unreachable!("steps have their own method, and the world proposes no other commands")
             }
         };

@@ -134,8 +134,15 @@ impl ModelTurn<'_> {
         let held_from = pick(self.rng, &[1, 1, sequence]);
         let (from, id, arguments) = (address(peer), [sequence as u8; 32], value(self.rng).bytes());
         let sent = Some(Arc::from(arguments.as_slice()));
-        let origin =
-            InvocationSource::Message { from, sequence, id, refusals: 0, held_from, arguments: sent };
+        let origin = InvocationSource::Message {
+            from,
+            sequence,
+            id,
+            refusals: 0,
+            held_from,
+            log_index: 0,
+            arguments: sent,
+        };
         let expected = match sequence {
             _ if sequence <= last => DedupResult::Duplicate,
             _ if sequence == last + 1 || sequence == held_from => DedupResult::Run,

@@ -1,0 +1,46 @@
+//! What the leader of a shard does after a command is committed.
+
+use gritmesh_runtime::ShardId;
+use gritmesh_shard::{Outcome, PairName, StateError};
+
+use super::outputs::Outputs;
+use crate::engine::context::Context;
+use crate::engine::effect::{Effect, Metric, Run};
+use crate::watcher::Mark;
+
+/// Performs the effects of a committed command. `own` says that this node has proposed it. A leader has no `outputs` until
+/// it serves the shard.
+pub(super) fn perform(
+    shard: ShardId,
+    outputs: Option<&mut Outputs>,
+    (outcome, own): (&Outcome, bool),
+    context: &mut Context<'_>,
+) -> Result<(), StateError> {
+    match outcome {
+        Outcome::Stepped(step) => {
+            return outputs.map_or(Ok(()), |it| it.handle_committed(step, own, context));
+        }
+        Outcome::Paused { actor, .. } => context.out.push(Run::EvictActor(actor.address()?)),
+        Outcome::Purged { actor, is_done: true } => {
+            // A call may have loaded the tombstone just before the purge was proposed.
+            context.out.push(Run::EvictActor(actor.address()?));
+            context.out.push(Effect::Reach(shard, Mark::Purges));
+        }
+        Outcome::Acknowledged { sender, receiver, up_to } => {
+            let pair = PairName { sender: sender.address()?, receiver: receiver.address()? };
+            if let Some(outputs) = outputs {
+                outputs.handle_pruned(pair, *up_to, context);
+            }
+        }
+        Outcome::IdempotencyRecordsExpired { count } => {
+            context.out.push(Effect::Count(Metric::Forgotten(*count as u64)));
+            context.out.push(Effect::Reach(shard, Mark::ForgetsAnswers));
+        }
+        Outcome::OutsideMessage { actor, message } => {
+            return outputs.map_or(Ok(()), |outputs| outputs.handle_reminder_change(actor, message, context));
+        }
+        Outcome::Refused { .. } | Outcome::Resumed { .. } | Outcome::DeadLetterDropped { .. } => {}
+        Outcome::LevelSet { .. } | Outcome::HistoryCut { .. } | Outcome::Purged { .. } => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! The command that removes the last step of a deleted actor. The module `purge` says when that is safe.
+
+use gritmesh_runtime::{Change, Table, Token};
+use gritmesh_store::ObjectId;
+
+use crate::error::StateError;
+use crate::flat::{Reader, Write};
+use crate::keys::{self, ActorKey};
+
+/// Removes the tombstone of a deleted actor. This is a compare-and-set: nothing changes unless `head` is the actor's
+/// only step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeCommand {
+    /// The deleted actor.
+    pub actor: ActorKey,
+    /// The step that deleted the actor.
+    pub head: ObjectId,
+    /// The objects of that step that have a location row.
+    pub located: Vec<ObjectId>,
+    /// Whether the actor has loose objects.
+    pub has_loose: bool,
+    /// The first and the last token of the shard.
+    pub tokens: (Token, Token),
+    /// The highest sequence number of the actor's messages; 0 if it has sent none.
+    pub sequence: u64,
+    /// The fences for the shards of the actor's senders.
+    pub fences: Vec<Fence>,
+}
+
+/// The log entry of a shard from which on it holds no message that a purged actor has processed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// The first and the last token of the senders' shard.
+    pub tokens: (Token, Token),
+    /// The index of the entry in the log of that shard.
+    pub index: u64,
+}
+
+impl PurgeCommand {
+    /// The changes that delete the actor's rows. `number` is that of its only step. They name each pack, because a
+    /// replica may already have packs of later log entries, in which the actor begins again.
+    pub(crate) fn rows(&self, number: u64) -> Vec<Change> {
+        let token = self.actor.token();
+        let objects = self.located.iter().chain([&self.head]).map(|id| keys::object(token, id));
+        let objects = objects.chain([keys::indexed_step(token, number)]);
+        let mut rows: Vec<Change> = objects.map(|key| Change::delete(Table::Object, key)).collect();
+        rows.push(Change::delete(Table::Head, self.actor.as_bytes()));
+        // A deleted range slows down later reads, so an empty one is left out.
+        if self.has_loose {
+            let (from, to) = keys::loose_objects(token);
+            rows.push(Change::DeleteRange { table: Table::Object, from, to });
+        }
+        rows
+    }
+
+    /// The size of the encoded command, or a little more.
+    pub(crate) fn size_hint(&self) -> usize {
+        80 + self.actor.as_bytes().len() + 32 * self.located.len() + Fence::BYTES * self.fences.len()
+    }
+
+    pub(crate) fn write(&self, body: &mut Vec<u8>) {
+        body.short(self.actor.as_bytes());
+        body.extend_from_slice(self.head.as_bytes());
+        body.u16(u16::try_from(self.located.len()).expect("a pack has at most `LOCATED_MAX` objects"));
+        self.located.iter().for_each(|id| body.extend_from_slice(id.as_bytes()));
+        body.u8(u8::from(self.has_loose));
+        write_tokens(self.tokens, body);
+        body.u64(self.sequence);
+        self.fences.iter().for_each(|fence| fence.write(body));
+    }
+
+    pub(crate) fn read(body: &mut Reader) -> Result<Self, StateError> {
+        let (actor, head) = (body.actor()?, body.id()?);
+        let located = (0..body.u16()?).map(|_| body.id()).collect::<Result<_, _>>()?;
+        let (has_loose, tokens, sequence) = (body.flag()?, read_tokens(body)?, body.u64()?);
+        if !(tokens.0..=tokens.1).contains(&actor.token()) {
+            return Err(body.malformed());
+        }
+        Ok(Self { actor, head, located, has_loose, tokens, sequence, fences: Fence::read_all(body)? })
+    }
+}
+
+impl Fence {
+    const BYTES: usize = 24;
+
+    pub(crate) fn write(&self, bytes: &mut Vec<u8>) {
+        write_tokens(self.tokens, bytes);
+        bytes.u64(self.index);
+    }
+
+    /// Reads fences up to the end of the bytes.
+    pub(crate) fn read_all(bytes: &mut Reader) -> Result<Vec<Self>, StateError> {
+        let mut fences = Vec::with_capacity(bytes.remaining() / Self::BYTES);
+        while !bytes.is_empty() {
+            fences.push(Self { tokens: read_tokens(bytes)?, index: bytes.u64()? });
+        }
+        Ok(fences)
+    }
+}
+
+pub(crate) fn write_tokens((first, last): (Token, Token), bytes: &mut Vec<u8>) {
+    bytes.u64(first.0);
+    bytes.u64(last.0);
+}
+
+pub(crate) fn read_tokens(bytes: &mut Reader) -> Result<(Token, Token), StateError> {
+    let (first, last) = (Token(bytes.u64()?), Token(bytes.u64()?));
+    if first <= last { Ok((first, last)) } else { Err(bytes.malformed()) }
+}

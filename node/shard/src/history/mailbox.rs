@@ -1,0 +1,78 @@
+//! The two mailboxes of an actor: the last message from each sender, and the last one to each receiver.
+
+use std::collections::BTreeMap;
+
+use gritmesh_actor::DedupResult;
+use gritmesh_runtime::{ActorAddress, Failure};
+use gritmesh_store::{ObjectId, SortedMap, Value};
+
+use super::limits::HistoryLimits;
+use super::pool::ObjectPool;
+
+/// The last message to or from another actor: the sequence number and the id.
+pub(super) type LastMessage = (u64, ObjectId);
+
+/// A mailbox of the newest step.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    pub(super) root: Option<ObjectId>,
+    recent: BTreeMap<Vec<u8>, Option<LastMessage>>,
+}
+
+impl Mailbox {
+    /// Whether a message is the next one of its sender, by this inbox. `held_from` and `log_index` come with the delivery.
+    pub(super) fn deduplicate(
+        &mut self,
+        pool: &ObjectPool,
+        from: &ActorAddress,
+        sequence: u64,
+        (held_from, log_index): (u64, u64),
+    ) -> Result<DedupResult, Failure> {
+        let last = self.last(pool, from)?;
+        // An earlier actor with this address may have processed the message. If not, the sender repeats it.
+        if last.is_none() && pool.purges()?.is_some_and(|purges| purges.is_fenced(from.token(), log_index)) {
+            return Ok(DedupResult::OutOfOrder);
+        }
+        // The actor waits only for messages that can still arrive. Those before `first` were processed, some
+        // of them perhaps by a build in which the actor's type is volatile and has no cursor.
+        let first = held_from.clamp(1, sequence.max(1));
+        let last = last.map_or(0, |(sequence, _)| sequence).max(first - 1);
+        Ok(match sequence {
+            _ if sequence <= last => DedupResult::Duplicate,
+            _ if sequence - last == 1 => DedupResult::Run,
+            _ => DedupResult::OutOfOrder,
+        })
+    }
+
+    /// The last message to or from another actor.
+    pub(super) fn last(
+        &mut self,
+        pool: &ObjectPool,
+        peer: &ActorAddress,
+    ) -> Result<Option<LastMessage>, Failure> {
+        let key = peer.as_key().as_bytes();
+        if let Some(last) = self.recent.get(key) {
+            return Ok(*last);
+        }
+        let found = SortedMap::mailbox(pool, self.root).get(key).map_err(|error| pool.read_failed(error))?;
+        let last = match found {
+            Some(Value::Message { sequence, id }) => Some((sequence, id)),
+            Some(Value::Bytes(_) | Value::Blob(_) | Value::Tree(_)) | None => None,
+        };
+        self.keep(key.to_vec(), last, &pool.limits);
+        Ok(last)
+    }
+
+    /// Caches the last messages to or from some actors. The mailbox contains them too, so the cache may drop
+    /// any of them.
+    pub(super) fn keep_all(&mut self, lasts: Vec<(Vec<u8>, LastMessage)>, limits: &HistoryLimits) {
+        lasts.into_iter().for_each(|(peer, last)| self.keep(peer, Some(last), limits));
+    }
+
+    fn keep(&mut self, peer: Vec<u8>, last: Option<LastMessage>, limits: &HistoryLimits) {
+        if self.recent.len() >= limits.peers_kept {
+            self.recent.clear();
+        }
+        self.recent.insert(peer, last);
+    }
+}

@@ -1,0 +1,120 @@
+//! Purges a deleted actor: removes the last step and the head, so that nothing of the actor stays on the disk.
+//!
+//! **Problem.** After the history of a deleted actor is cut, the step that deleted it remains as a *tombstone*. Its two
+//! mailboxes keep messages exactly-once: the inbox recognizes repeated messages, and the outbox numbers the next
+//! ones. An application with ever new actors would fill its disks with tombstones.
+//!
+//! **Design.** The leader of the shard purges a tombstone when nothing needs it any more. No condition depends on a
+//! time.
+//!
+//! * *The actor has no other rows:* no unacknowledged message, reminder, stored answer or dead letter, and no pause.
+//! * *No sender holds a message that the actor has processed.* The leader asks the shard of each sender in the inbox.
+//!   A message that is sent later needs no cursor, because it names the first one that its sender holds.
+//! * *Copies that are still on their way do not run.* Each delivery names the last log entry that the sender's shard
+//!   had applied, and so does each answer to the leader's question. The answers become *fences* in the shard's
+//!   [`PurgeRecord`](crate::PurgeRecord). An actor without a cursor for a sender refuses deliveries from before the fence. The sender
+//!   repeats those that it still holds.
+//! * *Sequence numbers never repeat.* The record has the highest number that a purged actor has used. Each new pair
+//!   of the shard begins above it. So an actor with the same address continues after the cursors of its receivers.
+//!
+//! The command is a compare-and-set on the head. If the actor has made another step, it changes nothing.
+//!
+//! **Deliberately absent.** The removal of the cursors that other actors keep for a purged one. They are part of
+//! these actors' histories, so only their own steps could remove them. The packs of steps that were never committed
+//! stay too, as for any actor. If the mailboxes do not fit into one cut, the last step does not count as a tombstone.
+
+use gritmesh_runtime::{ActorAddress, Reads, Table, Token};
+use gritmesh_store::{ObjectId, SortedMap, Value};
+
+use crate::command::PurgeCommand;
+use crate::error::StateError;
+use crate::history::STATE;
+use crate::keys::{self, ActorKey};
+use crate::objects::StepObjects;
+use crate::rows::HeadRow;
+use crate::state::read_head;
+use crate::step_index::{indexed_steps, is_alone};
+
+/// The tables with rows of an actor that prevent its purge. Stored answers come first, because they stay longest.
+const OTHER_ROWS: [Table; 5] =
+    [Table::IdempotencyRecord, Table::Outbox, Table::Reminder, Table::DeadLetter, Table::Paused];
+
+/// The purge of a tombstone, before its senders have been asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedPurge {
+    /// The command, without fences.
+    pub command: PurgeCommand,
+    /// The actors whose messages the deleted actor has processed.
+    pub senders: Vec<ActorAddress>,
+    /// The actors to which it has sent messages.
+    pub receivers: Vec<ActorAddress>,
+}
+
+/// Whether an actor has only its tombstone left.
+///
+/// # Errors
+/// If the disk cannot be read.
+pub fn is_purgeable(reads: &dyn Reads, actor: &ActorKey, head: &HeadRow) -> Result<bool, StateError> {
+    if !head.is_tombstone() {
+        return Ok(false);
+    }
+    let (from, to) = actor.rows();
+    for table in OTHER_ROWS {
+        if !reads.scan(table, &from..&to, 1)?.is_empty() {
+            return Ok(false);
+        }
+    }
+    is_alone(reads, actor.token())
+}
+
+/// Plans the purge of an actor of the shard with these tokens. `None` if it has more than a tombstone. All reads must
+/// use the same snapshot. The mailboxes of a tombstone have fitted into one log entry, which bounds the work.
+///
+/// # Errors
+/// If the tombstone cannot be read.
+pub fn plan_purge(
+    reads: &dyn Reads,
+    actor: &ActorKey,
+    tokens: (Token, Token),
+) -> Result<Option<PlannedPurge>, StateError> {
+    let Some(head) = read_head(actor, reads)? else { return Ok(None) };
+    if !is_purgeable(reads, actor, &head)? {
+        return Ok(None);
+    }
+    let objects = StepObjects::of_head(reads, actor, &head)?;
+    let step = objects.step();
+    let core: Result<Vec<_>, _> = SortedMap::tree(&objects, Some(step.core())).iter().collect();
+    // The head says that the actor was deleted. A purge cannot be undone, so the state is checked too.
+    if core.map_err(|error| objects.explain(error))? != [(STATE.to_vec(), Value::Bytes(Vec::new()))] {
+        return Ok(None);
+    }
+    let (inbox, outbox) = (peers(&objects, step.inbox())?, peers(&objects, step.outbox())?);
+    let token = actor.token();
+    let indexed = indexed_steps(reads, token, head.number, 1)?.pop().filter(|step| step.id == head.id);
+    let loose = keys::loose_objects(token);
+    let command = PurgeCommand {
+        actor: actor.clone(),
+        head: head.id,
+        located: indexed.ok_or(StateError::Malformed { what: "the index of a history" })?.located,
+        has_loose: !reads.scan(Table::Object, &loose.0..&loose.1, 1)?.is_empty(),
+        tokens,
+        sequence: outbox.iter().map(|(_, sequence)| *sequence).max().unwrap_or(0),
+        fences: Vec::new(),
+    };
+    let addresses = |peers: Vec<(ActorAddress, u64)>| peers.into_iter().map(|(peer, _)| peer).collect();
+    Ok(Some(PlannedPurge { command, senders: addresses(inbox), receivers: addresses(outbox) }))
+}
+
+/// The actors in a mailbox, each with the sequence number of its last message.
+fn peers(objects: &StepObjects<'_>, root: Option<ObjectId>) -> Result<Vec<(ActorAddress, u64)>, StateError> {
+    let mailbox = SortedMap::mailbox(objects, root);
+    let peer = |(key, value): (Vec<u8>, Value)| {
+        let Value::Message { sequence, .. } = value else { return None };
+        Some((ActorAddress::from_key(std::str::from_utf8(&key).ok()?).ok()?, sequence))
+    };
+    let entries = mailbox.iter().map(|entry| entry.map_err(|error| objects.explain(error)));
+    entries.map(|entry| peer(entry?).ok_or(StateError::Malformed { what: "a mailbox" })).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,114 @@
+//! What a shard remembers of all its purged actors together. Its size does not depend on their number.
+
+use bytes::Bytes;
+use gritmesh_runtime::{Change, Reads, Table, Token};
+
+use crate::command::{Fence, PurgeCommand, read_tokens, write_tokens};
+use crate::error::StateError;
+use crate::flat::{Reader, Write};
+use crate::keys::starting_with;
+use crate::step_index::{seal, unseal};
+
+const VERSION: u8 = 1;
+/// The key prefix of a record in the table Node. The shard's last token follows, so the first record at or after a
+/// token is the one of that token's shard, if that shard has one.
+const KEY: &[u8] = b"purges/";
+const WHAT: &str = "the record of a shard's purged actors";
+
+/// The record of a shard's purged actors. A shard gets it with its first purge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeRecord {
+    /// The first and the last token of the shard.
+    tokens: (Token, Token),
+    /// The log entry of the last purge.
+    index: u64,
+    /// The highest sequence number that a purged actor has used.
+    sequence: u64,
+    /// At most one fence for each shard, in the order of their tokens.
+    fences: Vec<Fence>,
+}
+
+impl PurgeRecord {
+    /// The record of a shard that has purged nothing.
+    pub(crate) const fn new(tokens: (Token, Token)) -> Self {
+        Self { tokens, index: 0, sequence: 0, fences: Vec::new() }
+    }
+
+    /// Reads the record of a token's shard. `None` if the shard has purged nothing.
+    ///
+    /// # Errors
+    /// If the disk cannot be read, or the record is damaged.
+    pub fn read(reads: &dyn Reads, token: Token) -> Result<Option<Self>, StateError> {
+        let (from, to) = (key(token), starting_with(KEY).1);
+        let Some((_, row)) = reads.scan(Table::Node, &from..&to, 1)?.pop() else { return Ok(None) };
+        Ok(Some(Self::decode(&row)?).filter(|record| record.tokens.0 <= token))
+    }
+
+    /// The change that deletes the record of the shard with these tokens.
+    pub fn deletion(tokens: (Token, Token)) -> Change {
+        let from = key(tokens.1);
+        let to = [&*from, &[0]].concat();
+        Change::DeleteRange { table: Table::Node, from, to }
+    }
+
+    /// Adds the purge in the log entry `index`.
+    pub(crate) fn add(&mut self, purge: &PurgeCommand, index: u64) {
+        self.index = index;
+        self.sequence = self.sequence.max(purge.sequence);
+        for fence in &purge.fences {
+            match self.fences.binary_search_by_key(&fence.tokens, |known| known.tokens) {
+                Ok(at) => self.fences[at].index = self.fences[at].index.max(fence.index),
+                Err(at) => self.fences.insert(at, *fence),
+            }
+        }
+    }
+
+    /// Whether a delivery may be the copy of a message that a purged actor has processed. `log_index` is the last entry
+    /// that the shard of its sender had applied.
+    pub(crate) fn is_fenced(&self, sender: Token, log_index: u64) -> bool {
+        let is_of_sender = |fence: &&Fence| (fence.tokens.0..=fence.tokens.1).contains(&sender);
+        self.fences.iter().find(is_of_sender).is_some_and(|fence| log_index < fence.index)
+    }
+
+    /// The highest sequence number that a purged actor has used.
+    pub(crate) const fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
+    /// The log entry of the last purge.
+    pub(crate) const fn index(&self) -> u64 {
+        self.index
+    }
+
+    pub(crate) const fn tokens(&self) -> (Token, Token) {
+        self.tokens
+    }
+
+    /// The change that stores the record.
+    pub(crate) fn row(&self) -> Change {
+        Change::put(Table::Node, key(self.tokens.1), self.encode())
+    }
+
+    /// Encodes the record. It has a checksum, because a wrong number would lose messages without any error.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut row = vec![VERSION];
+        write_tokens(self.tokens, &mut row);
+        row.u64(self.index);
+        row.u64(self.sequence);
+        self.fences.iter().for_each(|fence| fence.write(&mut row));
+        seal(KEY, &mut row);
+        row
+    }
+
+    pub(crate) fn decode(row: &[u8]) -> Result<Self, StateError> {
+        let row = unseal(KEY, row).ok_or(StateError::Malformed { what: WHAT })?;
+        let mut row = Reader::new(Bytes::copy_from_slice(row), WHAT);
+        row.version(VERSION)?;
+        let (tokens, index, sequence) = (read_tokens(&mut row)?, row.u64()?, row.u64()?);
+        Ok(Self { tokens, index, sequence, fences: Fence::read_all(&mut row)? })
+    }
+}
+
+fn key(token: Token) -> Vec<u8> {
+    [KEY, &token.0.to_be_bytes()].concat()
+}

@@ -1,0 +1,78 @@
+//! The objects that a replica still has of actors that were [purged](crate::PurgeRecord) while it was away.
+//!
+//! The leader sends no head for such an actor. So the replica deletes all objects whose tokens lie between two
+//! received heads. That includes the packs of an interrupted transfer, to which no head leads.
+
+use gritmesh_runtime::{Change, Reads, Table, Token};
+
+use crate::error::StateError;
+use crate::keys::token_range;
+use crate::purge_record::PurgeRecord;
+
+/// The search for objects without a head, in a shard that has purged actors.
+#[derive(Debug)]
+pub(super) struct Leftovers {
+    record: PurgeRecord,
+    /// Whether the replica may have had objects before the transfer. A new replica need not search.
+    may_exist: bool,
+    /// The first token after the last received head; `None` after the highest token.
+    next: Option<Token>,
+    deletions: Vec<Change>,
+}
+
+impl Leftovers {
+    /// Starts the search. After a restart of the transfer, packs may still be on their way to the disk.
+    pub(super) fn new(
+        record: PurgeRecord,
+        is_restarted: bool,
+        reads: &dyn Reads,
+    ) -> Result<Self, StateError> {
+        let (first, last) = record.tokens();
+        let may_exist = is_restarted || has_objects(first, last, reads)?;
+        Ok(Self { record, may_exist, next: Some(first), deletions: Vec::new() })
+    }
+
+    /// Whether the replica may have objects of an earlier actor with the address of a received one.
+    pub(super) const fn may_exist(&self) -> bool {
+        self.may_exist
+    }
+
+    /// Searches the tokens before that of a received head.
+    pub(super) fn handle_head(&mut self, token: Token, reads: &dyn Reads) -> Result<(), StateError> {
+        if let Some(before) = token.0.checked_sub(1) {
+            self.search_up_to(Token(before), reads)?;
+        }
+        self.next = token.0.checked_add(1).map(Token);
+        Ok(())
+    }
+
+    /// Searches the tokens after the last head.
+    pub(super) fn handle_end(&mut self, reads: &dyn Reads) -> Result<(), StateError> {
+        self.search_up_to(self.record.tokens().1, reads)
+    }
+
+    fn search_up_to(&mut self, last: Token, reads: &dyn Reads) -> Result<(), StateError> {
+        let Some(first) = self.next.filter(|first| self.may_exist && *first <= last) else { return Ok(()) };
+        // A deleted range slows down later reads, so empty ones are left out.
+        if has_objects(first, last, reads)? {
+            let range = token_range(first, last);
+            self.deletions.push(Change::DeleteRange {
+                table: Table::Object,
+                from: range.start,
+                to: range.end,
+            });
+        }
+        Ok(())
+    }
+
+    /// The changes for the end of the transfer: the deletions, and the shard's record.
+    pub(super) fn finish(mut self) -> Vec<Change> {
+        self.deletions.push(self.record.row());
+        self.deletions
+    }
+}
+
+fn has_objects(first: Token, last: Token, reads: &dyn Reads) -> Result<bool, StateError> {
+    let range = token_range(first, last);
+    Ok(!reads.scan(Table::Object, &range.start..&range.end, 1)?.is_empty())
+}

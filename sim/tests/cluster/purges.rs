@@ -1,0 +1,162 @@
+//! Deleted actors disappear from all disks, and their messages still run once.
+
+use std::time::Duration;
+
+use gritmesh_actor::{CallError, Context, actor, handlers};
+use gritmesh_core::NodeOptions;
+use gritmesh_runtime::{ActorAddress, Table};
+use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, keys};
+use gritmesh_sim::{Intervention, NodeIndex, Sim};
+use serde::{Deserialize, Serialize};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// Gives out jobs, and counts their reports.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Office {
+    reports: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Office {
+    async fn give(&mut self, job: String, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        ctx.actor::<Job>(&job).run().send()
+    }
+
+    async fn report(&mut self) {
+        self.reports += 1;
+    }
+
+    #[query]
+    fn reports(&self) -> u64 {
+        self.reports
+    }
+}
+
+/// Reports to the office, and deletes itself. A repeated message loads it, and it is not purged while it is in memory.
+#[actor(idle_after = "1s", crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Job {}
+
+#[handlers(crate = gritmesh_actor)]
+impl Job {
+    async fn run(&mut self, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        ctx.delete_self();
+        ctx.actor::<Office>("o").report().send()
+    }
+}
+
+fn start(seed: u64, options: NodeOptions) -> Sim {
+    Sim::new(seed).nodes(3).node_options(options).register::<Office>().register::<Job>().start()
+}
+
+fn address(text: &str) -> ActorAddress {
+    text.parse().unwrap()
+}
+
+fn leader(sim: &Sim, actor: &str) -> u16 {
+    sim.node(0).unwrap().locate(&address(actor)).unwrap().name[1..].parse().unwrap()
+}
+
+/// The id of a job whose shard has another leader than that of the office.
+fn distant_job(sim: &Sim) -> String {
+    let is_distant = |id: &String| leader(sim, &format!("job/{id}")) != leader(sim, "office/o");
+    (0..).map(|number| format!("j{number}")).find(is_distant).unwrap()
+}
+
+fn give(sim: &mut Sim, job: &str) {
+    let office = sim.actor::<Office>("o");
+    sim.block_on(async { office.give(job.to_owned()).await }).unwrap().unwrap();
+}
+
+fn reports(sim: &mut Sim) -> u64 {
+    sim.advance(Duration::from_secs(2));
+    let office = sim.actor::<Office>("o");
+    sim.block_on(async { office.reports().await }).unwrap().unwrap()
+}
+
+/// Whether a node's disk has a head or an object of the job.
+fn has_rows(sim: &Sim, node: u16, job: &str) -> bool {
+    let token = address(&format!("job/{job}")).token();
+    let (range, disk) = (keys::token_range(token, token), sim.world().disk_contents(NodeIndex(node)));
+    [Table::Head, Table::Object]
+        .iter()
+        .any(|table| !disk.scan(*table, &range.start..&range.end, 1).unwrap().is_empty())
+}
+
+fn is_purged_soon(sim: &mut Sim, job: &str) -> bool {
+    sim.run_until(LIMIT, |sim| (0..3).all(|node| !has_rows(sim, node, job)))
+}
+
+#[test]
+fn a_new_cluster_purges_a_deleted_actor_whose_address_is_then_used_again() {
+    let mut sim = start(1, NodeOptions::default());
+    assert!(
+        (0..3).all(|node| sim.node(node).unwrap().readiness().notes.is_empty()),
+        "nothing is to be finalized"
+    );
+    for round in 1..=3 {
+        give(&mut sim, "j");
+        assert!(sim.run_until(LIMIT, |sim| has_rows(sim, 0, "j")));
+        assert_eq!(reports(&mut sim), round);
+        assert!(is_purged_soon(&mut sim, "j"));
+        // The log of the restarted node has steps whose packs are gone.
+        sim.restart(round as u16 - 1);
+        assert!(sim.run_until(LIMIT, Sim::is_ready));
+    }
+}
+
+#[test]
+fn a_cluster_of_the_release_before_purges_after_its_upgrade_is_finalized() {
+    let mut sim = start(2, NodeOptions { format_level: FIRST_LEVEL, ..NodeOptions::default() });
+    give(&mut sim, "j");
+    assert_eq!(reports(&mut sim), 1);
+    give(&mut sim, "j");
+    for node in 0..3 {
+        sim.set_release(node, FORMAT_LEVEL);
+        sim.restart(node);
+        assert!(sim.run_until(LIMIT, Sim::is_ready));
+    }
+    assert!(!is_purged_soon(&mut sim, "j"));
+    let node = sim.node(0).unwrap().clone();
+    assert_eq!(sim.block_on(node.finalize_upgrade(false, LIMIT)).unwrap().unwrap().finalized, 64);
+    assert!(is_purged_soon(&mut sim, "j"));
+}
+
+#[test]
+fn a_tombstone_stays_while_a_sender_can_repeat_its_message() {
+    let mut options = NodeOptions::default();
+    options.limits.shard.delivery.prune_after = Duration::from_secs(20);
+    let mut sim = start(3, options);
+    let job = distant_job(&sim);
+    give(&mut sim, &job);
+    // The next leader of the office finds the message in the outbox, and holds it for another 20 s.
+    for _ in 0..3 {
+        sim.advance(Duration::from_secs(15));
+        sim.restart(leader(&sim, "office/o"));
+        assert!(sim.run_until(LIMIT, Sim::is_ready));
+    }
+    assert_eq!(reports(&mut sim), 1);
+    assert!(is_purged_soon(&mut sim, &job));
+}
+
+/// A leader stalls just when it has committed a step, or has almost done so. The next leader delivers the step's message.
+/// After the purge, the old leader continues where it stopped.
+#[test]
+fn a_message_that_a_stalled_leader_sends_after_the_purge_does_not_run_again() {
+    for micros in (0..40).map(|step| step * 250) {
+        let mut sim = start(4, NodeOptions::default());
+        let (job, stalled) = (distant_job(&sim), leader(&sim, "office/o"));
+        give(&mut sim, "warm");
+        let office = sim.node(stalled).unwrap().actor::<Office>("o");
+        let mut call = Box::pin(async { office.give(job.clone()).await });
+        assert!(futures::FutureExt::now_or_never(&mut call).is_none());
+        sim.advance(Duration::from_micros(micros));
+        sim.inject_failure(&Intervention::Stall(NodeIndex(stalled)));
+        sim.advance(Duration::from_secs(10));
+        sim.inject_failure(&Intervention::Resume(NodeIndex(stalled)));
+        assert!(sim.run_until(LIMIT, Sim::is_ready));
+        assert!(reports(&mut sim) <= 2, "a stall after {micros} µs");
+    }
+}
