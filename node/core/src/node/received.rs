@@ -155,8 +155,12 @@ fn read_cause(call: &ArchivedCall, body: &[u8]) -> Result<(Chain, InvocationSour
         false => links.into_iter().collect(),
     };
     let mut origin = call.origin.read().map_err(|error| bad("of the sender", &error))?;
-    if let InvocationSource::Message { held_from, log_index, .. } = &mut origin {
-        (*held_from, *log_index) = (held_from::read(body), held_from::read_log_index(body));
+    match &mut origin {
+        InvocationSource::Message { held_from, log_index, .. } => {
+            (*held_from, *log_index) = (held_from::read(body), held_from::read_log_index(body));
+        }
+        InvocationSource::Keyed { request, .. } => *request = sender::read_request(body),
+        _ => {}
     }
     Ok((chain, origin))
 }

@@ -19,10 +19,17 @@
 //! 0 │ 0, u16 │ 3 │ length of the principal, u16 little-endian │ principal │ call
 //! ```
 //!
+//! If a node passes on a call whose idempotency key it has bound to the request, the hash of the request comes last. The
+//! next node cannot compute it: the call now has this build's name of the method, and its default arguments.
+//!
+//! ```text
+//! 5 │ 32, u16 │ hash of the request, hexadecimal │ call
+//! ```
+//!
 //! Without these bytes, the caller is code next to a node. A node of an earlier release neither writes the
 //! bytes nor passes them on.
 
-use gritmesh_actor::{Caller, Header};
+use gritmesh_actor::{Caller, Header, InvocationSource, RequestHash};
 use gritmesh_runtime::{ActorAddress, AddressError};
 
 /// The first byte of the prefix. A call without a prefix begins with the key of its receiver. That is the name
@@ -32,8 +39,19 @@ const MARK: u8 = 0;
 /// The byte in front of a principal. No call begins with it, for the same reason.
 const PRINCIPAL: u8 = 3;
 
+/// The byte in front of the hash of a request.
+const REQUEST: u8 = 5;
+
 /// The bytes in front of a call. Most calls need none.
 pub(crate) fn prefix(header: &Header) -> Vec<u8> {
+    let mut prefix = caller(header);
+    if let InvocationSource::Keyed { request: Some(request), .. } = &header.origin {
+        prefix.extend(marked(REQUEST, &format!("{:032x}", u128::from_be_bytes(*request))));
+    }
+    prefix
+}
+
+fn caller(header: &Header) -> Vec<u8> {
     // The origin of a message names its sender.
     match header.chain.sender().filter(|_| !header.origin.is_delivery()) {
         None | Some(Caller::Node) => Vec::new(),
@@ -64,6 +82,15 @@ pub(crate) fn read(call: &[u8]) -> Result<Caller, AddressError> {
     }
 }
 
+/// Reads the request to which an earlier node has bound the call's idempotency key, if it has.
+pub(crate) fn read_request(mut call: &[u8]) -> Option<RequestHash> {
+    for mark in [MARK, PRINCIPAL] {
+        call = read_marked(mark, call).ok()?.map_or(call, |(_, rest)| rest);
+    }
+    let (hash, _) = read_marked(REQUEST, call).ok()??;
+    u128::from_str_radix(hash, 16).ok().map(u128::to_be_bytes)
+}
+
 /// Reads a text that [`marked`] has encoded at the beginning of `bytes`. Also returns the bytes after the
 /// text. `None` if `bytes` do not begin with the mark.
 fn read_marked(mark: u8, bytes: &[u8]) -> Result<Option<(&str, &[u8])>, AddressError> {
@@ -79,7 +106,7 @@ fn read_marked(mark: u8, bytes: &[u8]) -> Result<Option<(&str, &[u8])>, AddressE
 
 #[cfg(test)]
 mod tests {
-    use gritmesh_actor::{Chain, InvocationSource};
+    use gritmesh_actor::Chain;
     use gritmesh_runtime::Instant;
     use proptest::prelude::*;
 
@@ -98,6 +125,18 @@ mod tests {
         for sender in [Caller::Node, Caller::Outside, actor, client] {
             let call = [&prefix(&header(sender.clone()))[..], b"default\0counter\0alice"].concat();
             assert_eq!(read(&call), Ok(sender));
+        }
+    }
+
+    #[test]
+    fn a_bound_key_keeps_its_request_and_its_caller() {
+        for caller in [Caller::Node, Caller::Outside, Caller::Principal("ann".parse().unwrap())] {
+            for request in [None, Some([0; 16]), Some([0xa7; 16])] {
+                let origin = InvocationSource::Keyed { key: b"k".as_slice().into(), request };
+                let call =
+                    [&prefix(&header(caller.clone()).with_origin(origin))[..], b"default\0counter"].concat();
+                assert_eq!((read(&call), read_request(&call)), (Ok(caller.clone()), request));
+            }
         }
     }
 
