@@ -69,7 +69,8 @@ impl FromRequestParts<SharedState> for Receiver {
         check_tenant(parts, state)?;
         let address = address(&parts.headers, &actor_type, &id)?;
         if state.core.is_volatile(&actor_type) {
-            let detail = format!("`{actor_type}` is volatile: it has no history and cannot be paused");
+            let detail =
+                format!("`{actor_type}` is volatile: it has no history, and cannot be paused or deleted");
             return Err(Problem::new(HttpCode::NotSupported, detail));
         }
         Ok(Self(address))
