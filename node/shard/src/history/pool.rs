@@ -13,6 +13,7 @@ use crate::error::StateError;
 use crate::keys::ActorKey;
 use crate::objects::DiskObjects;
 use crate::purge_record::PurgeRecord;
+use crate::rows::HeadRow;
 use crate::state::read_head;
 
 /// The objects that a history and its collections can read.
@@ -31,8 +32,8 @@ pub(super) struct ObjectPool {
 struct InMemory {
     /// Objects that may not be on disk yet, with the number of steps in `steps` that contain them.
     unpersisted: BTreeMap<ObjectId, (usize, Arc<[u8]>)>,
-    /// The number and the objects of each step that may not be on disk yet, oldest step first.
-    steps: VecDeque<(u64, Vec<ObjectId>)>,
+    /// The id and the objects of each step that may not be on disk yet, from the oldest one that has objects.
+    steps: VecDeque<(ObjectId, Vec<ObjectId>)>,
     /// Objects that a collection flushed but that belong to no step yet.
     flushed: BTreeMap<ObjectId, Object>,
     /// The cache of objects that were read from disk.
@@ -80,7 +81,7 @@ impl ObjectPool {
     }
 
     /// Adds the objects of a step that later steps may refer to.
-    pub(super) fn add_step(&self, step: u64, objects: impl Iterator<Item = (ObjectId, Arc<[u8]>)>) {
+    pub(super) fn add_step(&self, step: ObjectId, objects: impl Iterator<Item = (ObjectId, Arc<[u8]>)>) {
         let mut memory = self.memory.lock();
         memory.flushed.clear();
         let mut ids = Vec::new();
@@ -88,7 +89,7 @@ impl ObjectPool {
             memory.unpersisted.entry(id).or_insert((0, bytes)).0 += 1;
             ids.push(id);
         }
-        if !ids.is_empty() {
+        if !ids.is_empty() || !memory.steps.is_empty() {
             memory.steps.push_back((step, ids));
         }
         if memory.steps.len() > self.limits.steps_before_look {
@@ -98,11 +99,13 @@ impl ObjectPool {
 
     /// Drops the objects of steps that are on disk. The head shows which steps these are, because it is
     /// written in the same batch as their location rows. A pack does not show it, because it is written
-    /// earlier.
+    /// earlier. Nor does the head's number, because a step of another activation may have taken it.
     fn drop_persisted(&self, memory: &mut InMemory) {
         let head = read_head(&self.actor, &*self.reads);
-        let written = head.ok().flatten().map_or(0, |head| head.number);
-        while let Some((_, ids)) = memory.steps.pop_front_if(|(step, _)| *step <= written) {
+        let place = |head: HeadRow| memory.steps.iter().position(|(step, _)| *step == head.id);
+        let written = head.ok().flatten().and_then(place).map_or(0, |at| at + 1);
+        let written: Vec<_> = memory.steps.drain(..written).collect();
+        for (_, ids) in written {
             for id in ids {
                 let (count, _) =
                     memory.unpersisted.get_mut(&id).expect("an object stays in memory as long as its steps");
@@ -189,18 +192,27 @@ mod tests {
     use super::*;
     use crate::scenario::Shard;
 
-    #[test]
-    fn objects_stay_in_memory_only_until_all_their_steps_are_on_disk() {
+    /// Adds three steps to a pool, with the objects 1 to 4. Returns which of them are still in memory. `is_written`
+    /// says whether the second step is the head on the disk. Otherwise, another activation has made that head.
+    fn in_memory(is_written: bool) -> [bool; 4] {
         let mut shard = Shard::new();
         (1..=2).for_each(|state| shard.step("account/alice", &[state]));
         let actor = ActorKey::of(&"account/alice".parse().unwrap());
+        let head = read_head(&actor, &*shard.replica.tables).unwrap().unwrap().id;
         let limits = HistoryLimits { steps_before_look: 2, ..HistoryLimits::PRODUCTION };
         let pool = ObjectPool::new(shard.replica.tables, shard.node, actor, limits);
-        // The disk has two steps but none of these objects, so only those in memory can be read.
+        // The disk has none of these objects, so only those in memory can be read.
         let id = |number: u8| ObjectId::from_bytes([number; 32]);
-        for (step, objects) in [(1, [1, 2]), (2, [2, 3]), (3, [3, 4])] {
+        let second = if is_written { head } else { id(12) };
+        for (step, objects) in [(id(11), [1, 2]), (second, [2, 3]), (id(13), [3, 4])] {
             pool.add_step(step, objects.into_iter().map(|number| (id(number), Arc::from([number]))));
         }
-        assert_eq!([1, 2, 3, 4].map(|number| pool.read(&id(number)).is_ok()), [false, false, true, true]);
+        [1, 2, 3, 4].map(|number| pool.read(&id(number)).is_ok())
+    }
+
+    #[test]
+    fn objects_stay_in_memory_only_until_all_their_steps_are_on_disk() {
+        assert_eq!(in_memory(true), [false, false, true, true]);
+        assert_eq!(in_memory(false), [true; 4]);
     }
 }

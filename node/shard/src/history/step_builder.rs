@@ -76,7 +76,7 @@ impl ActorHistory {
         let head = step.id();
         builder.objects.push(step);
         let pack = Pack::encode(&builder.objects).map_err(too_large)?;
-        let located = self.keep_objects(number, core, &builder.objects);
+        let located = self.keep_objects(head, core, &builder.objects);
         self.newest = Some(Newest { id: head, number });
         let refused = (&*draft.method, draft.dead_letter);
         let (dead_letter, outside) = self.change_letters(&draft.origin, &draft.answer, refused, &builder)?;
@@ -259,7 +259,7 @@ impl ActorHistory {
     }
 
     /// Keeps the objects that later steps may need, and returns their ids.
-    fn keep_objects(&self, number: u64, core: ObjectId, objects: &[Object]) -> Vec<ObjectId> {
+    fn keep_objects(&self, step: ObjectId, core: ObjectId, objects: &[Object]) -> Vec<ObjectId> {
         let mut kept: Vec<ObjectId> =
             located(core, objects.iter().map(|object| (object.kind(), object.id()))).collect();
         // Equal parts of a value are the same object, so an id may occur twice.
@@ -269,7 +269,7 @@ impl ActorHistory {
             let object = objects.iter().find(|object| object.id() == *id);
             (*id, Arc::clone(object.expect("the ids were taken from these objects").bytes()))
         };
-        self.pool.add_step(number, kept.iter().map(bytes));
+        self.pool.add_step(step, kept.iter().map(bytes));
         kept
     }
 
