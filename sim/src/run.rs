@@ -321,6 +321,11 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
     if clocks_jump || plan.classes.deployments {
         limits.objects.kept = NodeLimits::default().objects.kept;
     }
+    // A timeout below the time of a round trip, or of a chunk, fails every time.
+    if plan.classes.wide_area {
+        let production = NodeLimits::default();
+        (limits.builds.answer, limits.pulls.asks) = (production.builds.answer, production.pulls.asks);
+    }
     if plan.classes.rotting_disks {
         scrub_often(&mut limits);
     }
