@@ -367,7 +367,8 @@ impl Shard {
     }
 
     pub(crate) fn role(&self) -> ShardRole {
-        ShardRole { leads: self.leads(), serves: self.serves(), level: self.tables.level() }
+        let (level, raises_level) = (self.tables.level(), self.tables.due_level().is_some());
+        ShardRole { leads: self.leads(), serves: self.serves(), level, raises_level }
     }
 
     /// The replica's state for debugging. `pull` is the snapshot that it is fetching.

@@ -55,7 +55,11 @@ pub(super) fn needs_newer_release(node: &Node) -> Option<String> {
 /// A note for operators if all members support a higher format level than some shard that this node serves.
 pub(super) fn unfinalized_note(node: &Node) -> Option<String> {
     let level = common_level(node).ok().filter(|level| *level > FIRST_LEVEL)?;
-    let is_outdated = node.machines.shards_here().values().any(|here| here.serves && here.level < level);
+    let is_outdated = node
+        .machines
+        .shards_here()
+        .values()
+        .any(|here| here.serves && here.level < level && !here.raises_level);
     is_outdated.then(|| {
         "the upgrade of Gritmesh is not finalized: until `gritmesh cluster finalize-upgrade`, you can go back to the \
          release before"

@@ -211,8 +211,8 @@ impl Shard {
         self.serving.activate();
         self.drop_outputs(context);
         self.outputs = Some(Outputs::recover(self.id, self.tables.applied_to(), context));
-        if let Some(command) = self.tables.take_first_command() {
-            self.commit_in_background(Commit::of(command, None), context);
+        if let Some(level) = self.tables.due_level() {
+            self.commit_in_background(Commit::of(Command::SetLevel { level }, None), context);
         }
         context.shared.agenda.routing_changed();
     }

@@ -19,7 +19,7 @@ pub(super) struct Tables {
     /// The shard's format level, and the highest one that this node supports.
     level: u8,
     supported_level: u8,
-    /// Whether this node has just founded the shard, and has not proposed a level for it yet.
+    /// Whether this process has founded the shard.
     is_founded: bool,
     /// The last log entry that is applied.
     applied_to: u64,
@@ -98,11 +98,10 @@ impl Tables {
         self.is_founded = true;
     }
 
-    /// The first command of a shard that this node has just founded. A new cluster has no release to go back to, so it
-    /// uses the newest format.
-    pub(super) fn take_first_command(&mut self) -> Option<Command> {
-        let is_due = std::mem::take(&mut self.is_founded) && self.supported_level > self.level;
-        is_due.then_some(Command::SetLevel { level: self.supported_level })
+    /// The level to which this process must still raise a shard that it has founded. A new cluster has no release to go
+    /// back to, so it uses the newest format.
+    pub(super) fn due_level(&self) -> Option<u8> {
+        (self.is_founded && self.level < self.supported_level).then_some(self.supported_level)
     }
 
     /// Records that the log is applied up to `index`, including entries without commands. Returns whether
