@@ -15,10 +15,11 @@ use rocksdb::statistics::Ticker;
 use crate::budget::Options;
 use crate::failure::translate;
 use crate::ingest::Ingester;
+use crate::journal::Journal;
 use crate::open::{Opened, open};
 use crate::open_error::OpenError;
-use crate::reclaimer::{Reclaimer, SEPARATE_BYTES};
-use crate::snapshot::{self, OwnedSnapshot};
+use crate::reclaimer::Reclaimer;
+use crate::snapshot::{self, OwnedSnapshot, SEPARATE_BYTES};
 use crate::space::Space;
 use crate::writer::Writer;
 
@@ -76,8 +77,9 @@ impl RocksDisk {
             .map_err(|source| OpenError::directory(directory, source))?;
         let ingester = Ingester::start(Arc::clone(&database), space.clone(), &path)
             .map_err(|source| OpenError::directory(directory, source))?;
-        let reclaimer = Reclaimer::start(Arc::clone(&database))
-            .map_err(|source| OpenError::directory(directory, source))?;
+        let reclaimer =
+            Reclaimer::start(Arc::clone(&database), Journal::new(database_options.clone(), space.clone()))
+                .map_err(|source| OpenError::directory(directory, source))?;
         let (database, options) = (RwLock::new(Some(database)), database_options);
         Ok(Self { writer, ingester, reclaimer, database, options, space })
     }

@@ -32,6 +32,7 @@ mod directory;
 mod disk;
 mod failure;
 mod ingest;
+mod journal;
 mod layout;
 mod legacy;
 mod open;

@@ -1,4 +1,4 @@
-//! Frees the space of deleted pieces.
+//! Frees the space of deleted pieces. The same thread keeps the [write-ahead log](crate::journal) small.
 //!
 //! **Problem.** Pieces are in files of their own. When all pieces of a file are deleted, the file goes. Otherwise the
 //! remaining pieces must be copied first. RocksDB can do that during compactions, but it then copies the pieces of old
@@ -18,17 +18,17 @@ use gritmesh_runtime::Table;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::DB;
 
-use crate::snapshot::family;
+use crate::journal::Journal;
+use crate::snapshot::{SEPARATE_BYTES, family};
 
-/// How often the thread measures which part of the files belongs to deleted pieces.
-const MEASURED_EVERY: Duration = Duration::from_secs(60);
+/// How often the thread measures the files. Under a light load, the write-ahead log has the changes of about this time.
+const MEASURED_EVERY: Duration = Duration::from_secs(10);
 
 /// The percentages of deleted pieces in the files at which copying begins and ends. To free a byte, the database
 /// copies about four others.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
-/// The properties of a table that have the size of its separate files, and of the deleted values in them.
-pub(crate) const SEPARATE_BYTES: &str = "rocksdb.live-blob-file-size";
+/// The property of a table that has the size of the deleted values in its separate files.
 const GARBAGE_BYTES: &str = "rocksdb.live-blob-file-garbage-size";
 
 /// The thread that lets the database free the space of deleted pieces, when they take a large part of the
@@ -45,13 +45,14 @@ struct Shared {
 }
 
 impl Reclaimer {
-    pub(crate) fn start(database: Arc<DB>) -> io::Result<Self> {
+    pub(crate) fn start(database: Arc<DB>, mut journal: Journal) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let waits = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("disk-reclaim".into()).spawn(move || {
             // When the database is opened, the copying of pieces is disabled.
             let mut is_copying = false;
             while waits.pause() {
+                journal.shorten(&database);
                 let should_copy = should_copy(is_copying, garbage(&database));
                 if should_copy != is_copying && copy(&database, should_copy).is_ok() {
                     is_copying = should_copy;

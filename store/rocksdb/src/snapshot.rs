@@ -9,6 +9,9 @@ use rocksdb::{ColumnFamily, DB, DBAccess, DBRawIteratorWithThreadMode, ReadOptio
 
 use crate::failure::translate;
 
+/// The property of a table that has the size of its separate files with large values.
+pub(crate) const SEPARATE_BYTES: &str = "rocksdb.live-blob-file-size";
+
 const OPENED: &str = "every table was opened with the database";
 
 pub(crate) fn family(database: &DB, table: Table) -> &ColumnFamily {

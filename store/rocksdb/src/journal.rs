@@ -1,0 +1,120 @@
+//! Keeps the write-ahead log small in comparison with the data.
+//!
+//! **Problem.** RocksDB deletes a part of its log only after all tables with changes in it were flushed. Under a light
+//! load, no memtable fills up for minutes. The log then reaches its limit, which may be several times the size of all
+//! data. Deleted rows also keep their space for that time, because only flushes lead to compactions.
+//!
+//! **Design.** All tables are flushed when the log has reached a part of the size of all other files. Every few
+//! flushes, a compaction writes at most these files again. So the additional writes stay in proportion to the log,
+//! however slowly it grows. Under a heavy load the memtables fill up by themselves, and nothing is flushed early.
+
+use gritmesh_runtime::Table;
+use rocksdb::statistics::Ticker;
+use rocksdb::{DB, FlushOptions};
+
+use crate::snapshot::{SEPARATE_BYTES, family};
+use crate::space::Space;
+
+/// A log below this size is not worth a flush.
+const BYTES_MIN: u64 = 4 << 20;
+
+/// The log may have the size of the data, divided by this number.
+const PART_OF_DATA: u64 = 4;
+
+/// The growth of the log between two checks from which a load is heavy. It is twice the largest memtable.
+const HEAVY_BYTES: u64 = 32 << 20;
+
+/// The number of files in level 0 from which the compactions of a table lag. Further flushes would slow down all writes.
+const LAGGING_FILES: u64 = 8;
+
+/// Checks the size of the log from time to time.
+pub(crate) struct Journal {
+    space: Space,
+    /// The options of the database, which have its counters.
+    options: rocksdb::Options,
+    /// The number of bytes that had been written to the log at the last check.
+    written_bytes: u64,
+}
+
+impl Journal {
+    pub(crate) const fn new(options: rocksdb::Options, space: Space) -> Self {
+        Self { space, options, written_bytes: 0 }
+    }
+
+    /// Begins to flush all tables if the log is too large. Waits only for earlier flushes.
+    pub(crate) fn shorten(&mut self, database: &DB) {
+        let written_bytes = self.options.get_ticker_count(Ticker::WalFileBytes);
+        let new_bytes =
+            written_bytes.saturating_sub(std::mem::replace(&mut self.written_bytes, written_bytes));
+        let data_bytes = ["rocksdb.live-sst-files-size", SEPARATE_BYTES]
+            .map(|size| of_tables(database, size).sum::<u64>());
+        let is_lagging =
+            || of_tables(database, "rocksdb.num-files-at-level0").any(|files| files >= LAGGING_FILES);
+        let is_due = is_too_large(self.space.journal_bytes(), data_bytes.iter().sum(), new_bytes);
+        // A flush needs space before it frees any. If it found none, the database would refuse all writes.
+        if !is_due || is_lagging() || !self.space.has_room() {
+            return;
+        }
+        let mut options = FlushOptions::default();
+        options.set_wait(false);
+        for table in Table::ALL {
+            // If the disk fails, the next write reports it.
+            let _ = database.flush_cf_opt(family(database, table), &options);
+        }
+    }
+}
+
+/// The values that a numeric property has in all tables.
+fn of_tables(database: &DB, property: &str) -> impl Iterator<Item = u64> {
+    let value = move |table| database.property_int_value_cf(family(database, table), property).ok().flatten();
+    Table::ALL.into_iter().filter_map(value)
+}
+
+fn is_too_large(journal_bytes: u64, data_bytes: u64, new_bytes: u64) -> bool {
+    new_bytes < HEAVY_BYTES && journal_bytes > BYTES_MIN.max(data_bytes / PART_OF_DATA)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::budget::Options;
+    use crate::open::open;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_log_may_grow_with_the_data_and_under_a_heavy_load() {
+        assert!(!is_too_large(4 * MIB, 0, 0) && is_too_large(5 * MIB, 0, 0));
+        assert!(!is_too_large(25 * MIB, 100 * MIB, 0) && is_too_large(26 * MIB, 100 * MIB, 0));
+        assert!(!is_too_large(100 * MIB, 0, HEAVY_BYTES));
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test waits for a thread of the database")]
+    fn a_table_that_rarely_changes_does_not_keep_the_log() {
+        let folder = tempfile::tempdir().unwrap();
+        let opened = open(&folder.path().join("data"), &Options::default()).unwrap();
+        let (database, space) = (&*opened.database, Space::new(&opened.path, 0));
+        let mut journal = Journal::new(opened.options.clone(), space.clone());
+        database.put_cf(family(database, Table::Paused), b"rare", b"kept").unwrap();
+        for key in 0..5 {
+            database.put_cf(family(database, Table::Log), [key], vec![key; MIB as usize]).unwrap();
+        }
+        assert!(space.journal_bytes() > 5 * MIB);
+        journal.shorten(database);
+        let begun = Instant::now();
+        while space.journal_bytes() > MIB {
+            assert!(begun.elapsed() < Duration::from_secs(60), "the log is still there");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert!(journal.written_bytes > 5 * MIB, "a copy of the options has the same counters");
+        assert_eq!(
+            of_tables(database, "rocksdb.num-files-at-level0").sum::<u64>(),
+            3,
+            "and the format's record"
+        );
+        assert_eq!(database.get_cf(family(database, Table::Paused), b"rare").unwrap().unwrap(), b"kept");
+    }
+}
