@@ -44,7 +44,7 @@ use gritmesh_sharding::{Config, Replica, ReplicaId, ReplicaStatus, Stored};
 
 pub(crate) use commits::{Commit, not_led, notify};
 pub(crate) use error::ShardError;
-pub(crate) use event::ShardEvent;
+pub(crate) use event::{ShardEvent, callback};
 pub(crate) use outputs::Outputs;
 pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;

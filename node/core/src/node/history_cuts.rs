@@ -19,8 +19,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::channel::oneshot;
-use gritmesh_actor::{KeptHistory, OnCommit};
+use gritmesh_actor::KeptHistory;
 use gritmesh_runtime::{ActorAddress, Reads, ShardId};
 use gritmesh_shard::{
     ActorKey, CutLimits, CutPlanner, HeadRow, PlannedCut, Proposer, StateError, cut_due_unix_ms,
@@ -31,7 +30,7 @@ use super::purges::Purges;
 use super::stored::Heads;
 use super::{Node, counts};
 use crate::admin::yield_once;
-use crate::shard::ShardEvent;
+use crate::shard::{ShardEvent, callback};
 use crate::status::StoredQuery;
 use crate::watcher::Mark;
 
@@ -219,9 +218,7 @@ pub(super) async fn cut(
             .tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut: None });
         return begin_long(&node, shard, actor, kept);
     }
-    let (steps, (sender, committed)) = (command.steps.len() as u64, oneshot::channel());
-    // If the node has stopped, nobody waits for the result.
-    let on_commit: OnCommit = Box::new(move |result| drop(sender.send(result)));
+    let (steps, (on_commit, committed)) = (command.steps.len() as u64, callback());
     let cut = Some((Box::new(command), on_commit));
     node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut });
     drop(node);

@@ -17,10 +17,10 @@ use gritmesh_shard::{
 };
 use parking_lot::Mutex;
 
-use super::released::{callback, released_at};
+use super::released::released_at;
 use super::{Node, administration};
 use crate::admin;
-use crate::shard::{Commit, ShardEvent};
+use crate::shard::{Commit, ShardEvent, callback};
 
 /// The actors that this node is purging.
 #[derive(Default)]

@@ -1,13 +1,12 @@
 //! Tells a node that [purges](super::purges) an actor whether a sender still holds a message for it.
 
-use futures::channel::oneshot;
-use gritmesh_actor::{OnCommit, Payload};
-use gritmesh_runtime::{Failure, ShardId};
+use gritmesh_actor::Payload;
+use gritmesh_runtime::ShardId;
 use gritmesh_shard::PairName;
 
 use super::Node;
 use crate::admin;
-use crate::shard::{ShardEvent, not_led};
+use crate::shard::{ShardEvent, callback, not_led};
 
 /// Answers whether a sender of this node's shard holds no message for a receiver.
 pub(super) fn answer(node: &Node, shard: ShardId, pair: PairName, payload: Box<dyn Payload>) {
@@ -25,11 +24,4 @@ pub(super) fn answer(node: &Node, shard: ShardId, pair: PairName, payload: Box<d
 /// See [`Outputs::released_at`](crate::shard::Outputs::released_at).
 pub(super) fn released_at(node: &Node, shard: ShardId, pair: &PairName) -> Option<u64> {
     node.machines.peek_engine(shard, |engine| engine.released_at(shard, pair))
-}
-
-/// A callback for a shard, and the receiver of its result.
-pub(super) fn callback() -> (OnCommit, oneshot::Receiver<Result<(), Failure>>) {
-    let (sender, receiver) = oneshot::channel();
-    // If the node has stopped, nobody waits for the result.
-    (Box::new(move |result| drop(sender.send(result))), receiver)
 }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use gritmesh_actor::OnCommit;
 use gritmesh_membership::MemberState;
 use gritmesh_runtime::{Failure, NodeId, ShardId};
 use gritmesh_shard::{Command, FIRST_LEVEL};
@@ -17,7 +16,7 @@ use super::Node;
 use super::cluster_view::shards;
 use crate::control::Control;
 use crate::requests::{NodeAnswer, NodeRefusal};
-use crate::shard::{Commit, ShardEvent};
+use crate::shard::{Commit, ShardEvent, callback};
 
 /// Raises all shards that this node leads to this format level. With `dry_run`, only counts the shards that
 /// have it.
@@ -104,9 +103,7 @@ fn replicas_support(node: &Node, shard: ShardId, level: u8) -> bool {
 
 /// Proposes the new level. The result says whether it is committed.
 fn set_level(node: &Node, shard: ShardId, level: u8) -> oneshot::Receiver<Result<(), Failure>> {
-    let (sender, committed) = oneshot::channel();
-    // The node that asked may have stopped waiting.
-    let on_commit: OnCommit = Box::new(move |result| drop(sender.send(result)));
+    let (on_commit, committed) = callback();
     let commit = Commit::of(Command::SetLevel { level }, Some(on_commit));
     node.machines.tell_shard(shard, ShardEvent::Commit(commit));
     committed

@@ -161,7 +161,8 @@ impl Shard {
             opened.push((on_commit, result));
         }
         self.outputs.iter_mut().for_each(|outputs| outputs.handle_applied(index));
-        context.out.push(Effect::Count(Metric::Committed((applied.outcomes.len() - refused.len()) as u64)));
+        let committed = applied.outcomes.iter().filter(|outcome| !matches!(outcome, Outcome::Refused { .. }));
+        context.out.push(Effect::Count(Metric::Committed(committed.count() as u64)));
         if !refused.is_empty() {
             context.out.push(Effect::Count(Metric::Refused(refused)));
         }

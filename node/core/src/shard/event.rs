@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::channel::oneshot;
 use gritmesh_actor::{KeptHistory, OnCommit};
 use gritmesh_runtime::{Change, Failure, FailureCode, NodeId, ShardId};
 use gritmesh_shard::{
@@ -198,4 +199,11 @@ fn cut_planned(
     if let Some((command, on_commit)) = cut.filter(|_| is_known) {
         shard.commit_in_background(Commit::of(Command::CutHistory(command), Some(on_commit)), context);
     }
+}
+
+/// A callback for an event, and the receiver of its result.
+pub(crate) fn callback() -> (OnCommit, oneshot::Receiver<Result<(), Failure>>) {
+    let (sender, receiver) = oneshot::channel();
+    // The task that waited for the result may have ended.
+    (Box::new(move |result| drop(sender.send(result))), receiver)
 }
