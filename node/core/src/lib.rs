@@ -48,6 +48,9 @@ mod status;
 mod steady;
 mod watcher;
 mod wire;
+#[cfg(any(test, feature = "worlds"))]
+#[doc(hidden)]
+pub mod worlds;
 
 pub use client::{Client, Gateway};
 pub use deployments::{BuildLoader, DEPLOYMENT_TENANT, DeploymentActor, DeploymentActorRef, LoadedBuild};

@@ -29,6 +29,8 @@ mod holder;
 mod rows;
 #[cfg(test)]
 mod tests;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

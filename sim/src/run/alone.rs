@@ -25,7 +25,7 @@ struct World {
     play: fn(u64) -> Result<(), String>,
 }
 
-const WORLDS: [World; 8] = [
+const WORLDS: [World; 9] = [
     World { name: "replicas", runs: 8, play: gritmesh_sharding::worlds::play_replicas },
     World {
         name: "placement",
@@ -36,6 +36,7 @@ const WORLDS: [World; 8] = [
     World { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
     World { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
     World { name: "exchange", runs: 2, play: gritmesh_store::worlds::play_exchange },
+    World { name: "holder", runs: 2, play: gritmesh_core::worlds::play_holder },
     World { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },
     World { name: "deployments", runs: 4, play: deployments::play },
 ];

@@ -31,6 +31,8 @@ pub(super) struct Holder {
     /// Pieces that pending changes delete, with the number of these changes. If a piece is also in `claimed`,
     /// a later change stores it again.
     deleted: BTreeMap<Piece, usize>,
+    /// Claims that pending changes delete, with the number of these changes.
+    released: BTreeMap<Claim, usize>,
     /// Pieces that this node lacks: who will send them, and until when this is assumed.
     expected: BTreeMap<Piece, (NodeId, Instant)>,
 }
@@ -41,8 +43,12 @@ struct PendingChanges {
     bytes: usize,
     claimed: Vec<Piece>,
     deleted: Vec<Piece>,
+    released: Vec<Claim>,
     done: Done,
 }
+
+/// The pieces and the claims that changes delete.
+type Removals = (Vec<Piece>, Vec<Claim>);
 
 /// Whether this node has an offered piece and its claim. A claim proves that the piece was on disk.
 enum PieceState {
@@ -74,6 +80,7 @@ impl Holder {
             last_write: 0,
             claimed: BTreeMap::new(),
             deleted: BTreeMap::new(),
+            released: BTreeMap::new(),
             expected: BTreeMap::new(),
         }
     }
@@ -95,7 +102,7 @@ impl Holder {
         }
         let changes = vec![put_piece(&claim.piece, bytes), put_claim(&claim)];
         let done = Done::Answered { to: from, number, answer: Answer::Stored };
-        self.change(changes, vec![claim.piece], Vec::new(), done);
+        self.change(changes, vec![claim.piece], Removals::default(), done);
         None
     }
 
@@ -132,18 +139,20 @@ impl Holder {
         if changes.is_empty() {
             return Some(answer);
         }
-        self.change(changes, claimed, Vec::new(), Done::Answered { to: from, number, answer });
+        self.change(changes, claimed, Removals::default(), Done::Answered { to: from, number, answer });
         None
     }
 
     /// Deletes claims, and the pieces that have no other claim. If the disk cannot be read, nothing changes, and `done`
-    /// is dropped.
-    pub(super) fn release(&mut self, claims: Vec<Claim>, done: oneshot::Sender<usize>) {
+    /// is dropped. The claims on a piece with a pending change stay, and a later round releases them again.
+    pub(super) fn release(&mut self, mut claims: Vec<Claim>, done: oneshot::Sender<usize>) {
+        // The pending claim may fail, or be one of these. The piece would then have no claim, and no round would find it.
+        claims.retain(|claim| !self.claimed.contains_key(&claim.piece));
         let keys: BTreeSet<Vec<u8>> = claims.iter().map(claim_key).collect();
         let mut counts: BTreeMap<&Piece, usize> = BTreeMap::new();
         claims.iter().for_each(|claim| *counts.entry(&claim.piece).or_default() += 1);
         let mut deleted = Vec::new();
-        for (piece, count) in counts.into_iter().filter(|(piece, _)| !self.claimed.contains_key(*piece)) {
+        for (piece, count) in counts {
             let range = claims_of(piece);
             match self.disk.scan(Table::Piece, &range.start..&range.end, count + 1) {
                 Ok(rows) if rows.iter().all(|(key, _)| keys.contains(key)) => deleted.push(piece.clone()),
@@ -153,7 +162,7 @@ impl Holder {
         }
         let changes = claims.iter().map(delete_claim).chain(deleted.iter().map(delete_piece)).collect();
         let pieces = deleted.len();
-        self.change(changes, Vec::new(), deleted, Done::Released { done, pieces });
+        self.change(changes, Vec::new(), (deleted, claims), Done::Released { done, pieces });
     }
 
     /// The next write, if there are changes and the disk is not busy with earlier ones.
@@ -177,12 +186,13 @@ impl Holder {
     /// Handles the result of a write. Returns what follows from it.
     pub(super) fn handle_persisted(&mut self, number: u64, result: &Result<(), DiskError>) -> Vec<Done> {
         let mut finished = Vec::new();
-        for PendingChanges { bytes, claimed, deleted, done, .. } in
+        for PendingChanges { bytes, claimed, deleted, released, done, .. } in
             self.writing.remove(&number).unwrap_or_default()
         {
             self.pending_bytes -= bytes;
             claimed.iter().for_each(|piece| subtract(&mut self.claimed, piece));
             deleted.iter().for_each(|piece| subtract(&mut self.deleted, piece));
+            released.iter().for_each(|claim| subtract(&mut self.released, claim));
             match (done, result) {
                 (done, Ok(())) => finished.push(done),
                 (Done::Answered { to, number, .. }, Err(error)) => {
@@ -195,12 +205,19 @@ impl Holder {
         finished
     }
 
-    fn change(&mut self, changes: Vec<Change>, claimed: Vec<Piece>, deleted: Vec<Piece>, done: Done) {
+    fn change(
+        &mut self,
+        changes: Vec<Change>,
+        claimed: Vec<Piece>,
+        (deleted, released): Removals,
+        done: Done,
+    ) {
         let bytes: usize = changes.iter().map(size_of_change).sum();
         self.pending_bytes += bytes;
         claimed.iter().for_each(|piece| *self.claimed.entry(piece.clone()).or_default() += 1);
         deleted.iter().for_each(|piece| *self.deleted.entry(piece.clone()).or_default() += 1);
-        self.waiting.push_back(PendingChanges { changes, bytes, claimed, deleted, done });
+        released.iter().for_each(|claim| *self.released.entry(claim.clone()).or_default() += 1);
+        self.waiting.push_back(PendingChanges { changes, bytes, claimed, deleted, released, done });
     }
 
     fn state_of(&self, claim: &Claim) -> Result<PieceState, DiskError> {
@@ -210,7 +227,8 @@ impl Holder {
         if self.deleted.contains_key(&claim.piece) {
             return Ok(PieceState::Absent);
         }
-        if self.disk.get(Table::Piece, &claim_key(claim))?.is_some() {
+        // A claim that is being deleted must be written again.
+        if !self.released.contains_key(claim) && self.disk.get(Table::Piece, &claim_key(claim))?.is_some() {
             return Ok(PieceState::Claimed);
         }
         let range = claims_of(&claim.piece);
@@ -239,11 +257,11 @@ impl Holder {
     }
 }
 
-fn subtract(counts: &mut BTreeMap<Piece, usize>, piece: &Piece) {
-    if let Some(count) = counts.get_mut(piece) {
+fn subtract<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
+    if let Some(count) = counts.get_mut(key) {
         *count -= 1;
         if *count == 0 {
-            counts.remove(piece);
+            counts.remove(key);
         }
     }
 }

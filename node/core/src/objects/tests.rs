@@ -203,7 +203,8 @@ fn a_piece_that_an_upload_claims_meanwhile_is_not_deleted() {
     // The disk has not written the new claim when the old one is deleted.
     scenario.store(PEER, 1, &new);
     assert_eq!((scenario.release(&[&old]), scenario.has(&new)), (Some(0), true));
-    assert_eq!(scenario.release(&[&new]), Some(1));
+    assert_eq!(scenario.release(&[&new]), Some(0), "the old claim has stayed");
+    assert_eq!(scenario.release(&[&old]), Some(1));
     // A deleted piece is not promised to an upload, even if the disk still shows it.
     scenario.store(PEER, 1, &old);
     scenario.persist();
