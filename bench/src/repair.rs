@@ -104,8 +104,9 @@ async fn under_load(
     figures.add("calls_before_repair_p99", "us", before);
     figures.add("calls_during_repair_p99", "us", during);
     figures.add("calls_during_repair_p99_to_before", "times", during / before);
-    let failed = ended.iter().filter(|call| call.failure.is_some()).count();
-    figures.add("repair_failed_calls", "calls", failed as f64);
+    let failures: Vec<&String> = ended.iter().filter_map(|call| call.failure.as_ref()).collect();
+    failures.first().iter().for_each(|failure| eprintln!("the first call that failed: {failure}"));
+    figures.add("repair_failed_calls", "calls", failures.len() as f64);
     Ok(())
 }
 

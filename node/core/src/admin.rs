@@ -20,6 +20,7 @@ use gritmesh_shard::{
 };
 use gritmesh_store::ObjectId;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::status::{HistoryStatus, LetterStatus, MessageStatus, PausedStatus, StateStatus, StepStatus};
 
@@ -155,6 +156,12 @@ pub(crate) fn done_before() -> Vec<u8> {
 pub(crate) fn write<T: Serialize>(answer: &T) -> Result<Vec<u8>, Failure> {
     let written = gritmesh_actor::codec::encode(answer);
     written.map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))
+}
+
+/// Decodes an answer that [`write()`] has encoded.
+pub(crate) fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Failure> {
+    let read = gritmesh_actor::codec::decode(answer);
+    read.map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))
 }
 
 /// The failure of an administrative request about a volatile actor. Such an actor stores nothing.

@@ -84,12 +84,13 @@ pub use options::{CopyRate, ENGINES_MAX, NodeOptions, NodeOptionsError, engines_
 pub use records::{RecordError, StoredRecords, incarnation, owner, stored_records};
 pub use requests::{NodeAnswer, NodeRefusal, NodeRequest, NodeRequestError, ParameterName, Work};
 pub use status::{
-    ActorStatus, ClusterStatus, CopyStatus, CutStatus, DataUsage, DeadLetterStatus, DiskUsage, DrainState,
-    ExcessPage, ExcessStatus, FoundPage, FoundStatus, HistoryStatus, LetterStatus, Location, MessageStatus,
-    NodeReport, NodeStatus, OwnerUsage, ParseReminderPositionError, ParseStuckPositionError, PausedStatus,
-    Readiness, ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus, ReplicaCopy, ScrubStatus,
-    ShardState, ShardStatus, StateStatus, StepStatus, StoredPage, StoredQuery, StoredStatus, StuckKind,
-    StuckPage, StuckPosition, StuckQuery, StuckStatus, UpgradeStatus,
+    AbsentMember, ActorStatus, ClusterStatus, CopyStatus, CutStatus, DataUsage, DeadLetterStatus, DiskUsage,
+    DrainState, ExcessPage, ExcessStatus, FoundPage, FoundStatus, HistoryStatus, LetterStatus, Location,
+    MessageStatus, MissingCopies, NodeReport, NodeStatus, OwnerUsage, ParseReminderPositionError,
+    ParseStuckPositionError, PausedStatus, Readiness, RedundancyStatus, ReminderPage, ReminderPosition,
+    ReminderQuery, ReminderStatus, ReplicaCopy, ScrubStatus, ShardState, ShardStatus, StateStatus,
+    StepStatus, StoredPage, StoredQuery, StoredStatus, StuckKind, StuckPage, StuckPosition, StuckQuery,
+    StuckStatus, UpgradeStatus,
 };
 #[doc(hidden)]
 pub use watcher::{Mark, ObjectMark, Watcher};

@@ -60,6 +60,7 @@ mod perform;
 mod purges;
 mod readiness;
 mod received;
+mod redundancy;
 mod released;
 mod reminders;
 mod report;

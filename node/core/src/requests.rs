@@ -23,8 +23,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::engine::slot::engine_of;
 use crate::status::{
-    ActorStatus, DiskUsage, ExcessPage, FoundPage, NodeReport, ReminderPage, ReminderQuery, StoredPage,
-    StoredQuery, StuckKind, StuckPage, StuckQuery, StuckStatus,
+    ActorStatus, DiskUsage, ExcessPage, FoundPage, MissingCopies, NodeReport, ReminderPage, ReminderQuery,
+    StoredPage, StoredQuery, StuckKind, StuckPage, StuckQuery, StuckStatus,
 };
 
 pub use error::NodeRequestError;
@@ -169,6 +169,8 @@ pub enum NodeRequest {
         /// The number of the last decision about deployments that the sender knows.
         decision: u64,
     },
+    /// The missing copies of shards and large objects that the node knows of. Answered by [`NodeAnswer::MissingCopies`].
+    MissingCopies,
 }
 
 /// A parameter of a method.
@@ -239,6 +241,8 @@ pub enum NodeAnswer {
     Excess(ExcessPage),
     /// A report about the deployed builds on the node, in MessagePack.
     Deployments(Vec<u8>),
+    /// The missing copies that the node knows of.
+    MissingCopies(MissingCopies),
 }
 
 /// Why a node refused a request. The request had no effect.

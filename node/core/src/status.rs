@@ -3,6 +3,7 @@
 mod actor;
 mod copies;
 mod disk;
+mod redundancy;
 mod reminder;
 mod stored;
 mod stuck;
@@ -14,6 +15,7 @@ use utoipa::ToSchema;
 
 pub use copies::{CopyStatus, ReplicaCopy};
 pub use disk::{DataUsage, DiskUsage, OwnerUsage, ScrubStatus};
+pub use redundancy::{AbsentMember, MissingCopies, RedundancyStatus};
 pub use reminder::{
     ParseReminderPositionError, ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus,
 };

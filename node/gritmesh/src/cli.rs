@@ -22,6 +22,7 @@ mod printable;
 mod process;
 mod quantities;
 mod reminder;
+mod replace;
 mod requests;
 mod secret;
 mod stuck;
@@ -199,12 +200,14 @@ fn run(
         Verb::Call(arguments) => call::call(arguments, &output),
         Verb::Send(arguments) => call::send(arguments, &output),
         Verb::Cluster(ClusterVerb::Status(connection)) => cluster::status(&connection, &output),
+        Verb::Cluster(ClusterVerb::Redundancy(connection)) => replace::redundancy(&connection, &output),
         Verb::Cluster(ClusterVerb::FinalizeUpgrade(arguments)) => {
             cluster::finalize_upgrade(&arguments, &output)
         }
         Verb::Node(NodeVerb::Ls(connection)) => cluster::nodes(&connection, &output),
         Verb::Node(NodeVerb::Drain(arguments)) => drain::drain(&arguments, &output),
         Verb::Node(NodeVerb::Undrain(arguments)) => drain::undrain(&arguments, &output),
+        Verb::Node(NodeVerb::Replace(arguments)) => replace::run(&arguments, &output),
         Verb::Node(NodeVerb::Forget(arguments)) => drain::forget(&arguments, &output),
         Verb::Shard(ShardVerb::Ls(connection)) => cluster::shards(&connection, &output),
         Verb::Shard(ShardVerb::Where(arguments)) => cluster::locate(&arguments, &output),

@@ -265,6 +265,7 @@ fn title_of(code: &str) -> &'static str {
         "bad_setting" => "A setting is wrong",
         "cannot_start" => "The node cannot start",
         "not_drained" => "The node still has shards",
+        "missing_copies" => "Some copies are still missing",
         "last_node" => "No other node can take over",
         "not_found" => "Not found",
         "unknown_node" => "No member has that name",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use gritmesh_core::{Catalog, CopyRate, LargeObjectError, LargeObjects, Node, NodeOptions, ObjectId};
 use gritmesh_runtime::Table;
-use gritmesh_sim::{DiskFaults, NodeIndex, Sim};
+use gritmesh_sim::{DiskFaults, Intervention, NodeIndex, Sim};
 use gritmesh_store::{Blob, BlobBody, LEAF_BYTES};
 
 use crate::refusals::total;
@@ -106,6 +106,36 @@ fn a_node_that_was_down_gets_the_pieces_that_it_missed() {
     cluster.0.crash(1);
     assert!(cluster.read(2, first).unwrap() == content(1));
     assert!(cluster.read(2, second).unwrap() == content(2));
+}
+
+/// The operator replaces all disks, each one as soon as the cluster says that it may.
+#[test]
+fn complete_redundancy_means_that_the_next_disk_may_be_lost() {
+    for (seed, nodes) in [(21, 3), (22, 4)] {
+        // The shards move much faster than the pieces.
+        let options = NodeOptions { copy_rate: CopyRate::Limited(10_000), ..NodeOptions::default() };
+        let mut cluster = Cluster::start(seed, nodes, options);
+        let id = cluster.store(0, 1);
+        cluster.settles(PIECES);
+        for lost in 0..nodes {
+            cluster.0.inject_failure(&Intervention::ReplaceDisk(NodeIndex(lost)));
+            cluster.0.inject_failure(&Intervention::Join(NodeIndex(lost)));
+            assert!(cluster.0.run_until(Duration::from_secs(10), |sim| sim.node(lost).is_some()));
+            let asked = cluster.0.node(lost).cloned().expect("the node runs");
+            let is_complete = (0..1_200).any(|_| {
+                cluster.0.advance(Duration::from_millis(250));
+                cluster.0.block_on(asked.redundancy(Duration::from_secs(2))).unwrap().complete
+            });
+            let copies = cluster.copies();
+            assert!(is_complete, "{:?}", cluster.0.block_on(asked.redundancy(Duration::from_secs(2))));
+            assert!(
+                copies.len() == PIECES && copies.values().all(|count| *count >= 3),
+                "{:?}",
+                copies.values()
+            );
+        }
+        assert!(cluster.read(0, id).unwrap() == content(1));
+    }
 }
 
 #[test]

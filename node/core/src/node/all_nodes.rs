@@ -9,9 +9,9 @@ use gritmesh_shard::FIRST_LEVEL;
 
 use super::any_node::{ask_for, command, report_of};
 use super::upgrade::common_level;
-use super::{Node, report};
+use super::{Node, redundancy, report};
 use crate::requests::{NodeAnswer, NodeRefusal, NodeRequest, NodeRequestError};
-use crate::status::{ClusterStatus, NodeStatus, UpgradeStatus};
+use crate::status::{ClusterStatus, NodeStatus, RedundancyStatus, UpgradeStatus};
 
 /// The cluster as a node sees it. The node also asks every node that accepts no shards for the progress of
 /// its drain, because such a node may be draining or configured that way.
@@ -37,7 +37,11 @@ pub(super) async fn forget(
 ) -> Result<Vec<String>, NodeRequestError> {
     let view = node.view();
     if !view.members.contains_key(&member) {
-        return Err(NodeRequestError::Unknown { node: member });
+        // This node does not know members that died before it started.
+        let (id, absent) = (member.to_string(), redundancy(node, timeout).await.absent);
+        if !absent.iter().any(|absent| absent.node_id == id) {
+            return Err(NodeRequestError::Unknown { node: member });
+        }
     }
     // This node is asked first. If any node considers the member alive, this node probably does too, and
     // refuses. Then the other nodes need not be asked.
@@ -59,6 +63,18 @@ pub(super) async fn forget(
         }
     }
     Ok(unreached)
+}
+
+/// Asks all nodes that are up which copies are missing.
+pub(super) async fn redundancy(node: &Node, timeout: Duration) -> RedundancyStatus {
+    let view = node.view();
+    let answers = view.active().map(|(asked, member)| async move {
+        let read = |answer| if let NodeAnswer::MissingCopies(copies) = answer { Some(copies) } else { None };
+        let answer = ask_for(node, *asked, NodeRequest::MissingCopies, timeout, read).await;
+        (member.info.name.as_str(), answer.ok())
+    });
+    let holders = view.active().filter(|(_, member)| member.info.weight > 0).count();
+    redundancy::joined(&join_all(answers).await, node.options.sharding.replication.saturating_sub(holders))
 }
 
 /// Raises all shards to the highest format level that all members support. With `dry_run`, only counts the

@@ -3,8 +3,8 @@
 use gritmesh_runtime::{ActorAddress, NodeId, ShardId, TrafficClass};
 
 use super::{
-    Node, commands, deployments, disk_usage, excess, other_builds, parameters, reminders, report, search,
-    stored, stuck, type_conflicts, upgrade,
+    Node, commands, deployments, disk_usage, excess, other_builds, parameters, redundancy, reminders, report,
+    search, stored, stuck, type_conflicts, upgrade,
 };
 use crate::expression::Expression;
 use crate::requests::{NodeAnswer, NodeRefusal, NodeRequest};
@@ -93,6 +93,7 @@ pub(super) async fn answer(
             Ok(NodeAnswer::Excess(excess::page(node, &query, limit as usize).await))
         }
         NodeRequest::Deployments { decision } => Ok(deployments::answer(node, from, decision).await),
+        NodeRequest::MissingCopies => Ok(NodeAnswer::MissingCopies(redundancy::own(node))),
         NodeRequest::Drain { forced } => commands::drain(node, from, forced),
         NodeRequest::Undrain => commands::undrain(node, from),
         NodeRequest::Forget { node: member } => commands::forget(node, from, member),

@@ -22,7 +22,7 @@ use gritmesh_store::{Blob, GritError, ObjectError, ObjectId};
 pub(super) use attachments::{detach, of_actor};
 pub use download::Download;
 pub use of_tenant::{LargeObjects, StoredObject};
-pub(super) use rounds::{has_pieces, start};
+pub(super) use rounds::{has_pieces, has_unconfirmed_pieces, start};
 pub(super) use serving::{asked, check, reply};
 pub use upload::{PieceUpload, Upload};
 pub use verification::VerifiedObject;

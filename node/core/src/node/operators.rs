@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_actor::{DELETE, MIGRATE, codec};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, NodeId};
+use gritmesh_runtime::{ActorAddress, Failure, NodeId};
 use serde::de::DeserializeOwned;
 
 use super::cluster_view::shards;
@@ -11,14 +11,14 @@ use super::{
     DynamicCall, Node, administration, all_nodes, any_node, disk_usage, gauges, leaving, readiness, report,
     requests, search, stored, stuck,
 };
-use crate::admin::{ActorCommand, ActorQuery};
+use crate::admin::{self, ActorCommand, ActorQuery};
 use crate::engine::ReplicaReport;
 use crate::expression::Expression;
 use crate::requests::{NodeAnswer, NodeRequest, NodeRequestError};
 use crate::status::{
     ActorStatus, ClusterStatus, DeadLetterStatus, DiskUsage, ExcessPage, FoundPage, Location, NodeReport,
-    Readiness, ReminderPage, ReminderQuery, ShardStatus, StoredPage, StoredQuery, StuckPage, StuckQuery,
-    UpgradeStatus,
+    Readiness, RedundancyStatus, ReminderPage, ReminderQuery, ShardStatus, StoredPage, StoredQuery,
+    StuckPage, StuckQuery, UpgradeStatus,
 };
 
 impl Node {
@@ -246,7 +246,7 @@ impl Node {
     /// answer.
     ///
     /// # Errors
-    /// [`NotFound`](FailureCode::NotFound) if the actor has no such step or message. Another failure if the
+    /// [`NotFound`](gritmesh_runtime::FailureCode::NotFound) if the actor has no such step or message. Another failure if the
     /// leader cannot answer in time.
     pub async fn ask_about<T: DeserializeOwned>(
         &self,
@@ -254,13 +254,13 @@ impl Node {
         query: ActorQuery,
         timeout: Option<Duration>,
     ) -> Result<T, Failure> {
-        read_answer(&administration::ask(self, actor, &query, timeout).await?)
+        admin::read(&administration::ask(self, actor, &query, timeout).await?)
     }
 
     /// Executes a command for a durable actor on the leader of its shard.
     ///
     /// # Errors
-    /// [`NotFound`](FailureCode::NotFound) if the actor has no such message. Another failure if the command
+    /// [`NotFound`](gritmesh_runtime::FailureCode::NotFound) if the actor has no such message. Another failure if the command
     /// is not committed in time.
     pub async fn administer(&self, actor: &ActorAddress, command: ActorCommand) -> Result<(), Failure> {
         administration::command(self, actor, &command, None).await
@@ -275,7 +275,7 @@ impl Node {
         let (address, method) = (actor.clone(), MIGRATE.to_owned());
         let arguments = codec::encode_no_arguments();
         let call = DynamicCall { address, method, arguments, timeout: None, key: None, principal: None };
-        read_answer(&self.call_dynamic(call).await?)
+        admin::read(&self.call_dynamic(call).await?)
     }
 
     /// Deletes a durable actor: its state, its reminders and its history. Messages that it has sent are still
@@ -340,6 +340,11 @@ impl Node {
         all_nodes::forget(self, node, timeout).await
     }
 
+    /// Whether every shard and every large object has all its copies. `timeout` is for the answer of each node.
+    pub async fn redundancy(&self, timeout: Duration) -> RedundancyStatus {
+        all_nodes::redundancy(self, timeout).await
+    }
+
     /// Finalizes an upgrade of Gritmesh: lets all shards use the format of the release that all nodes run now. Nodes
     /// with an older release can no longer hold these shards. With `dry_run`, only counts the shards.
     ///
@@ -385,10 +390,6 @@ impl Node {
     pub fn stop(&self) {
         leaving::stop(self);
     }
-}
-
-fn read_answer<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Failure> {
-    codec::decode(answer).map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))
 }
 
 /// Converts a limit to the type that requests use.

@@ -196,7 +196,7 @@ fn has_settled(node: &Node) -> bool {
 
 /// The number of replicas that fetch a snapshot. They acknowledge no step until they have it, so the next node of a
 /// rolling restart must not stop yet.
-fn lagging_replicas(node: &Node) -> usize {
+pub(super) fn lagging_replicas(node: &Node) -> usize {
     node.machines.replicas().iter().filter(|replica| replica.pull.is_some()).count()
 }
 

@@ -143,6 +143,7 @@ fn requests() -> Vec<NodeRequest> {
         NodeRequest::Schema,
         NodeRequest::Excess { query: query(), limit: 3 },
         NodeRequest::Deployments { decision: 3 },
+        NodeRequest::MissingCopies,
     ]
 }
 
@@ -189,6 +190,16 @@ fn answers() -> Vec<NodeAnswer> {
         NodeAnswer::Schema(vec![0x80]),
         NodeAnswer::Excess(ExcessPage { actors: of_json(one()), scanned_to: to() }),
         NodeAnswer::Deployments(vec![0x80]),
+        NodeAnswer::MissingCopies(MissingCopies {
+            shards: 3,
+            replicas: 4,
+            has_incomplete_replicas: true,
+            is_full: false,
+            has_unconfirmed_pieces: false,
+            left_bytes: 5,
+            shards_without_majority: 6,
+            absent: vec![AbsentMember { name: text("n"), node_id: text("i") }],
+        }),
     ]
 }
 

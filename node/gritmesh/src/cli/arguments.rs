@@ -39,7 +39,7 @@ pub(super) use grit::{
     RefArguments, RefVerb, RemoveRefArguments, SetRefArguments,
 };
 pub(super) use new::NewArguments;
-pub(super) use node::{DrainArguments, NodeVerb, TargetArguments};
+pub(super) use node::{DrainArguments, NodeVerb, ReplaceArguments, TargetArguments};
 pub(super) use reminder::{ReminderArguments, ReminderVerb};
 pub(super) use settings::{CheckArguments, ConfigVerb, SecretVerb};
 pub(super) use stuck::{

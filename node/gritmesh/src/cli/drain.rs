@@ -58,17 +58,18 @@ pub(super) fn undrain(arguments: &TargetArguments, output: &Output) -> Result<()
 
 pub(super) fn forget(arguments: &TargetArguments, output: &Output) -> Result<(), CommandError> {
     let (name, answer) = post_command(arguments, "forget", |member| !is_up(member))?;
-    if output.is_json() {
-        output.json(&answer);
-        return Ok(());
-    }
-    output.line(&format!("{name} is removed from the cluster"));
+    output.answer(&answer, &format!("{name} is removed from the cluster"));
+    note_unreached(&answer, output);
+    Ok(())
+}
+
+/// Names the nodes that have not confirmed that they forgot a member.
+pub(super) fn note_unreached(answer: &Value, output: &Output) {
     let unreached = answer["unreached"].as_array().map(Vec::as_slice).unwrap_or_default();
     let unreached: Vec<&str> = unreached.iter().filter_map(Value::as_str).collect();
     if !unreached.is_empty() {
         output.note(&format!("these nodes did not answer and may still list it: {}", unreached.join(", ")));
     }
-    Ok(())
 }
 
 /// Sends a command for one node. Returns the node's name and the answer.

@@ -8,7 +8,9 @@ use axum::extract::{Path, Request, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
-use gritmesh_core::{ActorStatus, ClusterStatus, Location, NodeRequestError, ShardStatus, UpgradeStatus};
+use gritmesh_core::{
+    ActorStatus, ClusterStatus, Location, NodeRequestError, RedundancyStatus, ShardStatus, UpgradeStatus,
+};
 use gritmesh_runtime::{Failure, FailureCode, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -38,6 +40,18 @@ const OTHERS_ASKED_MAX: usize = 8;
 )]
 pub(super) async fn cluster(State(state): State<SharedState>) -> Json<ClusterStatus> {
     Json(state.core.cluster_status_asked(OTHERS_TIME_MAX).await)
+}
+
+/// Shows whether every shard and every large object has all its copies
+#[utoipa::path(
+    get,
+    path = "/v1/cluster/redundancy",
+    tag = "Cluster",
+    responses((status = 200, description = "What is missing", body = RedundancyStatus), Refusal),
+    security(("token" = []))
+)]
+pub(super) async fn redundancy(State(state): State<SharedState>, _: Operator) -> Json<RedundancyStatus> {
+    Json(state.core.redundancy(OTHERS_TIME_MAX).await)
 }
 
 /// The body of a command that finalizes an upgrade.

@@ -50,6 +50,7 @@ pub(super) fn routes() -> OpenApiRouter<SharedState> {
         .routes(routes!(call::call))
         .routes(routes!(call::send))
         .routes(routes!(cluster::cluster))
+        .routes(routes!(cluster::redundancy))
         .routes(routes!(cluster::finalize_upgrade))
         .routes(routes!(cluster::shards))
         .routes(routes!(cluster::locate))

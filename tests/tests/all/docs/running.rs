@@ -67,6 +67,7 @@ const TEST_MODES: &[(&str, TestMode)] = &[
         "gritmesh node forget",
         TestMode::ParsedOnly("all nodes are up; `real::draining` forgets one that is down"),
     ),
+    ("gritmesh node replace", TestMode::ParsedOnly("all nodes are up; `real::damage` replaces a lost one")),
     ("gritmesh shard", TestMode::AsDocumented),
     ("gritmesh actor", TestMode::AsDocumented),
     (

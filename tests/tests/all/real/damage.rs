@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::mpsc;
+use std::time::Duration;
 
 use gritmesh_runtime::{Batch, Change, Disk, Reads, Table};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 use serde_json::Value;
 
-use crate::process::{Cluster, Node, finish, until};
+use crate::process::{Cluster, Node, finish, until, until_within};
 
 const COUNTERS: usize = 12;
 
@@ -125,23 +126,32 @@ fn a_node_that_lost_its_disk_is_replaced_by_an_empty_one() {
     for number in 0..COUNTERS {
         cluster.add_one(0, &format!("counter/c{number}"));
     }
+    let (folder, web) = (cluster.folder.path().to_owned(), cluster.nodes[0].web.address().to_owned());
+    let typed = |words: &[&str]| finish(&folder, words.iter().copied().chain(["--node", &web]));
+    fs::write(folder.join("file"), (0..500_000_u32).flat_map(u32::to_le_bytes).collect::<Vec<u8>>()).unwrap();
+    typed(&["grit", "put", "file"]).succeeded();
+    assert!(typed(&["node", "replace", "node-9"]).stderr.contains("unknown_node"));
     cluster.nodes[2].kill();
     fs::remove_dir_all(&cluster.nodes[2].data).unwrap();
+    until("the command asks for a new node", || {
+        let early = typed(&["node", "replace", "node-3", "--timeout", "1s"]);
+        assert_eq!(early.code, Some(3), "{early:?}");
+        early.stderr.contains("a new node").then_some(())
+    });
     cluster.nodes[2].start();
     cluster.nodes[2].until_ready();
-    until("the old node is down, and forgotten", || {
-        let forget = ["node", "forget", "node-3", "--node", cluster.nodes[0].web.address()];
-        (finish(cluster.folder.path(), forget).code == Some(0)).then_some(())
-    });
-    cluster.until_whole();
-    until("the new node has a replica of every shard", || {
-        let names = ["node-1", "node-2", "node-3"];
-        let is_whole = |shard: &Value| {
-            let replicas = shard["replicas"].as_array().expect("a shard has replicas");
-            names.iter().all(|name| replicas.iter().any(|replica| replica == name))
-        };
-        shards(&cluster.nodes[1]).iter().all(is_whole).then_some(())
-    });
+    // The new node has never heard of the old one.
+    let replace = ["node", "replace", "node-3", "--timeout", "5s", "--node", cluster.nodes[2].web.address()];
+    let replaced = || {
+        let done = || Some(finish(&folder, replace)).filter(|done| done.code != Some(3));
+        until_within(Duration::from_secs(180), "the old node is replaced", done).succeeded()
+    };
+    assert!(replaced().starts_with("node-3 is replaced"));
+    assert_eq!(cluster.nodes[0].status()["members"].as_array().unwrap().len(), 3);
+    assert!(replaced().starts_with("node-3 is up"));
+    until("the copies stay complete", || (typed(&["cluster", "redundancy"]).code == Some(0)).then_some(()));
+    let verified: Value = serde_json::from_str(&typed(&["grit", "fsck", "-o", "json"]).succeeded()).unwrap();
+    assert_eq!([&verified["objects"], &verified["repaired"], &verified["unverified"]], [1, 0, 0]);
     // Now every change needs the vote of the new node.
     cluster.nodes[0].kill();
     for number in 0..COUNTERS {

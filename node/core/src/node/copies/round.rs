@@ -58,6 +58,32 @@ impl RoundProgress {
     }
 }
 
+/// Which holders have confirmed all pieces of this node.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Confirmation {
+    /// The hash of the holders in the last round. `None` if that round was incomplete.
+    holders: Option<blake3::Hash>,
+    /// Whether somebody has asked without success, and so waits for another round.
+    is_awaited: bool,
+}
+
+impl Confirmation {
+    pub(in crate::node) const fn end_round(&mut self, holders: Option<blake3::Hash>) {
+        *self = Self { holders, is_awaited: false };
+    }
+
+    /// Whether the holders with this hash have confirmed all pieces.
+    pub(in crate::node) fn ask(&mut self, holders: blake3::Hash) -> bool {
+        self.is_awaited = self.holders != Some(holders);
+        !self.is_awaited
+    }
+
+    /// Whether somebody has asked without success since the last call.
+    pub(in crate::node) fn take_awaited(&mut self) -> bool {
+        std::mem::take(&mut self.is_awaited)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,6 +101,17 @@ mod tests {
         assert_eq!(bytes, 310_000);
         round.passed(Token(u64::MAX));
         assert_eq!(round.left(), (10, 10_000));
+    }
+
+    #[test]
+    fn only_the_holders_of_the_last_complete_round_have_confirmed() {
+        let ([old, new], mut confirmation) =
+            ([[1], [2]].map(|it| blake3::hash(&it)), Confirmation::default());
+        confirmation.end_round(Some(old));
+        assert!(confirmation.ask(old) && !confirmation.take_awaited());
+        assert!(!confirmation.ask(new) && confirmation.take_awaited() && !confirmation.take_awaited());
+        confirmation.end_round(None);
+        assert!(!confirmation.ask(old));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 use super::activity::Activity;
 use super::pace::Pace;
-use super::round::RoundProgress;
+use super::round::{Confirmation, RoundProgress};
 
 /// The copies of one node.
 #[derive(Default)]
@@ -14,4 +14,5 @@ pub(in crate::node) struct Copies {
     pub(super) receiving: Mutex<Pace>,
     /// The progress of the round that sends pieces to the nodes that lack them.
     pub(in crate::node) round: Mutex<RoundProgress>,
+    pub(in crate::node) confirmation: Mutex<Confirmation>,
 }

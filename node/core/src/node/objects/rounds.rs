@@ -57,11 +57,16 @@ pub(in crate::node) fn start(node: &Arc<Node>) {
         let mut changed = due;
         loop {
             spawn.sleep_until(clock.now() + limits.check_every).await;
-            let holders = match weak.upgrade() {
-                Some(node) => holders_of_all_shards(&node),
+            let (holders, is_awaited) = match weak.upgrade() {
+                Some(node) => {
+                    (holders_of_all_shards(&node), node.transfers.copies.confirmation.lock().take_awaited())
+                }
                 None => return,
             };
             let now = clock.now();
+            if is_awaited {
+                due = due.min(now + limits.round_again);
+            }
             if seen != Some(holders) {
                 (changed, again) = (now, limits.round_again);
             } else if now < due {
@@ -69,7 +74,10 @@ pub(in crate::node) fn start(node: &Arc<Node>) {
             }
             seen = Some(holders);
             let is_settled = now >= changed + limits.settled_after;
-            let is_complete = run(&weak, is_settled).await;
+            let is_complete = run(&weak, holders, is_settled).await;
+            if let Some(node) = weak.upgrade() {
+                node.transfers.copies.confirmation.lock().end_round(is_complete.then_some(holders));
+            }
             due = clock.now()
                 + match is_complete {
                     true if is_settled => limits.round_every,
@@ -88,6 +96,25 @@ pub(in crate::node) fn has_pieces(node: &Node) -> bool {
     let range = claims_after(None);
     let found = node.environment.disk.scan(Table::Piece, &range.start..&range.end, 1);
     found.is_ok_and(|rows| !rows.is_empty())
+}
+
+/// Whether this node has pieces, and no complete round has offered them to the holders that they have now. If so, the
+/// next round begins soon.
+pub(in crate::node) fn has_unconfirmed_pieces(node: &Node) -> bool {
+    let range = claims_after(None);
+    // A disk that cannot be read may have pieces.
+    let found = node.environment.disk.scan(Table::Piece, &range.start..&range.end, 1);
+    if found.is_ok_and(|rows| rows.is_empty()) {
+        return false;
+    }
+    let holders = holders_of_all_shards(node);
+    !are_holders_up(node) || !node.transfers.copies.confirmation.lock().ask(holders)
+}
+
+/// Whether the holders of all shards can be reached.
+fn are_holders_up(node: &Node) -> bool {
+    let (routes, view) = (node.cluster.routes(), node.cluster.members());
+    shards(&routes).iter().flat_map(|shard| &shard.replicas).all(|replica| can_hold(&view, *replica))
 }
 
 /// A hash of the nodes that hold each shard, and of the members that are up and can hold pieces.
@@ -111,7 +138,7 @@ fn holders_of_all_shards(node: &Node) -> blake3::Hash {
 
 /// Runs one round. Returns whether it has reached its goal: all holders that can be reached have all pieces of
 /// this node, and a drained node has no pieces left.
-async fn run(weak: &Weak<Node>, is_settled: bool) -> bool {
+async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool {
     let (mut last, mut is_complete, mut asked) = (None, true, Asked::default());
     let mut working_since = None;
     loop {
@@ -131,7 +158,8 @@ async fn run(weak: &Weak<Node>, is_settled: bool) -> bool {
             }
             Ok(page) => {
                 last = page.last;
-                is_complete &= page.is_complete;
+                // The holders may change, and change back before the round ends. Then no other round would begin for them.
+                is_complete &= page.is_complete && page.holders == holders;
                 if let Some(claim) = last.as_deref().and_then(read_claim) {
                     node.transfers.copies.round.lock().passed(claim.piece.token());
                 }
@@ -168,6 +196,8 @@ struct Page {
     last: Option<Vec<u8>>,
     /// Whether all holders that can be reached have the pieces.
     is_complete: bool,
+    /// The hash of all holders at the time of the page.
+    holders: blake3::Hash,
 }
 
 /// Handles the next claims after a key. `may_delete` is whether pieces may be deleted that this node does not
@@ -200,11 +230,11 @@ async fn run_page(
     if node.options.sabotage.offers_nothing() {
         groups.clear();
     }
-    let mut is_complete = true;
+    let (holders, mut is_complete) = (holders_of_all_shards(node), true);
     for (places, claims) in groups {
         is_complete &= spread(node, &places, claims.into(), may_delete).await;
     }
-    Ok(Page { last, is_complete })
+    Ok(Page { last, is_complete, holders })
 }
 
 /// Asks the catalogs which of the old uploads are still needed, unless the round has already learned it. If a catalog

@@ -12,6 +12,9 @@ pub(in crate::cli) enum ClusterVerb {
         after_help = "Examples:\n  gritmesh cluster status\n  gritmesh cluster status -o json --node 127.0.0.1:8081"
     )]
     Status(ConnectionArguments),
+    /// Check that all shards and large objects have their copies; exits with 3 if some are missing
+    #[command(after_help = "Examples:\n  gritmesh cluster redundancy\n  gritmesh cluster redundancy -o json")]
+    Redundancy(ConnectionArguments),
     /// Let all shards use the data format of the release that all nodes run now; afterwards, no node can
     /// return to an older release
     #[command(
@@ -23,7 +26,7 @@ pub(in crate::cli) enum ClusterVerb {
 impl ClusterVerb {
     pub(in crate::cli) const fn format(&self) -> Format {
         match self {
-            Self::Status(connection) => connection.format,
+            Self::Status(connection) | Self::Redundancy(connection) => connection.format,
             Self::FinalizeUpgrade(arguments) => arguments.connection.format,
         }
     }

@@ -21,6 +21,13 @@ pub(in crate::cli) enum NodeVerb {
     /// Let a drained node take shards again
     #[command(after_help = "Examples:\n  gritmesh node undrain node-2")]
     Undrain(TargetArguments),
+    /// Wait until other nodes have all data of a node that lost its disk, then remove it
+    #[command(
+        after_help = "Start the new node with an empty data directory, before or after this command. When the \
+        command has succeeded, you can replace the next disk.\n\n\
+        Examples:\n  gritmesh node replace node-2\n  gritmesh node replace 3f9a12c4 --timeout 1h"
+    )]
+    Replace(ReplaceArguments),
     /// Remove a node that is down or has left for good
     #[command(after_help = "Examples:\n  gritmesh node forget node-2\n  gritmesh node forget 3f9a12c4")]
     Forget(TargetArguments),
@@ -31,6 +38,7 @@ impl NodeVerb {
         match self {
             Self::Ls(connection) => connection.format,
             Self::Drain(arguments) => arguments.connection.format,
+            Self::Replace(arguments) => arguments.connection.format,
             Self::Undrain(arguments) | Self::Forget(arguments) => arguments.connection.format,
         }
     }
@@ -49,6 +57,17 @@ pub(in crate::cli) struct DrainArguments {
     /// Drain the node even if no other node can take its shards
     #[arg(long)]
     pub(in crate::cli) force: bool,
+    #[command(flatten)]
+    pub(in crate::cli) connection: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct ReplaceArguments {
+    /// The lost node: its name, or the beginning of its id
+    pub(in crate::cli) target: String,
+    /// Longest time to wait; the nodes continue to copy afterwards
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(in crate::cli) timeout: Option<Duration>,
     #[command(flatten)]
     pub(in crate::cli) connection: ConnectionArguments,
 }

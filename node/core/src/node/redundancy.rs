@@ -1,0 +1,133 @@
+//! Decides whether the cluster has all copies of its data again, after a disk was lost.
+//!
+//! **Problem.** An operator may replace the next disk only when the last one is fully restored. The shard table does not
+//! show that. Pieces of large objects follow their shards later, and a node learns which ones are missing only when it
+//! offers them.
+//!
+//! **Design.** Every node that is up must confirm three things. All shards in its table have a leader and all their
+//! replicas, on nodes that are up. No replica that it has or leads is damaged or needs a snapshot. The present holders
+//! have confirmed all its pieces in one round. Each piece is on some node that is up, so these answers cover all pieces.
+//!
+//! **Deliberately absent.** A check of the content, which the scrubber does. New steps, and pieces that were
+//! stored after the round: as always, a majority has them, so they survive the loss of one more disk.
+
+use std::collections::BTreeSet;
+
+use gritmesh_sharding::Shard;
+
+use super::cluster_view::shards;
+use super::readiness::lagging_replicas;
+use super::{Node, copies, objects};
+use crate::status::{AbsentMember, MissingCopies, RedundancyStatus};
+
+/// The missing copies that this node knows of.
+pub(super) fn own(node: &Node) -> MissingCopies {
+    let (routes, view) = (node.cluster.routes(), node.view());
+    let is_up = |replica: &&_| view.members.get(*replica).is_some_and(|member| member.state.is_active());
+    let wanted = node.options.sharding.replication;
+    let (mut incomplete, mut without_majority) = (0, 0);
+    for Shard { replicas, leader, .. } in shards(&routes) {
+        let up = replicas.iter().filter(is_up).count();
+        incomplete += u32::from(leader.is_none() || up < wanted.max(replicas.len()));
+        without_majority += u32::from(up <= replicas.len() / 2);
+    }
+    let absent = view.members.values().filter(|member| !member.state.is_active());
+    let absent =
+        absent.map(|it| AbsentMember { name: it.info.name.clone(), node_id: it.info.node_id.to_string() });
+    let copies = copies::status(node);
+    MissingCopies {
+        // A node without a table knows of no replica.
+        shards: if routes.is_some() { incomplete } else { node.options.shards },
+        shards_without_majority: without_majority,
+        replicas: copies.replicas as u32,
+        has_incomplete_replicas: lagging_replicas(node) > 0 || !node.machines.damaged_replicas().is_empty(),
+        is_full: !node.environment.disk.has_room(),
+        has_unconfirmed_pieces: objects::has_unconfirmed_pieces(node),
+        left_bytes: copies.replica_bytes.saturating_add(copies.piece_bytes),
+        absent: absent.collect(),
+    }
+}
+
+/// Joins the answers of the nodes with these names. `lacking_nodes` is how many more nodes a full set of replicas needs.
+pub(super) fn joined(answers: &[(&str, Option<MissingCopies>)], lacking_nodes: usize) -> RedundancyStatus {
+    let known = || answers.iter().filter_map(|(_, answer)| answer.as_ref());
+    let nodes = |what: &str, is_meant: &dyn Fn(Option<&MissingCopies>) -> bool| {
+        let meant = answers.iter().filter(|(_, answer)| is_meant(answer.as_ref()));
+        let names: BTreeSet<&str> = meant.map(|(name, _)| *name).collect();
+        (!names.is_empty()).then(|| format!("{what} {}", Vec::from_iter(names).join(", ")))
+    };
+    let without_majority = known().map(|missing| u64::from(missing.shards_without_majority)).max();
+    let shards = known().map(|missing| u64::from(missing.shards)).max();
+    let replicas = known().map(|missing| u64::from(missing.replicas)).sum();
+    let conditions = [
+        without_majority.and_then(|shards| counted(shards, "shard")).map(|shards| {
+            format!("a majority of the replicas of {shards} (only the return of a node with its data helps)")
+        }),
+        (lacking_nodes > 0).then(|| "a new node (too few are up that accept shards)".to_owned()),
+        nodes("an answer from", &|answer| answer.is_none()),
+        shards.and_then(|shards| counted(shards, "shard")).map(|shards| {
+            format!("new replicas of {shards} (they are made when `timeouts.replace_after` has passed)")
+        }),
+        counted(replicas, "replica").map(|replicas| format!("the state of {replicas}")),
+        nodes("the repair of replicas on", &|answer| answer.is_some_and(|it| it.has_incomplete_replicas)),
+        nodes("free space on", &|answer| answer.is_some_and(|it| it.is_full)),
+        nodes("copies of large objects from", &|answer| answer.is_some_and(|it| it.has_unconfirmed_pieces)),
+    ];
+    let waits_for: Vec<String> = conditions.into_iter().flatten().collect();
+    let absent: BTreeSet<&AbsentMember> = known().flat_map(|missing| &missing.absent).collect();
+    RedundancyStatus {
+        complete: waits_for.is_empty(),
+        waits_for,
+        left_bytes: known().map(|missing| missing.left_bytes).fold(0, u64::saturating_add),
+        absent: absent.into_iter().cloned().collect(),
+    }
+}
+
+/// A number with its noun. `None` if the number is 0.
+fn counted(number: u64, noun: &str) -> Option<String> {
+    let plural = if number == 1 { "" } else { "s" };
+    (number > 0).then(|| format!("{number} {noun}{plural}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_that_misses_a_copy_or_does_not_answer_is_enough() {
+        let none = MissingCopies::default;
+        let with = |answer| joined(&[("a", Some(none())), ("b", answer)], 0);
+        assert_eq!(with(Some(none())), RedundancyStatus { complete: true, ..RedundancyStatus::default() });
+        for (answer, expected) in [
+            (None, "an answer from b"),
+            (Some(MissingCopies { shards: 2, ..none() }), "new replicas of 2 shards ("),
+            (
+                Some(MissingCopies { shards_without_majority: 1, ..none() }),
+                "a majority of the replicas of 1 shard (",
+            ),
+            (Some(MissingCopies { replicas: 3, ..none() }), "the state of 3 replicas"),
+            (Some(MissingCopies { has_incomplete_replicas: true, ..none() }), "the repair of replicas on b"),
+            (Some(MissingCopies { is_full: true, ..none() }), "free space on b"),
+            (
+                Some(MissingCopies { has_unconfirmed_pieces: true, ..none() }),
+                "copies of large objects from b",
+            ),
+        ] {
+            let status = with(answer);
+            let is_right = matches!(&status.waits_for[..], [only] if only.starts_with(expected));
+            assert!(is_right && !status.complete, "{status:?}");
+        }
+    }
+
+    #[test]
+    fn each_node_counts_all_shards_and_members_but_only_its_own_copies() {
+        let absent = vec![AbsentMember { name: "c".into(), node_id: "33".into() }];
+        let missing =
+            MissingCopies { shards: 8, replicas: 2, left_bytes: 5, absent, ..MissingCopies::default() };
+        let status = joined(&[("a", Some(missing.clone())), ("b", Some(missing.clone()))], 1);
+        let expected = ["a new node", "new replicas of 8 shards", "the state of 4 replicas"];
+        let is_right = (0..3).all(|at| status.waits_for[at].starts_with(expected[at]));
+        assert!(is_right, "{status:?}");
+        assert_eq!((status.left_bytes, status.absent), (10, missing.absent));
+    }
+}

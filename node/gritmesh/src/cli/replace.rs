@@ -1,0 +1,105 @@
+//! `node replace`: waits until other nodes have all data of a lost node, and then removes it from the cluster.
+//! `cluster redundancy` asks the same question once.
+//!
+//! The nodes restore the copies by themselves. The command only tells the operator when the next disk may go. So it can
+//! be interrupted and repeated at any time.
+
+use std::time::{Duration, Instant};
+
+use gritmesh_core::{ClusterStatus, RedundancyStatus};
+use serde_json::json;
+
+use super::arguments::{ConnectionArguments, ReplaceArguments};
+use super::drain::note_unreached;
+use super::output::{CommandError, Output};
+use super::printable::one_row;
+use super::quantities::size;
+use super::requests::read;
+use crate::http_client::{ApiError, HttpClient};
+
+const PATH: &str = "/v1/cluster/redundancy";
+const COMPLETE: &str = "all shards and large objects have their copies";
+
+/// Interval between two progress requests. Each of them asks all nodes.
+const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
+
+/// Interval between two progress lines.
+const LOG_PERIOD: Duration = Duration::from_secs(5);
+
+/// The shortest beginning of an id that names a node.
+const ID_DIGITS_MIN: usize = 4;
+
+pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), CommandError> {
+    let (client, target) = (arguments.connection.client()?, arguments.target.as_str());
+    let is_meant =
+        |name: &str, id: &str| name == target || (target.len() >= ID_DIGITS_MIN && id.starts_with(target));
+    let (_, ClusterStatus { members, .. }) = read(&client, "/v1/cluster")?;
+    let (_, RedundancyStatus { absent, .. }) = read(&client, PATH)?;
+    // The node may be up: the others have not noticed its loss yet, or its successor has the same name.
+    let is_known = members.iter().any(|member| is_meant(&member.name, &member.node_id))
+        || absent.iter().any(|member| is_meant(&member.name, &member.node_id));
+    if !is_known {
+        let detail = format!(
+            "no node has the name `{target}` or an id that begins with it; if the node was removed already, \
+             `gritmesh cluster redundancy` shows whether all copies exist"
+        );
+        return Err(ApiError::new("unknown_node", detail).into());
+    }
+    let mut lost = until_complete(&client, arguments.timeout, output)?.absent;
+    lost.retain(|member| is_meant(&member.name, &member.node_id));
+    for member in &lost {
+        note_unreached(&client.post("/v1/node/forget", &json!({ "node": member.node_id }))?, output);
+    }
+    let text = match lost.first() {
+        Some(member) => format!("{} is replaced: {COMPLETE}", one_row(&member.name)),
+        None => format!("{} is up, so no node was removed; {COMPLETE}", one_row(target)),
+    };
+    output.answer(&json!({ "complete": true, "forgotten": lost }), &text);
+    Ok(())
+}
+
+/// Shows whether all copies exist, and fails if they do not.
+pub(super) fn redundancy(connection: &ConnectionArguments, output: &Output) -> Result<(), CommandError> {
+    let (value, status) = read::<RedundancyStatus>(&connection.client()?, PATH)?;
+    if !status.complete {
+        return Err(missing_copies(&status).into());
+    }
+    output.answer(&value, COMPLETE);
+    Ok(())
+}
+
+fn until_complete(
+    client: &HttpClient,
+    timeout: Option<Duration>,
+    output: &Output,
+) -> Result<RedundancyStatus, ApiError> {
+    let (begun, mut last_line) = (Instant::now(), None::<Instant>);
+    loop {
+        let (_, status) = read::<RedundancyStatus>(client, PATH)?;
+        if status.complete {
+            return Ok(status);
+        }
+        if timeout.is_some_and(|timeout| begun.elapsed() >= timeout) {
+            return Err(missing_copies(&status));
+        }
+        if last_line.is_none_or(|last_line| last_line.elapsed() >= LOG_PERIOD) {
+            output.note(&progress(&status));
+            last_line = Some(Instant::now());
+        }
+        std::thread::sleep(PROGRESS_PERIOD);
+    }
+}
+
+fn missing_copies(status: &RedundancyStatus) -> ApiError {
+    let mut error = ApiError::retryable("missing_copies", progress(status));
+    error.0["redundancy"] = json!(status);
+    error
+}
+
+fn progress(status: &RedundancyStatus) -> String {
+    let waits_for = one_row(&status.waits_for.join("; "));
+    match status.left_bytes {
+        0 => format!("waiting for {waits_for}"),
+        bytes => format!("waiting for {waits_for}; about {} left", size(bytes)),
+    }
+}
