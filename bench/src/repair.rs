@@ -157,7 +157,7 @@ impl Stored {
         let mut up = Command::new(binary);
         up.arg("up");
         cluster.lose_disk(VICTIM, up)?;
-        let (mut copied, mut begun, mut ended) = (0.0, lost, lost);
+        let (mut copied, mut begun, mut ended, mut paused) = (0.0, lost, lost, Duration::ZERO);
         loop {
             let patience = if copied < self.pieces as f64 { STUCK } else { QUIET };
             if ended.elapsed() > patience {
@@ -166,6 +166,9 @@ impl Stored {
             tokio::time::sleep(POLL).await;
             let now = sent_pieces(cluster)? - before;
             if now > copied {
+                if copied > 0.0 && ended.elapsed() > QUIET {
+                    paused += ended.elapsed();
+                }
                 (copied, ended) = (now, Instant::now());
             } else if copied == 0.0 {
                 begun = Instant::now();
@@ -174,7 +177,7 @@ impl Stored {
         ensure!(copied > 0.0, "no piece was copied in {STUCK:?}");
         // This finds the copies that are still missing, and writes them.
         let missing = self.objects.verify(self.id).await?.repaired;
-        Ok(Copied { bytes: self.bytes, missing, lost, begun, ended })
+        Ok(Copied { bytes: self.bytes, missing, lost, begun, ended, paused })
     }
 }
 
@@ -194,11 +197,15 @@ struct Copied {
     /// When the first and the last piece were copied.
     begun: Instant,
     ended: Instant,
+    /// The time between them in which nothing was copied. If the new node joins before the others know of the loss, it
+    /// gets most shards at once, and the rest only after `timeouts.replace_after`.
+    paused: Duration,
 }
 
 impl Copied {
     fn report(&self, figures: &mut Figures, name: &str, floor: f64) {
-        let per_second = self.bytes as f64 / (self.ended - self.begun).as_secs_f64();
+        let per_second =
+            self.bytes as f64 / (self.ended - self.begun).saturating_sub(self.paused).as_secs_f64();
         figures.add(name, "MB/s", per_second / 1e6);
         figures.add(format!("{name}_to_floor"), "times", per_second / floor);
         figures.add(format!("{name}_complete"), "s", (self.ended - self.lost).as_secs_f64());
