@@ -79,7 +79,7 @@ pub(crate) enum Entered<S> {
 /// What the task or thread that holds the actor's state does after a turn.
 pub(crate) enum Next<S> {
     Run(Box<dyn Job<S>>, Box<S>),
-    /// Load the state. The first queued call waits for the load, and this is its chain.
+    /// Load the state. The value is the call chain of the first queued call, which waits for the load.
     Load(Chain),
     Deactivate(Box<S>),
     Done,

@@ -33,7 +33,7 @@ pub(crate) mod terminal_error;
 
 pub use gritmesh_codec as codec;
 
-// The library for guests has the following modules, too, because both libraries compile some of the same files.
+// Some source files are also compiled into the guest library, so both libraries provide the following modules.
 
 /// The addresses of actors.
 pub(crate) mod address {

@@ -1,8 +1,8 @@
 //! An application in two builds. `update` replaces one build by the other while clients call the actors.
 //!
 //! The next build differs in everything that an update may change: it has another version of a stored state,
-//! other names for two methods, and one more type. While both builds run, some messages and reminders fit only one
-//! of them.
+//! new names for two methods, and one more type. During the update, some messages and reminders can run on only
+//! one of the two builds.
 
 use std::ffi::OsString;
 use std::process::{Command, ExitCode};
@@ -38,8 +38,8 @@ impl Build {
     }
 }
 
-/// Runs the child process, which is the command line of one build. The first argument names the build. The
-/// command line treats it as the name of the program.
+/// Runs the child process, which offers the command line of one build. The first argument names the build, and
+/// also serves as the program name for the command-line parser.
 pub(crate) fn run(arguments: Vec<String>) -> Result<ExitCode> {
     let types = match arguments.first().map(String::as_str) {
         Some(FIRST) => Registry::new().with::<first::Till>().with::<first::Journal>(),

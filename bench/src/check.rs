@@ -17,7 +17,7 @@ pub(crate) const RUNS_MAX: usize = 3;
 /// The lowest accepted value of a ratio, relative to its value on the page of figures.
 const SHARE_MIN: f64 = 0.8;
 
-/// A figure, the floor, peer or other figure that it is compared with, and whether a higher value is better.
+/// A comparison of a figure with a reference. The reference is a floor, a peer's figure or another figure.
 struct Ratio {
     figure: &'static str,
     reference: &'static str,

@@ -127,7 +127,7 @@ fn stall(figures: &mut Figures, binary: &PathBuf) -> Result<()> {
     Ok(())
 }
 
-/// Adds the nodes that are down in the view of another one, although only the last of the five was stalled.
+/// Adds to `declared_dead` each healthy node that another node sees as down. Node 4 is the stalled node.
 fn note_false_deaths(declared_dead: &mut BTreeSet<usize>, sees_down: impl Fn(usize, usize) -> bool) {
     for node in 0..5 {
         declared_dead.extend((0..4).filter(|other| *other != node && sees_down(node, *other)));
@@ -264,8 +264,8 @@ impl Cluster {
         Ok(client)
     }
 
-    /// Like [`Self::client`], but the node in this process does not load deployed modules. So it takes no
-    /// processor time from the other nodes while they do.
+    /// Like [`Self::client`], but the node in this process does not load deployed modules. So it does not compete
+    /// for processor time while the other nodes load them.
     pub(crate) async fn caller(&self) -> Result<Member> {
         let data = self.directory.path().join("caller");
         let caller = MemberConfig { weight: 0, ..MemberConfig::new(&data, &self.peers) };

@@ -1,9 +1,9 @@
-//! Measures the collection of garbage in a node's store: how long a round takes in which the node deletes all
-//! unneeded pieces of large objects, and how long calls take meanwhile.
+//! Measures garbage collection in a node's store. The node deletes all unneeded pieces of large objects in one
+//! round. The benchmark measures the duration of this round, and the latency of calls during it.
 //!
-//! The pieces are written directly to the disk, because to upload them would take hours. A hundred uploads have stored
-//! them, and one of these uploads belongs to no object. The pieces are small, because a round reads only the claims on
-//! them.
+//! The benchmark writes the pieces directly to the disk, because uploading them would take hours. A hundred uploads
+//! claim the pieces, and one of these uploads belongs to no object. The pieces can be small, because a round reads
+//! only their claims.
 
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
@@ -22,7 +22,7 @@ use crate::transfer::quiet;
 
 /// The number of uploads. Each has stored equally many pieces.
 const UPLOADS: usize = 100;
-/// The time since the uploads. Only after a day, a node asks the catalog whether an upload is still needed.
+/// The age of the uploads. A node asks the catalog whether an upload is still needed only if it is a day old.
 const AGE_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 /// The first byte of the key of a piece, and of a claim on a piece. `docs/format.md` describes these rows.
 const PIECE: u8 = 0;
@@ -64,8 +64,8 @@ async fn list_objects(data: &Path) -> Result<Vec<UploadId>> {
     Ok(uploads)
 }
 
-/// Writes the rows of all pieces, and then those of all claims. So each file of the database has a range of keys of its own,
-/// and no compaction follows.
+/// Writes the rows of all pieces, and then the rows of all claims, in key order. So the key ranges of the
+/// database's files do not overlap, and no compaction follows.
 fn fill(data: &Path, pieces: usize, uploads: &[UploadId]) -> Result<()> {
     let blob = |number: usize| Blob::of_data(number.to_le_bytes().to_vec());
     let mut ids: Vec<(ObjectId, usize)> = (0..pieces).map(|number| (blob(number).id(), number)).collect();

@@ -1,6 +1,6 @@
 //! A disk that counts what a node writes, by kind of row.
 //!
-//! The database counts only the sum of all bytes. The kinds show what this sum consists of.
+//! The database counts only the total of the written bytes. This disk breaks the total down.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,8 +11,8 @@ use gritmesh_runtime::{
 };
 use gritmesh_store_rocksdb::RocksDisk;
 
-/// Lengths of keys in the table of objects, which has several kinds of rows: the actor's token and the id of an
-/// object, followed by nothing or the number of a step. All other keys are longer.
+/// Key lengths that distinguish the kinds of rows in the table of objects. An object key consists of the actor's
+/// token and an object id. A step key adds the number of a step. All other keys are longer.
 const OBJECT_KEY_BYTES: usize = 40;
 const STEP_KEY_BYTES: usize = 48;
 /// The length of the value in a row that only says in which pack an object is. The value is the id of the

@@ -1,5 +1,5 @@
-//! Measures sandboxed actors (*guests*): their calls next to those of native actors, and deployments to three
-//! real nodes.
+//! Measures sandboxed actors (*guests*): their calls compared with calls of native actors, and deployments to
+//! three real nodes.
 
 mod by_http;
 mod calls;
@@ -41,8 +41,8 @@ pub(crate) const MINIMA: [(&str, f64); 1] = [("guest_steps_to_native", 0.8)];
 pub(crate) const WORKERD_MINIMA: [(&str, f64); 2] =
     [("guest_http_hello_to_workerd", 1.0), ("guest_http_object_to_workerd", 2.0)];
 
-/// Measures the calls within one process and by HTTP `runs` times, and everything else once. `workerd` is the program of
-/// this peer.
+/// Measures in-process calls and HTTP calls `runs` times, and everything else once. `workerd` is the path of the
+/// workerd executable, which is the peer for the HTTP calls.
 pub(crate) fn measure(runs: usize, workerd: Option<&Path>) -> Result<Figures> {
     let mut figures = Figures::default();
     for _ in 0..runs {

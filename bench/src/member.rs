@@ -251,7 +251,7 @@ impl Member {
     /// Stores a text of `bytes` bytes in each of `count` actors, whose numbers begin with `from`. Returns the
     /// steps per second.
     pub(crate) async fn fill(&self, from: usize, count: usize, bytes: usize) -> Result<f64> {
-        // A shard limits the bytes of its pending calls. With more callers, it would refuse calls.
+        // A shard limits the bytes of its pending calls, so the number of callers must be limited too.
         const BYTES_UNDER_WAY: usize = 4 << 20;
         let callers = (BYTES_UNDER_WAY / bytes).clamp(1, FILL_CALLERS);
         let core = Arc::clone(&self.core);

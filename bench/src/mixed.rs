@@ -17,8 +17,8 @@ use crate::figures::Figures;
 use crate::mixed_load::{self, ALL_PAYEES, MixedLoad};
 use crate::{floors, load};
 
-/// The loads: the number of concurrent callers, and the number by which the number of calls is divided. One
-/// caller alone shows what a step costs that shares its log entry and its sync with no other step.
+/// The loads: the number of concurrent callers, and a divisor for the number of calls. A single caller shows
+/// the cost of a step that has its own log entry and its own sync.
 const LOADS: [(usize, usize); 2] = [(1, 20), (64, 1)];
 /// How often the files of the database are listed. Each file exists for at least some seconds, so none is
 /// missed.
@@ -28,7 +28,7 @@ const WRITES: usize = 200;
 const ROWS: usize = 64;
 const VALUE_BYTES: usize = 16;
 
-/// Measures the load with this number of calls, and with fewer if there is only one caller.
+/// Measures each load `runs` times. A load makes `calls` calls, or fewer if it has only one caller.
 pub(crate) fn measure(runs: usize, calls: usize) -> Result<Figures> {
     let mut figures = Figures::default();
     for _ in 0..runs {
@@ -104,8 +104,8 @@ impl Phase {
         figures.add(format!("{name}_p50"), "us", loaded.p50_us);
         figures.add(format!("{name}_p99"), "us", loaded.p99_us);
         let steps = calls.map(mixed_load::steps).sum::<usize>() as f64;
-        // The databases of all nodes count their bytes. Rows and files are those of the node in this process. The
-        // others have the same replicas, and write the same.
+        // The byte counts come from the databases of all nodes. The rows and files come only from the node in this
+        // process. The other nodes have the same replicas, so they write the same data.
         let mut add = |what: &str, bytes: u64, nodes: usize| {
             figures.add(format!("{name}_bytes_per_step{what}"), "bytes", bytes as f64 / nodes as f64 / steps);
         };

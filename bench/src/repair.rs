@@ -31,7 +31,7 @@ const CALLERS: usize = 64;
 const CALLS: usize = 320 * CALLERS;
 /// The time under load before the disk is lost.
 const BEFORE: Duration = Duration::from_secs(10);
-/// The copying has ended when all pieces were copied, and none for this long.
+/// Once all pieces are copied, the copying counts as ended after this time without a further copy.
 const QUIET: Duration = Duration::from_secs(2);
 /// If not all pieces were copied, the copying counts as ended when none was copied for this long. The nodes
 /// pause for up to 40 s after an incomplete round.
@@ -110,8 +110,8 @@ async fn under_load(
     Ok(())
 }
 
-/// Makes one call. Each number is an idempotency key. A call that was on its way to the killed node has an unknown
-/// outcome, and the key makes it safe to repeat it once.
+/// Makes one call, with an idempotency key derived from `number`. A call that was on its way to the killed node has
+/// an unknown outcome. Such a call is repeated once, which the key makes safe.
 async fn call(client: &Node, number: usize) -> Result<()> {
     let counter = client.actor::<Counter>(&format!("c{}", number % COUNTERS));
     let key = format!("call {number}");
@@ -197,8 +197,8 @@ struct Copied {
     /// When the first and the last piece were copied.
     begun: Instant,
     ended: Instant,
-    /// The time between them in which nothing was copied. If the new node joins before the others know of the loss, it
-    /// gets most shards at once, and the rest only after `timeouts.replace_after`.
+    /// The total of the pauses between `begun` and `ended`. If the new node joins before the others know of the loss,
+    /// it gets most shards at once, and the rest only after `timeouts.replace_after`.
     paused: Duration,
 }
 

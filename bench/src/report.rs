@@ -210,8 +210,8 @@ fn table(origin: &Origin, rows: &[Row]) -> String {
     table
 }
 
-/// Formats the figures of one cell. If all have the same unit, it is shown once, after the last figure. The figures of a
-/// part that failed are missing.
+/// Formats the figures of one cell. If all have the same unit, the unit appears once, after the last figure. If a
+/// part of the benchmark has failed, its figures are missing.
 fn cell(rows: &[Row], names: &[&str]) -> String {
     let find = |name: &&str| rows.iter().find(|row| row.name == *name);
     let Some(found) = names.iter().map(find).collect::<Option<Vec<_>>>() else {

@@ -23,16 +23,16 @@ use crate::process::Process;
 const NODES: usize = 3;
 /// How long the nodes keep steps, and answers to calls with an idempotency key.
 const KEPT: Duration = Duration::from_secs(60);
-/// The load: the calls per second, which make as many steps, and the number of callers that share them.
+/// The load: the calls per second, and the number of callers that share them. A call makes one step on average.
 const CALLS_PER_SECOND: f64 = 1000.0;
 const CALLERS: usize = 64;
-/// The number of accounts that each account pays. Two actors keep a cursor for their messages forever, so with ever new
-/// pairs the state itself would grow for hours.
+/// The number of accounts that each account pays. Each pair of sender and receiver keeps a cursor for its messages
+/// forever. If new pairs kept appearing, the state itself would grow for hours.
 const PAYEES: usize = 4;
 const SAMPLED_EVERY: Duration = Duration::from_secs(5);
 /// The number of samples between two progress messages.
 const TOLD_EVERY: usize = 12;
-/// After this time, as much is deleted as is written. Only then, the samples count for the goals.
+/// After this many seconds, the nodes delete as much as they write. Only later samples count for the goals.
 const FILLED_AFTER_S: f64 = 120.0;
 /// The shortest duration in minutes that shows whether something grows.
 const MINUTES_MIN: u32 = 3;

@@ -21,7 +21,7 @@ const NODES: u16 = 5;
 /// The virtual time over which the speed under a light load is measured.
 const SPEED_OVER: Duration = Duration::from_secs(300);
 
-/// The number of whole runs in one sample of the speed with faults. Each seed draws other faults.
+/// The number of complete runs in one sample of the speed with faults. Each seed gives different faults.
 const CHAOS_RUNS: u64 = 10;
 
 /// The number of clusters that are started for one sample.

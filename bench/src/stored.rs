@@ -1,4 +1,4 @@
-//! Measures commands for which operators wait, in a cluster with many stored actors: the lists of actors and
+//! Measures interactive operator commands in a cluster with many stored actors: the lists of actors and
 //! of stuck work, and the replay of dead letters.
 
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ const LISTS: usize = 21;
 const PAGE: usize = 100;
 const LETTERS: usize = 10_000;
 /// The number of accounts that get the dead letters. Each gets only a hundred, because an actor keeps at most
-/// 500 from outside.
+/// 500 dead letters of messages from outside.
 const ACCOUNTS: usize = 100;
 const SENDERS: usize = 16;
 /// A condition that a tenth of the counters meet.

@@ -31,8 +31,8 @@ const CALLS_PER_REMINDER: usize = 11;
 /// capacity.
 const CALLERS: usize = 64;
 const CALLS: usize = 320 * CALLERS;
-/// A call counts for the latencies around a restart if it was due within this time after the order to stop
-/// the node.
+/// A call counts for the latencies around a restart if it was due within this time after the node was asked
+/// to stop.
 const AROUND_RESTART: Duration = Duration::from_secs(10);
 /// How long messages and reminders may still run after the last call. A message that cannot run yet is
 /// retried at least once a minute.
@@ -98,8 +98,7 @@ async fn run(figures: &mut Figures, cluster: &mut Cluster, messages: usize) -> R
     check(&ended, &books.wrong)
 }
 
-/// Measures how many calls per second the nodes can serve permanently, including the messages that the calls
-/// cause.
+/// Measures how many calls per second the nodes can sustain, including the messages that the calls cause.
 async fn capacity(cluster: &Cluster, client: &Node) -> Result<f64> {
     let mut per_second = 0.0;
     // The first pass activates the actors. Only the second one is a measurement.

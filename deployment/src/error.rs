@@ -28,7 +28,7 @@ pub enum DeploymentError {
         /// The requested share of the actors, in percent.
         percent: u8,
     },
-    /// The build runs a larger share already. A lower one would return actors to a build that may not know their state.
+    /// A build already runs a larger share. A lower share would return actors to a build that may not know their state.
     #[error(
         "build {build_id} runs {percent} % of the actors, and a share cannot shrink, because no actor may return to \
          older code alone: `gritmesh deploy rollback {name}` returns all of them"
@@ -73,7 +73,7 @@ pub enum DeploymentError {
     TypeTaken {
         /// The actor type that already has another owner.
         actor_type: String,
-        /// The id of the build that has it, or `the nodes themselves`.
+        /// The id of the build that owns the type, or `the nodes themselves`.
         owner: String,
     },
     /// The build cannot get actors in its present state.

@@ -13,9 +13,9 @@
 //!                                                       └─ rollback ─┘
 //! ```
 //!
-//! An activation takes effect only when most nodes have loaded the build, so that calls need not wait until
-//! it is loaded. A ramp chooses actors by the hash of their id. So an actor never alternates between two
-//! builds.
+//! A newly activated build gets actors only when a majority of the nodes has loaded it, so that calls need not
+//! wait for the loading. A ramp chooses actors by the hash of their id. So an actor never alternates between
+//! two builds.
 //!
 //! **Deliberately absent.** Loading, storing and sending: `gritmesh-core` does this, and replicates the table.
 

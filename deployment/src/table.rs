@@ -23,9 +23,9 @@ pub struct BuildTable {
 /// A build with the decisions about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployedBuild {
-    /// The build as people see it.
+    /// The description of the build that operators see.
     pub build: Build,
-    /// A hash of the schema of its types. A node that finds another schema in the bundle must not run it.
+    /// A hash of the schema of the build's types. A node must not run a bundle that has a different schema.
     pub schema: String,
     /// Whether the build may replace types that the nodes host themselves.
     pub take_over: bool,
@@ -35,8 +35,8 @@ pub struct DeployedBuild {
     requested: u64,
     /// The last decision that made the build the current one; 0 if there is none.
     promoted: u64,
-    /// The decisions that replaced the build as the current one, the oldest first. Rollbacks undo them, beginning with
-    /// the last one of all builds of the bundle.
+    /// The decisions that replaced this build as the current one, oldest first. A rollback undoes the newest such
+    /// decision among all builds of the bundle.
     #[serde(default)]
     replaced: Vec<u64>,
     /// Whether the last request for the build was a rollback.
@@ -108,8 +108,8 @@ impl BuildTable {
         ramping.filter(|build| build.is_in_ramp(id)).or(current)
     }
 
-    /// The build to which a rollback returns, and the build whose actors it takes over. There is no such earlier build
-    /// if the first build of a bundle is ramping up. `None` if no actors change their build.
+    /// The two builds of a rollback: the build that gets the actors back, and the build that loses them. The first is
+    /// `None` if the bundle's first build is still ramping up. The result is `None` if no actor changes its build.
     ///
     /// # Errors
     /// If there is nothing to undo.
@@ -224,7 +224,7 @@ impl BuildTable {
         } else {
             match percent {
                 0 => self.set(at, BuildState::Inactive, String::new()),
-                // Without other code, nothing would run the other actors.
+                // A ramp needs other code that runs the remaining actors. Without such code, the build gets all.
                 1..=99 if replaces_code => {
                     self.end_ramp(at);
                     self.assign(at, BuildState::Ramping, String::new());
@@ -234,7 +234,7 @@ impl BuildTable {
         }
     }
 
-    /// Whether a build of the same bundle runs that was requested later.
+    /// Whether a running build of the same bundle was requested later than `build`.
     fn is_overtaken(&self, build: &DeployedBuild) -> bool {
         self.builds.iter().any(|other| {
             other.build.state.is_running()
@@ -243,8 +243,8 @@ impl BuildTable {
         })
     }
 
-    /// Refuses a share that would replace a larger one of another build. The actors between the two shares would return
-    /// to the current build, which may not know their state.
+    /// Refuses a ramp that is smaller than the ramp of another build that it would replace. Actors that are only in
+    /// the larger ramp would return to the current build, which may not know their state.
     fn check_share(&self, build: &Build, percent: u8) -> Result<(), DeploymentError> {
         let is_larger = |other: &&Build| {
             let shares_actors =
@@ -263,7 +263,7 @@ impl BuildTable {
         self.end_ramp(at);
         let name = self.builds[at].build.name.clone();
         self.assign(at, BuildState::Current, String::new());
-        // `requested` stays: otherwise, this build would overtake a later request whose build loads more slowly.
+        // Do not update `requested`. Otherwise this build would overtake a later request whose build is still loading.
         let build = &mut self.builds[at];
         (build.build.ramp_percent, build.promoted) = (100, self.decision);
         let is_return = std::mem::take(&mut build.returning);
@@ -274,14 +274,14 @@ impl BuildTable {
                 build.build.state = BuildState::Draining;
                 build.replaced.push(self.decision);
             }
-            // A rollback leaves only older decisions, so the next one goes further back.
+            // A rollback keeps only the decisions before the undone one, so the next rollback goes further back.
             build.replaced.retain(|decision| undone.is_none_or(|undone| *decision < undone));
         }
         self.limit_returns(&name);
     }
 
-    /// Gives a request that a build runs actors the next decision number. The request takes precedence over
-    /// earlier ones whose builds are still loading.
+    /// Records a new request to run a build, under the next decision number. The request takes precedence over
+    /// earlier requests whose builds are still loading.
     fn renew(&mut self, at: usize) {
         self.decision += 1;
         let build = &mut self.builds[at];

@@ -92,7 +92,7 @@ struct MixedCluster {
 }
 
 impl MixedCluster {
-    /// Fills a cart with a seat of its own.
+    /// Puts a seat into a cart. Each cart gets a different seat.
     fn choose(&mut self, cart: u32) {
         self.call(
             cart,

@@ -31,7 +31,7 @@ pub enum Event<'a> {
         /// The address, as in the request.
         address: &'a str,
     },
-    /// The host name of a requested dial has these addresses.
+    /// The host name of a requested dial was resolved.
     Resolved {
         /// The name, as in the request, with the port.
         name: &'a str,
@@ -56,7 +56,7 @@ pub enum Event<'a> {
         address: Option<&'a str>,
         /// Whether this node refused the connection. If false, the peer refused it.
         by_us: bool,
-        /// Why the node that refused did so.
+        /// The reason for the refusal.
         refusal: &'a Refusal,
     },
     /// The oldest unconfirmed [`Effect::PersistCluster`] is on disk.
@@ -127,7 +127,7 @@ pub enum Effect {
     /// The view has a new version, because a member or its state has changed.
     ViewChanged,
     /// The set of members that this node reaches only through other members has changed.
-    /// [`Membership::detours`](crate::Membership::detours) returns the new one.
+    /// [`Membership::detours`](crate::Membership::detours) returns the new set.
     DetoursChanged,
     /// Notify the subscribers of cluster events.
     Notify(ClusterEvent),
@@ -187,8 +187,8 @@ pub struct Counters {
     pub unexpected: u64,
     /// Errors that foca returned for other reasons than invalid bytes.
     pub swim_errors: u64,
-    /// Members, peers or broadcasts that were ignored because a table was full, and own broadcasts that were
-    /// too large or outdated.
+    /// Members, peers or broadcasts that were ignored because a table was full. Also counts broadcasts of this
+    /// node that were too large or outdated.
     pub overflowed: u64,
     /// Requests that were ignored because the same peer sent another one shortly before.
     pub throttled: u64,

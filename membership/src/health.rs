@@ -2,8 +2,9 @@
 //!
 //! Foca counts every unanswered probe against the other member. But often the problem is this node: its
 //! process was suspended, the machine swaps, or the network cable is unplugged. There are two signs. If this
-//! node handles a deadline much too late, its process was suspended, and it shifts all its deadlines. If its
-//! probes of most members fail, its own network has a problem, and it gives all members more time to answer.
+//! node handles a deadline much too late, its process was suspended. The node then postpones all its deadlines.
+//! If its probes of most members fail, its own network has a problem. The node then gives all members more time
+//! to answer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,8 +28,8 @@ impl Health {
         self.failed.insert(node, now);
     }
 
-    /// The factor for suspicion times. It is greater than 1 only if at least two members, and most of those
-    /// probed recently, did not answer.
+    /// The factor for suspicion times. It is greater than 1 only if the probes of at least two members failed,
+    /// and these are most of the recently probed members.
     pub(crate) fn stretch(&self, now: Instant, others: usize, probe_period: Duration) -> u32 {
         let failed = self.failed.values().filter(|at| now - **at <= WINDOW).count();
         let probes = WINDOW.as_nanos() / probe_period.as_nanos().max(1);
@@ -37,8 +38,8 @@ impl Health {
     }
 }
 
-/// The factor by which some times grow with the number of members, because gossip takes longer to reach all
-/// of them: 1 up to ten members, 3 with a thousand.
+/// The factor by which some timeouts grow with the cluster, because gossip takes longer to reach all members.
+/// It is 1 for up to ten members, and 3 for a thousand.
 pub(crate) fn growth(members: usize) -> f64 {
     (members.max(1) as f64).log10().max(1.0)
 }

@@ -15,7 +15,7 @@
 //!                                      └──┴──────┴──┘   view(), next_deadline()
 //! ```
 //!
-//! The crate adds to foca, each in its own module below `membership`: founding and joining a cluster
+//! Each of these additions to foca has its own module below `membership`: founding and joining a cluster
 //! (`cluster`), seeds (`seeds`, `cluster::names`), news that does not wait for the next gossip period
 //! (`news`), faster detection of killed processes by their lost connections (`lost_connections`),
 //! suspicions that count from the last sign of life (`suspicion`), exchange of whole member lists (`sync`),

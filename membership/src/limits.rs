@@ -27,7 +27,7 @@ limits! {
         serve_pause: Duration = Duration::from_millis(200), small ["1s"];
         /// Maximum number of down members that are contacted at the same time.
         called_at_once: usize = 2, small ["1"];
-        /// Maximum number of down members that are contacted at the same time once one of them has returned.
+        /// Maximum number of down members that are contacted at the same time after a down member has returned.
         called_in_a_row: usize = 16, small ["1"];
         /// How long a member that is down or has left is remembered.
         remembered: Duration = Duration::from_secs(24 * 60 * 60), small ["5s"];
@@ -41,9 +41,9 @@ limits! {
         /// If two processes with the same identity meet, the process that started less than this time ago
         /// stops.
         young: Duration = Duration::from_secs(30), small ["2s"];
-        /// How long a broadcast suppresses earlier versions. That is longer than an earlier version can be in
-        /// flight. It is not forever: a false broadcast with the highest version would suppress all later
-        /// ones.
+        /// How long a broadcast suppresses earlier versions. The time is longer than an earlier version can be in
+        /// flight. It is limited, because otherwise a false broadcast with the highest version would suppress all
+        /// later broadcasts forever.
         version_memory: Duration = Duration::from_secs(30), small ["1s"];
         /// Maximum number of lists of actor types that are requested at the same time.
         types_asked: usize = 16, small ["1"];

@@ -81,8 +81,8 @@ impl Spread {
         for (worst, after) in self.known_after.iter_mut().zip(other.known_after) {
             *worst = after.max(*worst);
         }
-        // Rounds may have different numbers of members. Then the last time comes from one round only, and may
-        // be less than the time before it. So the times are sorted again.
+        // Rounds may have different numbers of members. Then the last entries come from the larger round only, and
+        // may be smaller than the entries before them. So the list is sorted again.
         self.known_after.sort_unstable();
     }
 }

@@ -60,8 +60,8 @@ pub struct Options {
     pub reset_window: Duration,
     /// The pause between the two dials after a connection reset.
     pub redial_after: Duration,
-    /// If this node handles a deadline with a longer delay than this, its process was suspended, and it
-    /// shifts all its deadlines.
+    /// If this node handles a deadline later than this delay allows, it assumes that its process was suspended,
+    /// and postpones all its deadlines.
     pub stall_after: Duration,
     /// The time that this node has after a stall to read the queued messages, before its deadlines continue.
     pub stall_grace: Duration,

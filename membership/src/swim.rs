@@ -113,16 +113,16 @@ impl Swim {
         self.after(result);
     }
 
-    /// Replaces a member's identity that this node knows only from reports of others. The new one comes from
-    /// the member itself.
+    /// Replaces an identity that this node knows only from reports of others with `met`, the identity that the
+    /// member itself has sent.
     pub(crate) fn replace(&mut self, reported: &Member, met: Identity) {
         self.apply([Member::new(reported.id().clone(), reported.incarnation(), State::Down)], false);
         self.forget(reported.id().clone());
         self.apply([Member::alive(met)], true);
     }
 
-    /// Applies members that this node did not learn from foca's packets. If `news` is true, foca sends them
-    /// on.
+    /// Applies members that this node did not learn from foca's packets. If `news` is true, foca spreads them by
+    /// gossip.
     pub(crate) fn apply(&mut self, members: impl IntoIterator<Item = Member>, news: bool) {
         let touched = &mut self.requests.touched;
         let members: Vec<Member> =

@@ -133,7 +133,7 @@ impl Life {
         self.agree();
         // Wait until all nodes are connected again.
         self.world.advance(Duration::from_secs(3));
-        // A node that has returned must not be forgotten later because it was down.
+        // A node that has returned must not be forgotten when the time for remembering dead members ends.
         if self.world.options.limits.remembered == REMEMBERED {
             self.world.advance(2 * REMEMBERED);
             assert!(

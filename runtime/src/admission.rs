@@ -46,7 +46,7 @@ impl Hello {
     }
 }
 
-/// Why a node was refused.
+/// The reason why a node refuses a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The peer's proof shows that it does not know an accepted secret.

@@ -4,7 +4,7 @@
 //! the disk through one writer and one sync. The simulator must be able to replace the whole disk.
 //!
 //! **Design.** A [`Batch`] of [`Change`]s is atomic. Batches become durable in the order of their writes. So
-//! a prefix of all batches survives a crash. It includes every completed batch with `sync`. The changes of a
+//! a prefix of all batches survives a crash, including every completed batch with `sync`. The changes of a
 //! batch are visible to readers once its completion callback has been called. Before that, they may or may
 //! not be visible, so a caller that needs them must keep them in memory.
 //!
@@ -86,8 +86,8 @@ impl Table {
             Self::IdempotencyRecord => "answer",
             Self::DeadLetter => "letter",
             Self::Paused => "paused",
-            // RocksDB creates a table with this name in every database. So it already exists in the databases
-            // of earlier releases. These releases ignore the table, so a node can return to them.
+            // RocksDB creates a column family with this name in every database, so the databases of earlier
+            // releases already have it. These releases ignore it, so a node can be downgraded to them.
             Self::Piece => "default",
         }
     }
@@ -100,21 +100,21 @@ pub enum Change {
     Put {
         /// The table that gets the row.
         table: Table,
-        /// The key of the row, which replaces a row with the same key.
+        /// The key of the row. An existing row with this key is replaced.
         key: Vec<u8>,
         /// The value. Shared, because the caller often still uses it.
         value: Arc<[u8]>,
     },
     /// Deletes a key, if it exists.
     Delete {
-        /// The table that loses the row.
+        /// The table from which the row is deleted.
         table: Table,
         /// The key of the row to delete.
         key: Vec<u8>,
     },
     /// Deletes all keys in the range `from..to`, which includes `from` and excludes `to`.
     DeleteRange {
-        /// The table that loses the rows.
+        /// The table from which the rows are deleted.
         table: Table,
         /// The first key of the range.
         from: Vec<u8>,
@@ -188,7 +188,7 @@ pub type Snapshot = Arc<dyn Reads>;
 pub struct DiskSpace {
     /// The free bytes of the file system, including the reserve.
     pub free_bytes: u64,
-    /// The space that is reserved for work in progress. If less is free, no new work starts.
+    /// The space that is reserved for work in progress. If less space is free, no new work starts.
     pub reserve_bytes: u64,
 }
 
@@ -256,7 +256,7 @@ pub enum DiskError {
     /// An I/O error of the operating system or the database.
     #[error("{operation} `{path}` failed: {source}")]
     Io {
-        /// What was attempted, in words that begin the error message.
+        /// The operation that failed. This text begins the error message.
         operation: &'static str,
         /// The file or directory that the operation concerned.
         path: String,

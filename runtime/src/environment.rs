@@ -28,14 +28,14 @@ pub trait Spawn: Send + Sync {
     /// Runs a future to its end, concurrently with all others.
     fn spawn(&self, task: BoxFuture<()>);
 
-    /// Runs work that computes for long or blocks its thread, such as a compilation, and delays no task meanwhile.
-    /// Without threads, the work runs at once.
+    /// Runs long or blocking work, such as a compilation, without delaying any task. An implementation without
+    /// threads runs the work at once.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
 
-    /// Runs a function of the application that should take microseconds, but may never return. If it does not, no task
-    /// is delayed. Without threads, the function runs at once.
+    /// Runs a function of the application that should take microseconds, but may hang. A function that hangs delays
+    /// no task. An implementation without threads runs the function at once.
     fn spawn_isolated(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }

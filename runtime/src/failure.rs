@@ -113,7 +113,7 @@ pub enum FailureCode {
     MemoryExceeded,
     /// The handler of a sandboxed actor did something invalid, such as a division by zero, and was stopped.
     Trapped,
-    /// The handler of a sandboxed actor gave up, for example because it panicked.
+    /// The handler of a sandboxed actor aborted itself, for example because it panicked.
     Aborted,
 }
 
@@ -149,7 +149,7 @@ impl FailureCode {
         Self::Aborted,
     ];
 
-    /// The code in problem documents, logs and metrics. It never changes.
+    /// The name of the code in HTTP problem documents, logs and metrics. It never changes.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotDelivered => "not_delivered",

@@ -69,7 +69,7 @@ impl FromStr for ClusterId {
     }
 }
 
-/// A text without the expected number of hexadecimal digits.
+/// The error for an id whose text does not have the expected number of hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected {digits} hexadecimal digits")]
 pub struct ParseIdError {
@@ -131,7 +131,7 @@ pub struct NodeInfo {
     pub incarnation: Incarnation,
     /// The address at which other nodes can reach this one.
     pub peer_address: SocketAddr,
-    /// The address for HTTP, if it is on.
+    /// The address of the node's HTTP server, if HTTP is enabled.
     pub http_address: Option<SocketAddr>,
     /// The configured name of the node.
     pub name: String,

@@ -46,8 +46,8 @@ impl TrafficClass {
 /// Envelopes of one class to one peer arrive in the order of sending, or not at all. When a connection is
 /// lost, some of the last envelopes may be lost, too. No method blocks or waits.
 ///
-/// Sending to a known peer opens a connection if there is none. Until it is open, envelopes wait in a bounded
-/// queue.
+/// Sending to a known peer opens a connection if there is none. Until the connection is open, envelopes wait in
+/// a bounded queue.
 pub trait Network: Send + Sync {
     /// Appends one envelope to the peer's queue for its class. The body is copied.
     ///
@@ -211,8 +211,8 @@ pub enum DialError {
         /// An address at which this node listens.
         address: SocketAddr,
     },
-    /// This process answered at an address that is not its own: a load balancer, a proxy or a router is in
-    /// between. The next attempt may reach another node.
+    /// The dial reached this very process through an address that is not its own: a load balancer, a proxy or a
+    /// router is in between. The next attempt may reach another node.
     #[error(
         "this node itself answers at {address}, through a balancer, a proxy or a router: use the nodes' own addresses as seeds"
     )]

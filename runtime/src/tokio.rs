@@ -54,7 +54,7 @@ impl Spawn for TokioSpawn {
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        // The work itself reports its end.
+        // No caller needs the join handle, because the work itself reports when it has finished.
         drop(self.handle.spawn_blocking(work));
     }
 

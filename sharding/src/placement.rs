@@ -31,15 +31,15 @@
 //! or have left are removed.
 //!
 //! **When a node stops on purpose**, it usually restarts. So it hands over only its leaderships, and stays a voter
-//! for the same time as a dead node. If a shard has no majority without its stopping voters, they are removed at
+//! for as long as a dead node does. If a shard has no majority without its stopping voters, they are removed at
 //! once, as in a drain.
 //!
 //! **During a rolling update**, a shard may need a node that the ring does not propose, because only that node's
 //! build can run some of the shard's work. The node becomes an additional voter for a while. It replaces no other
 //! voter, so the shard returns to the proposal without another copy of its data.
 //!
-//! Each part owns its state: `members` knows the nodes and their downtimes, `reports` the shard table and
-//! who leads, `targets` the desired placement, `moves` the requested moves, and `anti_entropy` the
+//! Each submodule owns its state: `members` has the nodes and their downtimes, `reports` the shard table and
+//! the local leaders, `targets` the desired placement, `moves` the requested moves, and `anti_entropy` the
 //! comparisons with peers. [`Placement`] passes facts between them.
 //!
 //! **Deliberately absent.** Decisions about a shard: its quorum makes them. The single steps of a move: the
@@ -70,7 +70,7 @@ pub use options::{Options, REPLICATION_DEFAULT};
 use reports::Reports;
 use targets::Targets;
 
-/// Tracks on which nodes every shard is, and on which nodes it should be.
+/// Tracks which nodes hold each shard, and which nodes should hold it.
 #[derive(Debug)]
 pub struct Placement {
     me: NodeId,
@@ -213,7 +213,7 @@ impl Placement {
         self.anti_entropy.compare_with_new(appeared, self.reports.hash(), out);
     }
 
-    /// Returns whether the sender's table has outdated entries.
+    /// Merges a received shard table. Returns whether that table has outdated entries.
     fn handle_table(&mut self, now: Instant, table: ShardTable, out: &mut Vec<Effect>) -> bool {
         if self.table().is_none() {
             self.targets.forget_proposal();
@@ -235,8 +235,8 @@ impl Placement {
         self.moves.review_now();
     }
 
-    /// After an event, reviews the placement, ends a complete drain, and compares tables with peers, if any
-    /// of this is due.
+    /// Does the work that is due after an event: reviews the placement, ends a complete drain, and compares
+    /// tables with peers.
     fn act(&mut self, now: Instant, out: &mut Vec<Effect>) {
         self.reports.contradict(now, out);
         let changes = self.reports.take_changes();
@@ -265,7 +265,8 @@ impl Placement {
     /// Whether a shard would lose its leader or a replica that it needs if this node stopped now.
     fn is_needed(&self) -> bool {
         let awaits_me = |shard: &Shard| {
-            // Calls that wait here for a shard need its next leader.
+            // Calls that wait on this node need the shard's next leader. So the node stays while the table
+            // still names it as the leader.
             let has_moved = shard.leader != Some(self.me);
             has_moved
                 && shard.replicas.contains(&self.me)

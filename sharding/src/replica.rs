@@ -214,7 +214,7 @@ impl Replica {
         Ok(position)
     }
 
-    /// Truncates the log up to this entry, except for entries that followers may need. The entries' effects
+    /// Truncates the log up to `index`, except for entries that followers may need. The entries' effects
     /// must be on disk or in a batch that is being written. Returns whether the log was truncated.
     pub fn compact(&mut self, index: u64) -> bool {
         if self.removal.is_removed() || self.installation.is_under_way() {
@@ -228,8 +228,8 @@ impl Replica {
         true
     }
 
-    /// Until when no other replica can lead. `None` if this replica does not lead, is transferring
-    /// leadership, hibernates, or has had no recent answers from a quorum.
+    /// The end of the lease: no other replica can lead before then. `None` if this replica does not lead, is
+    /// transferring leadership, hibernates, or has had no recent answers from a quorum.
     pub fn lease(&self) -> Option<Instant> {
         if !self.is_leader() || self.consensus.is_transferring() || self.hibernation.is_hibernating() {
             return None;
@@ -320,14 +320,14 @@ impl Replica {
         self.consensus.has_caught_up(replica)
     }
 
-    /// Reports a snapshot for followers. The caller takes it after [`Progress::snapshot_wanted`].
+    /// Reports that the caller has taken the snapshot that [`Progress::snapshot_wanted`] requested for followers.
     pub fn handle_snapshot_taken(&mut self, index: u64, term: u64, config: Config) {
         if !self.removal.is_removed() {
             self.offers.taken(SnapshotMeta { index, term, config }, &mut self.consensus);
         }
     }
 
-    /// Reports that a follower cannot get a snapshot now. Its next message causes another request.
+    /// Reports that a follower cannot get a snapshot now. The follower's next message causes another request.
     pub fn handle_snapshot_failed(&mut self, to: NodeId) {
         if !self.removal.is_removed() {
             self.offers.failed(to, &mut self.consensus);

@@ -7,8 +7,8 @@
 //! the member that owns the next point clockwise. The crate `hashring` stores the circle. The positions of a
 //! member's points are the words of a BLAKE3 stream that follows from the node's id. `hashring` hashes each
 //! point, but the input that `derive(Hash)` passes to a hasher may differ between compilers. So this module
-//! implements the hash itself, and it is the position, unchanged. If a member gets fewer points, it keeps the
-//! first ones of its stream, so only the other points move.
+//! has its own hasher, which returns the position unchanged. If a member gets fewer points, it keeps the
+//! first ones of its stream, so only the arcs of the dropped points get a new owner.
 //!
 //! **How many points.** The share of a member with `v` points deviates by about `1/sqrt(v)` from its fair share.
 //! Even the worst of 50 members must stay within 10 %, which is about five standard deviations and needs a `v` of
@@ -16,8 +16,8 @@
 //! of 1,000 members 120 ms and 60 MB. [`propose_replicas`](crate::propose_replicas) counts whole shards and does
 //! not need this precision, so it uses a ring with a fortieth of the points.
 //!
-//! **Deliberately absent.** Adding members to a ring and removing them. Rebuilding the ring is cheap and cannot
-//! drift.
+//! **Deliberately absent.** Adding members to a ring and removing them. Rebuilding the ring is cheap, and the
+//! result depends only on the current members.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -34,8 +34,8 @@ pub const VIRTUAL_NODES_PER_WEIGHT: u32 = 2560;
 const VIRTUAL_NODES_PER_WEIGHT_COARSE: u32 = 64;
 
 /// Up to this weight, one unit of weight is worth [`VIRTUAL_NODES_PER_WEIGHT`] points. If the heaviest member
-/// exceeds it, all counts are halved until it fits, so that weights of 100 and 200 do not need a hundred times as
-/// many points as 1 and 2.
+/// exceeds this weight, all point counts are halved until that member is within the limit. So weights of 100 and
+/// 200 do not need a hundred times as many points as 1 and 2.
 const WEIGHT_UNSCALED_MAX: u16 = 4;
 
 /// Maximum number of points on one ring. They take about 100 MB. Above this limit all counts are halved, and
@@ -54,7 +54,7 @@ pub struct RingMember {
     pub zone: String,
 }
 
-/// The order of the members for each token. It never changes: other members need a new ring.
+/// The order of the members for each token. A ring is immutable: when the members change, build a new ring.
 #[derive(Clone, Debug)]
 pub struct Ring {
     members: Vec<RingMember>,

@@ -244,8 +244,8 @@ impl Routing {
         };
         match host {
             None => Route::Unhosted { actor_type: actor_type.to_owned() },
-            // The next leader may host the type. Then it would activate the actor too, and an activation on
-            // another node would have to stop immediately.
+            // The call does not go to another host, because the next leader may host the type. That leader would
+            // activate the actor too, and the activation on the other host would have to stop immediately.
             Some(_) if !led => Route::NoLeader { shard },
             Some(node) => Route::Node { node, shard, version },
         }

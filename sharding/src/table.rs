@@ -11,8 +11,8 @@
 //! false reports.
 //!
 //! **False reports.** A peer may claim any term. So one report can raise an entry's term and epoch only by a
-//! bounded amount. Then the shard's real leader can always use a greater term, and the placement machine does
-//! so. As a result, after a false report the term in the table is greater than the term in the shard's log.
+//! bounded amount. The placement machine of the shard's real leader can then always correct the entry with a
+//! greater term. As a result, after a false report the term in the table is greater than in the shard's log.
 //!
 //! **Deliberately absent.** Authority: the table says which node to ask, but the shard's quorum decides which
 //! node leads. Any assumption that ranges have equal size, that their count is fixed, or that shard ids are

@@ -21,7 +21,7 @@ use crate::world::NodeIndex;
 /// Width of a column in characters, for few nodes and for many.
 const WIDTHS: (usize, usize) = (8, 5);
 
-/// Maximum number of nodes for wide columns, so that the columns and the text next to them fit on a common screen.
+/// Columns are wide up to this number of nodes. The columns and the text next to them then fit on a common screen.
 const FEW: usize = 8;
 
 /// Maximum length of the text next to a row. Findings may be longer; they are printed in full elsewhere.

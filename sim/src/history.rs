@@ -101,7 +101,7 @@ pub struct History {
     pub build_marks: BTreeMap<BuildMark, u64>,
     /// Whether clients store large objects in this run.
     pub has_large_objects: bool,
-    /// How long a large object stays that nothing keeps.
+    /// The retention of a large object that no pin, ref or actor keeps.
     pub objects_kept: Duration,
     /// The large objects, by number.
     pub large_objects: Vec<LargeObject>,
@@ -165,17 +165,17 @@ pub enum Violation {
     Forgotten,
     /// A node accepted a jump of its wall clock too early.
     Clock,
-    /// Something of a deleted actor remains.
+    /// Data of a deleted actor remains, such as a reminder.
     Deletion,
     /// An actor answers although its type is paused.
     Paused,
-    /// A node has stopped as planned, and a shard has lost its majority, or a replica that it could have kept.
+    /// After the planned stop of a node, a shard has lost its majority, or has needlessly removed the node's replica.
     Restart,
     /// A large object can be lost or was read wrongly, or a catalog has miscounted its objects.
     Object,
     /// A call was refused although the build of some node can run it.
     Build,
-    /// The handler of an errand ran although it must not, or with a wrong caller.
+    /// The handler of an errand ran when it was not allowed to, or with a wrong caller.
     Errand,
 }
 

@@ -4,7 +4,7 @@ use gritmesh_core::{BuildLoader, LoadedBuild};
 use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_wasm_host::{GuestHost, GuestSettings};
 
-/// The number of modules that a cluster can load again and again without compiling them again.
+/// The number of compiled modules that a cluster caches, so that loading them again needs no compilation.
 const MODULES_KEPT: usize = 16;
 
 /// Loads bundles that consist of one module. The nodes share the compiled code, and each load has its own instances.

@@ -33,7 +33,7 @@ pub struct SchedulingFaults {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkFaults {
-    /// Least one-way latency of a link, in microseconds. Each link has its own latency between this and the next field.
+    /// Least one-way latency of a link, in microseconds. Each link has its own latency, up to `latency_micros_max`.
     pub latency_micros_min: u32,
     /// Greatest one-way latency of a link, in microseconds.
     pub latency_micros_max: u32,
@@ -75,7 +75,7 @@ impl Default for NetworkFaults {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskFaults {
-    /// Least latency of a synced batch, in microseconds. An unsynced batch takes an eighth.
+    /// Least latency of a synced batch, in microseconds. An unsynced batch takes an eighth of the time.
     pub latency_micros_min: u32,
     /// Greatest latency of an ordinary synced batch, in microseconds.
     pub latency_micros_max: u32,
@@ -114,7 +114,7 @@ impl Default for DiskFaults {
 pub struct TraceOptions {
     /// Number of lines kept in memory. The trace keeps the last ones.
     pub lines_kept: usize,
-    /// Lines after this instant are not kept, so that they do not displace the lines before it.
+    /// The trace keeps no lines after this instant, so that later lines do not displace earlier ones.
     pub keep_until: Instant,
     /// Destination of all lines as text. Writing them costs more than the simulation itself.
     pub sink: Option<Box<dyn Write + Send>>,

@@ -8,7 +8,7 @@ const MARGIN: (f64, f64) = (60.0, 50.0);
 /// Space below the plot areas, for the labels of the axis.
 const FOOT: f64 = 50.0;
 const COLOURS: [&str; 4] = ["#1b6ca8", "#c8553d", "#3b8132", "#6b6b6b"];
-/// With at most this number of points, each has a mark. More marks would hide the lines.
+/// A line with at most this many points gets a marker at each point. More markers would hide the lines.
 const MARKED_MAX: usize = 20;
 
 /// The horizontal axis, which is the same in all panels.
@@ -16,9 +16,9 @@ const MARKED_MAX: usize = 20;
 pub struct Axis {
     /// The quantity that the axis shows, with its unit.
     pub title: &'static str,
-    /// The places of the points, in ascending order and in any unit.
+    /// The positions of the points on the axis, in ascending order and in any unit.
     pub points: Vec<f64>,
-    /// The labels with their places.
+    /// The labels with their positions on the axis.
     pub labels: Vec<(f64, String)>,
 }
 

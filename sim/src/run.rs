@@ -68,13 +68,13 @@ use crate::history::{DeployedCarts, Errands, History, Inventories, Sessions};
 use crate::options::TraceOptions;
 use crate::workload;
 
-/// The code of the finding that the sink of the trace has failed.
+/// The finding code for a failure to write the trace to its sink.
 pub(crate) const UNWRITTEN_TRACE: &str = "trace";
 
 /// Number of shards of a run: enough that every node leads some, and few enough that a run is fast.
 pub(crate) const SHARDS: u32 = 8;
 
-/// How often the nodes look for deployed builds that nothing needs. In production, a run would end before that.
+/// How often the nodes look for deployed builds that nothing needs. The production interval is longer than a run.
 const PRUNE_EVERY: Duration = Duration::from_secs(4);
 
 /// The options of a run.
@@ -321,7 +321,8 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
     if clocks_jump || plan.classes.deployments {
         limits.objects.kept = NodeLimits::default().objects.kept;
     }
-    // A timeout below the time of a round trip, or of a chunk, fails every time.
+    // Wide-area links need the production values. With small limits, a node would always give up before a round
+    // trip or the transfer of a chunk completes.
     if plan.classes.wide_area {
         let production = NodeLimits::default();
         (limits.builds.answer, limits.pulls.asks) = (production.builds.answer, production.pulls.asks);

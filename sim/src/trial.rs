@@ -74,7 +74,8 @@ impl Trial {
         };
         print(&results.warnings(self.name));
         if let Some((options, failure)) = results.into_first_failure() {
-            // There is no page if a handler has blocked its thread. It would block every smaller run, too.
+            // A failure has no page if a handler has blocked its thread. Such a run is not shrunk, because the handler
+            // would block every smaller run, too.
             match smaller::time_limit().filter(|_| failure.page.is_some()) {
                 None => panic!("{}", self.report(&options, &failure)),
                 Some(limit) => panic!("{}", smaller::report(self, &options, &failure, limit)),
@@ -88,7 +89,8 @@ impl Trial {
         let of_plan = parse_seed(&seed).child("plan");
         let classes = self.faults.unwrap_or_else(|| {
             let drawn = Classes::from_seed(&of_plan);
-            // After a jump of more than a week, nodes give up the messages from outside that wait for the next build.
+            // Tests with an update get no great clock jumps. After a jump of more than a week, nodes give up the
+            // messages from outside that wait for the next build.
             Classes { great_clock_jumps: drawn.great_clock_jumps && self.update.is_none(), ..drawn }
         });
         RunOptions {
@@ -162,7 +164,7 @@ impl Trial {
     }
 }
 
-/// The options of the run in a file, without faults that test the nodes.
+/// Reads the options of a run from a file, and removes the faults that test the nodes and not the application.
 fn options_in(trial: &Trial, path: &Path) -> RunOptions {
     match files::read_options(path) {
         Ok(options) => {
@@ -174,7 +176,7 @@ fn options_in(trial: &Trial, path: &Path) -> RunOptions {
     }
 }
 
-/// The classes without those that test the nodes and not the application. The simulator's own runs cover these.
+/// Removes the classes of faults that test the nodes and not the application. The simulator's own runs cover them.
 fn of_actors(trial: &Trial, classes: Classes) -> Classes {
     Classes {
         flipped_bits: false,

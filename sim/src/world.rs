@@ -242,7 +242,7 @@ fn default_address(node: NodeIndex) -> SocketAddr {
     SocketAddr::new(Ipv4Addr::new(10, high, low, host as u8).into(), PEER_PORT)
 }
 
-/// The introduction that a process sends to its peers until the node sets its own.
+/// The handshake message that a process sends to its peers until the node sets its own message.
 pub(crate) fn default_hello(node_id: NodeId, address: SocketAddr) -> Hello {
     Hello::new(NodeInfo { incarnation: Incarnation(0), ..NodeInfo::new(node_id, address) })
 }

@@ -16,7 +16,7 @@ struct Regression {
     engines: usize,
     shards: u32,
     limits: Vec<String>,
-    /// The classes and marks of the run that are newer than the first files.
+    /// The run's classes of faults and marks that were added to the simulator after the first regression files.
     #[serde(default)]
     newer: Vec<String>,
     found: String,
@@ -57,7 +57,7 @@ impl Regression {
     }
 }
 
-/// The name of the mark at which a fault aims, if the mark is newer than the first files.
+/// The name of the mark at which a fault aims, if the mark was added after the first regression files.
 fn newer_mark(aim: &Aim) -> Option<String> {
     aim.mark().filter(|_| aim.is_later()).map(|mark| format!("{mark:?}"))
 }

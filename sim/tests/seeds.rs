@@ -210,7 +210,8 @@ fn a_lost_reminder_is_caught() {
 
 #[test]
 fn a_reminder_of_an_undone_step_is_caught() {
-    // Under the usual load, few steps are made between the commit of a step and the moment at which it is on the disk.
+    // The bug needs a step between the commit of an earlier step and its write to the disk. Under the usual load,
+    // such steps are rare.
     caught_in(Sabotage::SkipCompareAndSet, "undone_is_undone", |options| RunOptions {
         load_percent: 300,
         ..options
@@ -227,7 +228,7 @@ fn a_call_that_is_refused_during_an_update_is_caught() {
     caught_in(Sabotage::RefuseStates, "updates_refuse_nothing", |options| {
         let options =
             with_classes(RunOptions { nodes: 3, ..options }, Classes { leaves: true, ..Classes::NONE });
-        // The nodes leave only after the planned faults, when no call may be refused.
+        // Without the planned faults, nodes leave only in the later phase, in which no call may be refused.
         let plan = options.plan.clone().map(|plan| Plan { schedule: Vec::new(), ..plan });
         RunOptions { plan, ..options }
     });

@@ -22,7 +22,7 @@ pub(crate) const INDEX_LEVELS_MAX: u8 = 3;
 /// A blob object: headers, and either the bytes or an index of the pieces that contain them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blob {
-    /// Texts by name. The headers of a large blob are in its topmost index; its pieces have none.
+    /// The headers, as names with text values. A blob with pieces has them in its topmost index; the pieces have none.
     pub headers: Headers,
     /// The bytes, or their location.
     pub body: BlobBody,

@@ -11,7 +11,7 @@ use crate::object::{OBJECT_BYTES_MAX, Object};
 use crate::step::Step;
 
 impl Object {
-    /// An object from untrusted bytes. This checks everything that can be checked without other objects.
+    /// Creates an object from untrusted bytes. Checks everything that can be checked without other objects.
     ///
     /// # Errors
     /// If the bytes are not an object of this kind in its canonical encoding.

@@ -18,7 +18,7 @@ use crate::objects::{Objects, read_checked};
 /// Size limit of a blob: the capacity of `INDEX_LEVELS_MAX` levels of indices.
 pub const BLOB_BYTES_MAX: u64 = span(INDEX_LEVELS_MAX);
 
-/// Limit of bytes that one read returns. Longer blobs are read in ranges.
+/// Maximum number of bytes that one read returns. Longer blobs are read in ranges.
 pub const READ_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Builds a blob without headers. Returns its id and its objects.
@@ -238,7 +238,8 @@ fn view<'b>(id: &ObjectId, bytes: &'b [u8]) -> Result<BlobView<'b>, GritError> {
     Blob::view(bytes).map_err(|error| GritError::Object { id: *id, error })
 }
 
-/// The properties of a piece according to the index above it. Levels decrease by one, so cycles are impossible.
+/// The properties of a piece according to the index above it. Each piece is one level below its index, so
+/// cycles are impossible.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     /// `None` for the blob itself.

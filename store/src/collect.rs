@@ -1,8 +1,8 @@
 //! Finds the objects that a step adds to the objects of the previous step.
 //!
-//! A replica that has all objects of one step needs only these for the next step. The search follows steps,
-//! nodes of trees and mailboxes, blobs with their pieces, and sent messages. It leaves out received messages,
-//! which are stored with their senders, and the ids of builds, which name no objects.
+//! A replica that has all objects of one step needs only the added objects for the next step. The search
+//! follows steps, nodes of trees and mailboxes, blobs with their pieces, and sent messages. It leaves out
+//! received messages, which are stored with their senders, and the ids of builds, which name no objects.
 
 use std::collections::BTreeSet;
 

@@ -66,7 +66,7 @@ pub enum ObjectError {
     /// Objects are nested more deeply than is allowed.
     #[error("{what} is nested deeper than {limit}")]
     TooDeep {
-        /// What is nested too deeply.
+        /// The name of the structure that is nested too deeply.
         what: &'static str,
         /// The largest number of levels.
         limit: usize,

@@ -14,8 +14,8 @@
 //!
 //! [`Exchange`] runs the operations of one node as a machine. A node may also ask itself.
 //!
-//! **Deliberately absent.** The choice of the holders, the disk, and the encoding on the wire: the node provides
-//! them.
+//! **Deliberately absent.** The node chooses the holders, accesses the disk, and encodes requests and answers for
+//! the wire.
 
 mod context;
 mod event;
@@ -51,7 +51,7 @@ pub struct Exchange {
     running: BTreeMap<u64, Running>,
     /// The number of writes among the running operations.
     writes: usize,
-    /// Writes that begin when earlier ones have ended.
+    /// Writes that wait because the limit of concurrent writes is reached.
     waiting: VecDeque<(u64, Write)>,
 }
 

@@ -1,4 +1,4 @@
-//! Headers: named texts that belong to a blob or a message, and the checks of names.
+//! Headers, which are name-value pairs of a blob or a message, and the validation of names.
 
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
@@ -7,10 +7,10 @@ use gritmesh_runtime::NAME_BYTES_MAX;
 
 use crate::error::{ObjectError, at_most};
 
-/// Names and texts, sorted by name, each name once.
+/// Name-value pairs, sorted by name. Each name occurs once.
 pub type Headers = Vec<(String, String)>;
 
-/// Limit of the total length of all names and texts. Headers contain data for systems between sender and
+/// Limit of the total length of all names and values. Headers contain data for systems between sender and
 /// receiver, such as a content type or a trace id. Longer data belongs in the content.
 pub const HEADERS_BYTES_MAX: usize = 4 * 1024;
 
@@ -33,7 +33,7 @@ pub(crate) fn size_hint(headers: &Headers) -> usize {
     headers.iter().map(|(name, text)| name.len() + text.len() + size_of::<ArchivedHeaderRecord<'_>>()).sum()
 }
 
-/// The names and texts of encoded headers.
+/// The names and values of encoded headers.
 pub(crate) fn pairs<'a>(
     archived: &'a [ArchivedHeaderRecord<'static>],
 ) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The kind of an object. The id covers the kind, so the bytes of an object cannot be used as an object of
-/// another kind.
+/// The kind of an object. The kind is hashed into the id, so the bytes of an object cannot be used as an
+/// object of another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum ObjectKind {

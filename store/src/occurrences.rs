@@ -47,13 +47,14 @@ pub struct RemovedPart {
     pub id: ObjectId,
     /// The kind of the object: a blob, or a node of a tree or mailbox.
     pub kind: ObjectKind,
-    /// The positions of the node's entries that have not disappeared, or that belong to another part, in
-    /// order.
+    /// The sorted positions of the node's entries that are not subtracted with this part. They have not
+    /// disappeared, or they belong to another part.
     pub except: Vec<u16>,
 }
 
-/// Compares two states. `is_new` is whether an object may be missing in the state `before`. The result omits the nodes of
-/// the core itself, because each step has its own core. `None` if more than `added_max` objects were added.
+/// Compares two states. `is_new` returns whether the state `before` may lack an object. The result omits the
+/// nodes of the core itself, because each step has its own core. Returns `None` if more than `added_max`
+/// objects were added.
 ///
 /// # Errors
 /// If an object cannot be read.
@@ -144,8 +145,9 @@ impl Comparison<'_> {
         self.found.add(id, kind, 1);
     }
 
-    /// Compares each tree with the one from which it was made. An actor can move a collection to another field, or swap
-    /// two of them. Without this, all objects of both would count as removed and added again.
+    /// Pairs each new tree with the old tree from which it was derived. An actor can move a collection to
+    /// another field, or swap two collections. Without the pairing, all objects of a moved collection would
+    /// count as removed and added again.
     fn pair_moved_trees(&self, fields: &mut [Difference]) -> Result<(), GritError> {
         for at in 0..fields.len() {
             let Some(Value::Tree(new)) = fields[at].after else { continue };
@@ -166,7 +168,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Whether all nodes of a tree that are not new are in the old tree, at the same places.
+    /// Whether the tree `old` contains every node that the tree `new` reuses, at the same position.
     fn is_made_from(&self, new: ObjectId, old: Option<&Value>) -> Result<bool, GritError> {
         let old = old.and_then(|value| if let Value::Tree(root) = value { Some(*root) } else { None });
         if old == Some(new) {

@@ -81,8 +81,8 @@ impl Pack {
         Ok(Self { bytes: bytes.into() })
     }
 
-    /// Opens a pack. With `verify`, every object and their order are checked as for untrusted data. Without it,
-    /// this only checks that the bytes consist of objects of known kinds and begin with a step.
+    /// Opens a pack. With `verify`, treats the bytes as untrusted, and checks all objects and their order.
+    /// Otherwise, checks only that the bytes consist of objects of known kinds and begin with a step.
     ///
     /// # Errors
     /// If the bytes are not a pack.
@@ -143,8 +143,8 @@ impl Pack {
         })
     }
 
-    /// Finds an object by hashing the objects one after the other. So the hash of the result has been
-    /// checked.
+    /// Finds an object by hashing the objects one after the other. The caller need not check the hash of the
+    /// result again.
     pub fn find(&self, id: &ObjectId) -> Option<PackEntry<'_>> {
         self.iter().find(|entry| entry.id() == *id)
     }
@@ -225,7 +225,7 @@ pub enum PackError {
     /// An object is of an unknown kind.
     #[error("the pack contains an object of the unknown kind {found}")]
     Kind {
-        /// The unknown number that stands where the kind of the object is expected.
+        /// The unknown number that the pack gives as the kind of the object.
         found: u8,
     },
     /// A pack must contain exactly one step, at its start.
@@ -252,7 +252,7 @@ pub enum PackError {
     /// An object is invalid.
     #[error("object {id} of the pack: {error}")]
     Object {
-        /// The id that follows from the object's bytes.
+        /// The id computed from the object's bytes.
         id: ObjectId,
         /// What is wrong with the object.
         #[source]

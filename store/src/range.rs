@@ -10,7 +10,7 @@ pub struct BlobRange {
     id: ObjectId,
     /// The level and the length that the index above the object states. `None` for the blob itself.
     expected: Option<(u8, u64)>,
-    /// The first byte and the end of the range, relative to the start of the object.
+    /// The offset of the first byte of the range. Like `to`, it is relative to the start of the object.
     from: u64,
     to: u64,
 }

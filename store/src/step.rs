@@ -26,8 +26,8 @@ pub struct Step {
     pub outbox: Option<ObjectId>,
     /// The core: the tree with the actor's whole state.
     pub core: ObjectId,
-    /// The deployed build whose code ran. `None` if the code belonged to the node itself. It has the form of an object
-    /// id, but no object has this id.
+    /// The deployed build whose code ran. `None` if the code belonged to the node itself. A build's id has the
+    /// form of an object id, but names no object.
     pub build: Option<ObjectId>,
     /// The shard's epoch at which the step was made.
     pub epoch: u64,
@@ -210,8 +210,8 @@ impl<'a> StepView<'a> {
         })
     }
 
-    /// An optional id. Absent ids take no space: the present ones follow the core's id in the order of their
-    /// flags.
+    /// The optional id with the flag `bit`. Absent ids take no space. The present ids follow the core's id, in
+    /// the order of their flags.
     fn optional(&self, bit: u8) -> Option<ObjectId> {
         let before = (self.archived.present & (bit - 1)).count_ones() as usize;
         (self.archived.present & bit != 0).then(|| ObjectId::from_bytes(self.archived.ids[1 + before]))

@@ -9,7 +9,8 @@ use gritmesh_runtime::{Instant, Timers};
 pub struct Timeline<E> {
     /// The current time of the simulated world. It advances only when a test lets time pass.
     pub now: Instant,
-    /// Descriptions of broken rules. After the first one, [`SimulatedWorld::advance`] handles no more events.
+    /// Descriptions of broken rules. After the first violation, [`SimulatedWorld::advance`] handles no more
+    /// events.
     pub violations: Vec<String>,
     events: Timers<E>,
 }
@@ -64,7 +65,7 @@ impl<E> Timeline<E> {
 
 /// A few machines in virtual time, with a simulated network and simulated disks between them.
 pub trait SimulatedWorld {
-    /// What happens between the machines, such as the arrival of a message.
+    /// An event between the machines, such as the arrival of a message.
     type Event;
 
     /// The time between two checks of [`Self::run_until`].
@@ -137,7 +138,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// A machine that wants a tick every two seconds, and events that only leave their number.
+    /// A machine that needs a tick every two seconds. Handling an event only records the event's number.
     #[derive(Default)]
     struct Ticking {
         timeline: Timeline<u8>,

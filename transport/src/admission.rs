@@ -87,8 +87,7 @@ pub(crate) async fn handshake(
         Rejection::Refused { by_us: true, refusal } => Decision::Refused(refusal.clone()),
         _ => return rejection.into(),
     };
-    // If this side closed at once, the decision could get lost. So this side waits until the other side
-    // closes.
+    // If this side closed at once, the decision could get lost. So this side waits for the peer to close first.
     let farewell = async {
         if control.send(version, &ControlMessage::Decision(answer)).await.is_ok() {
             control.closed().await;
@@ -98,7 +97,7 @@ pub(crate) async fn handshake(
     rejection.into()
 }
 
-/// Why a connection is not admitted.
+/// The reason why a connection is not admitted.
 enum Rejection {
     Redundant { decided_by_us: bool },
     Refused { by_us: bool, refusal: Refusal },

@@ -1,4 +1,4 @@
-//! What the driver receives and returns: commands to open and close connections, and the new connections.
+//! The input and output of the driver: commands to open and close connections, and the new connections.
 
 use std::net::SocketAddr;
 

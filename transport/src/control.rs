@@ -36,8 +36,8 @@ pub(crate) enum ControlMessage {
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Greeting {
     pub(crate) hello: Hello,
-    /// A random number of this connection. The proof depends on it, so the proof is invalid for any other
-    /// connection.
+    /// A random number chosen for this connection. The proof depends on it, so the proof is invalid for any
+    /// other connection.
     pub(crate) nonce: u64,
     /// A random number of the sender's process. It distinguishes two processes with the same key, even if one runs
     /// on a copy of the other's data directory.
@@ -161,7 +161,7 @@ const fn malformed(detail: String) -> ControlError {
     ControlError::Refused(Refusal::Malformed { detail })
 }
 
-/// Why receiving failed.
+/// The error of receiving a control message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlError {
     #[error("the peer closed the connection")]

@@ -212,8 +212,8 @@ fn answer(origin: DialOrigin, outcome: DialOutcome) {
 fn failure(error: &DialError) -> DialOutcome {
     match error {
         DialError::LocalPeerId { .. } => DialOutcome::OwnIdentity,
-        // Every dial begins with an address. libp2p removes it if this node listens on it, and then returns
-        // this error.
+        // Every dial has an address. libp2p discards an address on which this node listens, and then reports
+        // that the dial has no addresses.
         DialError::NoAddresses => DialOutcome::OwnAddress,
         DialError::WrongPeerId { obtained, .. } => {
             let other =

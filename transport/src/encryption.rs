@@ -25,7 +25,7 @@ pub(crate) struct Encryption {
     pub(crate) process: u64,
 }
 
-/// Why a connection could not be encrypted.
+/// The reason why a connection could not be encrypted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EncryptionError {
     #[error(transparent)]

@@ -21,8 +21,8 @@ use crate::permits::{Permit, Permits};
 /// An encrypted connection.
 type Encrypted = (PeerId, StreamMuxerBox);
 
-/// A transport that always accepts a new connection. Beyond the limit, it drops an older one that is still
-/// pending.
+/// A transport that always accepts a new connection. At the limit of pending connections, it drops an older
+/// pending connection.
 pub(crate) struct EvictingTransport {
     inner: Boxed<Encrypted>,
     permits: Arc<Permits>,

@@ -75,8 +75,8 @@ impl Identity {
 
     fn create(data_dir: &Path, path: &Path) -> Result<Self, IdentityError> {
         let identity = Self::generate();
-        // The key is written to a temporary file, which is then linked to its final name. So the key file
-        // appears with its whole content, and never replaces another one.
+        // The key is written to a temporary file, which is then hard-linked to its final name. So the key file
+        // appears atomically, and never replaces an existing key file.
         let fresh = data_dir.join(format!("{FILE_NAME}.{}.new", std::process::id()));
         let write = || {
             let _ = fs::remove_file(&fresh);
@@ -102,13 +102,13 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Why the identity cannot be used.
+/// An error of loading or creating the identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// An I/O error.
     #[error("{operation} {} failed", path.display())]
     Io {
-        /// What was attempted, in words that begin the error message.
+        /// The failed operation, such as "creating". The error message begins with it.
         operation: &'static str,
         /// The file that cannot be read or written.
         path: PathBuf,

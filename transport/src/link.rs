@@ -32,7 +32,7 @@ const READ_BYTES_MIN: usize = 8 * 1024;
 /// frame. The size equals the initial window of a yamux stream.
 const READ_BYTES_KEPT: usize = 256 * 1024;
 
-/// Why a link has ended.
+/// The reason why a link has ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LinkEnd {
     /// This node has told the link to end, for example because another connection replaces this one.
@@ -96,7 +96,7 @@ struct Link {
     /// Whether writing has ended, because of an error or because this node closes the connection. The link
     /// still reads.
     write_ended: bool,
-    /// Whether the last read or write had more than one envelope. Then several callers are active.
+    /// Whether the last read or write had more than one envelope, which indicates several active callers.
     concurrent: bool,
     /// Whether the link has slept since its last read or write.
     slept: bool,

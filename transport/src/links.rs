@@ -16,7 +16,7 @@ use crate::peer::Peer;
 use crate::shared::Shared;
 use crate::streams::{Opened, StreamKind};
 
-/// The links of one connection, and the envelopes that the ended ones have not sent.
+/// The links of one connection, and the envelopes that ended links did not send.
 pub(crate) struct Links {
     peer: Arc<Peer>,
     tasks: JoinSet<LinkReport>,

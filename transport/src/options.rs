@@ -10,7 +10,7 @@ use gritmesh_runtime::admission::{Hello, Secrets};
 /// liveness check, so the timeout is long enough even between continents.
 pub(crate) const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Timeout for the liveness check of an existing connection when a second one wants to replace it.
+/// Timeout for the liveness check of an existing connection when a new connection to the same peer arrives.
 pub(crate) const LIVENESS_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for writing the queues and closing connections gracefully. Then the remaining connections are
@@ -112,7 +112,7 @@ pub const fn listens_on_loopback(address: SocketAddr) -> bool {
     address.ip().is_loopback()
 }
 
-/// Why a node cannot listen for peers.
+/// The reason why a node cannot listen for peers.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// Another process listens on the address.

@@ -57,8 +57,8 @@ impl Batch {
         self.written = 0;
     }
 
-    /// Removes the envelopes whose tags match, and returns their tags. No part of the batch may be written
-    /// yet.
+    /// Removes the envelopes whose tags match, and returns their tags. Call this only before the first byte of
+    /// the batch is written.
     fn withdraw(&mut self, chosen: &dyn Fn(Tag) -> bool) -> Vec<Tag> {
         if !self.tags.iter().any(|(tag, _)| chosen(*tag)) {
             return Vec::new();
@@ -86,7 +86,7 @@ impl Batch {
     }
 }
 
-/// How a link handles its queue: as usual, or on the way to the end of the connection.
+/// Tells a link whether to keep running, to drain its queue, or to stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LinkCommand {
     /// Transfer envelopes.
@@ -307,7 +307,7 @@ mod tests {
     }
 
     proptest! {
-        /// An envelope is reported as unsent exactly if the stream has accepted none of its bytes. This holds
+        /// An envelope is reported as unsent if and only if the stream has accepted none of its bytes. This holds
         /// for any number of accepted bytes.
         #[test]
         fn unsent_is_exact(

@@ -59,7 +59,7 @@ pub(crate) struct SessionHandle {
 
 #[derive(Debug)]
 pub(crate) enum SessionCommand {
-    /// Ping the peer, and notify the sender when the peer answers.
+    /// Ping the peer, and signal on this channel when the peer answers.
     Check(oneshot::Sender<()>),
     /// The connection is dead or replaced: close it at once.
     Replace,

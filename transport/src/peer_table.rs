@@ -15,7 +15,7 @@ use crate::peer::Peer;
 /// All known or connected peers.
 #[derive(Default)]
 pub(crate) struct PeerTable {
-    /// A sender reads it without a lock. A writer must hold `change`.
+    /// The peers by id. Readers need no lock. A writer must hold `change`.
     peers: ArcSwap<BTreeMap<NodeId, Arc<Peer>>>,
     change: Mutex<()>,
 }
@@ -37,8 +37,8 @@ impl PeerTable {
 
     /// Returns the peer, and adds it to the table if it is new. `None` if the table is full.
     ///
-    /// If there is an `address`, the peer gets it before another task can change the table. From then on the
-    /// peer is known, so an earlier removal that ends late does not remove it.
+    /// If there is an `address`, stores it and marks the peer as known while the table is still locked. So a
+    /// removal that began earlier and is still in progress leaves the peer in the table.
     pub(crate) fn enter(&self, id: NodeId, address: Option<SocketAddr>) -> Option<Arc<Peer>> {
         let _change = self.change.lock();
         let peer = self.find_or_insert(id)?;
@@ -48,7 +48,7 @@ impl PeerTable {
         Some(peer)
     }
 
-    /// The caller must hold `change`.
+    /// Returns the peer, and inserts it if it is new. `None` if the table is full. The caller must hold `change`.
     fn find_or_insert(&self, id: NodeId) -> Option<Arc<Peer>> {
         if let Some(peer) = self.get(id) {
             return Some(peer);

@@ -12,7 +12,7 @@ use crate::eviction_queue::EvictionQueue;
 #[derive(Debug)]
 pub(crate) struct Permits {
     max: usize,
-    /// The permits in use. To revoke a permit, its sender is dropped.
+    /// The permits in use, each with a channel sender. Dropping the sender revokes the permit.
     taken: Mutex<EvictionQueue<oneshot::Sender<()>>>,
 }
 
@@ -33,7 +33,7 @@ impl Permits {
     }
 }
 
-/// The permit of one unauthenticated connection. Dropping it releases it.
+/// The permit of one unauthenticated connection. Dropping this value releases the permit.
 #[derive(Debug)]
 pub(crate) struct Permit {
     permits: Arc<Permits>,

@@ -1,4 +1,4 @@
-//! Whether a node's network runs, and who receives its events.
+//! The run state of a node's network, and the handler that receives its events.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -126,7 +126,8 @@ struct Session<'a> {
     version: u16,
     /// Whether the peer announced that it closes the connection.
     said_goodbye: bool,
-    /// The deadline for the peer to read the rest and close, set when this node closes gracefully.
+    /// The deadline by which the peer must read the remaining data and close. Set when this node closes
+    /// gracefully.
     draining_until: Option<tokio::time::Instant>,
     pending_decision: Option<ControlMessage>,
 }

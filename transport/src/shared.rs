@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) dialling: Mutex<BTreeSet<String>>,
     /// Permits for inbound connections that are encrypted but not admitted.
     pub(crate) admissions: Arc<Permits>,
-    /// The number of decisions by this node that a connection stays.
+    /// The number of times that this node has decided to keep a connection.
     pub(crate) decisions: AtomicU64,
     rng: Mutex<Rng>,
     pub(crate) runtime: Handle,
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     pub(crate) refusal_log: RefusalLog,
 }
 
-/// What [`Shared::new`] needs.
+/// The arguments of [`Shared::new`].
 pub(crate) struct Parts {
     pub(crate) node: NodeId,
     /// The random number of this process. It distinguishes this process from others with the same key.

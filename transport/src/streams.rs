@@ -177,8 +177,8 @@ pub(crate) struct StreamHandler {
     requests: Option<mpsc::Receiver<OpenRequest>>,
     arrived: mpsc::Sender<(StreamKind, Stream)>,
     /// For each kind of stream, whether the other side may still open one. It may open only one of each kind.
-    /// libp2p reads the offered kinds at every activity of the connection. That is cheap once all streams are
-    /// open, because none are offered then.
+    /// libp2p asks for the offered kinds whenever it polls the connection. Once all streams are open, no kind
+    /// is offered, so this query is cheap.
     missing: [bool; PROTOCOLS.len()],
 }
 

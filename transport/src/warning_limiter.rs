@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 /// of a log shows the problem, and long enough that the warnings do not fill the log.
 const WARNED_PERIOD: Duration = Duration::from_mins(1);
 
-/// Maximum number of remembered pairs of address and refusal. A cluster with misconfigured nodes causes fewer
-/// pairs. Further pairs are limited only by the rate limit for log lines about unknown peers.
+/// Maximum number of remembered pairs of address and refusal. Misconfigured nodes alone do not reach this
+/// number. Warnings about further pairs are subject only to the rate limit for log lines about unknown peers.
 const REMEMBERED_MAX: usize = 256;
 
 /// Remembers recent warnings, and decides whether a further one is logged.

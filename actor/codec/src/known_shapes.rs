@@ -13,7 +13,7 @@ pub fn known_shapes<T: DeserializeOwned>(structs: &Structs) -> BTreeMap<String, 
     inside(KnownFields::of::<T>(), &[], &Shape::of::<T>(), structs)
 }
 
-/// The fields of the struct inside a type to which `path` leads.
+/// The fields of an inner struct, with their shapes. `path` leads from the type `of` to this struct.
 fn inside(of: KnownFields, path: &[&str], shape: &Shape, structs: &Structs) -> BTreeMap<String, Shape> {
     let mut found = BTreeMap::new();
     let Some((shapes, known)) = shape.fields().zip(of.at(path, structs)) else { return found };

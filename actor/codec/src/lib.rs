@@ -88,7 +88,7 @@ pub fn encode_no_arguments() -> Vec<u8> {
     vec![NO_ARGUMENTS]
 }
 
-/// The number of arguments. `None` if the bytes are no list of arguments.
+/// The number of arguments. `None` if the bytes are not a list of arguments.
 pub fn argument_count(bytes: &[u8]) -> Option<usize> {
     match bytes {
         [] | [NIL] => Some(0),

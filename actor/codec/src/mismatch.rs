@@ -19,7 +19,7 @@ pub(super) fn explain<T: DeserializeOwned>(bytes: &[u8]) -> Option<CodecError> {
     explain_refusal(bytes, |reader| T::deserialize(reader).err())
 }
 
-/// Explains an error. `refusal` decodes the arguments, and returns this error.
+/// Explains why the arguments do not fit. `refusal` tries to decode them, and returns the decoder's error.
 fn explain_refusal(bytes: &[u8], refusal: fn(&mut ArgumentReader) -> Option<Error>) -> Option<CodecError> {
     let Ok(Value::Array(given)) = decode(bytes) else { return None };
     let count = given.len();

@@ -1,8 +1,8 @@
 //! Decodes a struct that contains a field twice, under its name and under an alias.
 //!
-//! Serde refuses such a struct, because it does not know which value counts. But if both are empty, there is
-//! nothing to choose. This is the case for a renamed collection: its entries are stored apart, and each of two
-//! builds writes an empty field under the name that it knows.
+//! Serde refuses such a struct, because it does not know which value counts. But if both values are empty, the
+//! choice does not matter. A renamed collection causes this case: its entries are stored separately, and the old
+//! and the new build each write an empty field under the name that they know.
 
 use serde::de::DeserializeOwned;
 
@@ -24,8 +24,8 @@ pub fn decode_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     })
 }
 
-/// If a type reads several empty fields as one field, keeps only the first of them. `None` if no field has to be
-/// removed.
+/// Encodes a struct again without repeated empty fields: of those that name the same field of the type, only the
+/// first stays. `None` if no field has to be removed.
 fn without_repeated(of: KnownFields, bytes: &[u8]) -> Option<Vec<u8>> {
     let (known, mut fields) = (of.at(&[], &Structs::default())?, encoded_fields(bytes)?);
     let count = fields.len();

@@ -13,7 +13,7 @@ const KEPT_BYTES: u8 = 64;
 /// A list or map with more parts than this is neither a tuple nor a struct, so [`abridged`] can shorten it.
 const FIXED_PARTS: usize = 64;
 
-/// The number of parts that [`abridged`] keeps of a longer list or map.
+/// The number of parts to which [`abridged`] shortens a long list or map.
 const KEPT_PARTS: usize = 4;
 
 /// The same value with the entries of all maps and structs sorted by key. Two callers that send the same arguments
@@ -60,7 +60,7 @@ fn rewrite(rest: &mut &[u8], how: Rewrite, depth_left: usize, out: &mut Vec<u8>)
             let key_end = out.len();
             rewrite(rest, how, depth_left, out)?;
             if how == Rewrite::Sort {
-                // Texts sort as in a JSON object, not by the length in front of them.
+                // String keys sort by their content, as in a JSON object, and not by their length prefix.
                 let text = decode::<String>(&out[begin..key_end]).ok();
                 entries.push((text, out[begin..].to_vec()));
             }

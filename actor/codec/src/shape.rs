@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(json, r#"{"tuple":["u64",{"optional":"text"}]}"#);
     }
 
-    /// Accepts only some texts.
+    /// A type that accepts only certain strings.
     #[expect(dead_code, reason = "only its shape is looked at")]
     struct Date(String);
 

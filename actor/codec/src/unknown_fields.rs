@@ -175,15 +175,15 @@ pub fn known_fields<T: DeserializeOwned>() -> Option<&'static [&'static str]> {
     KnownFields::of::<T>().at(&[], &Structs::default())
 }
 
-/// Finds the fields of a type. The function that it contains is all that the compiler has to build for each type.
+/// Finds the fields of a type. Only the wrapped function is compiled once for each type.
 #[derive(Clone, Copy)]
 pub(super) struct KnownFields(fn(PlaceReader<'_>));
 
 impl KnownFields {
     pub(super) fn of<T: DeserializeOwned>() -> Self {
         Self(|reader| {
-            // The result is ignored, because decoding always fails. It only makes serde pass the field names to
-            // the deserializer.
+            // The result is ignored, because decoding always fails. The call only makes serde pass the field names
+            // to the deserializer.
             let _refused = T::deserialize(reader);
         })
     }

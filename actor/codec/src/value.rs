@@ -9,7 +9,7 @@ use super::error::CodecError;
 /// Maximum nesting depth of a value. Deeper input is refused before it can exhaust the stack.
 pub(super) const DEPTH_MAX: usize = 128;
 
-/// The same limit if variants of enums count as levels, too. Stored states may have more of them than [`DEPTH_MAX`].
+/// Maximum nesting depth if enum variants count as levels, too. Stored states may exceed [`DEPTH_MAX`] by this count.
 const VARIANT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 
 /// Encodes a value.
@@ -37,8 +37,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// Refuses enums that are nested too deeply. The decoder does not count them when it limits the depth, so the value of a
-/// recursive enum could exhaust the stack. In a guest, that ends only the handler, and the check would cost points.
+/// Refuses enums that are nested too deeply. The decoder's depth limit ignores enums, so a recursive enum could exhaust
+/// the stack. Guests skip the check: it would cost points, and a stack overflow in a guest ends only the handler.
 fn check_variants(bytes: &[u8]) -> Result<(), ReadError> {
     // A variant with a value is a map with one entry, which begins with one of these bytes.
     let may_be_variants = || bytes.iter().filter(|byte| matches!(byte, 0x81 | 0xde | 0xdf)).count();

@@ -215,8 +215,8 @@ pub(crate) fn milliseconds(literal: &LitStr) -> Result<u64> {
     }
 }
 
-/// Reads a duration. The settings of a node and the command line are read by the same parser, so all accept the same
-/// units.
+/// Reads a duration. The settings of a node and the command line use the same parser, so they accept the same
+/// units as this attribute.
 fn duration(literal: &LitStr) -> Result<Duration> {
     let text = literal.value();
     humantime::parse_duration(text.trim()).map_err(|error| {

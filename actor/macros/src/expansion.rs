@@ -209,7 +209,7 @@ impl<'a> Expansion<'a> {
                 const TYPE: &'static str = <#actor as #library::__private::Declared>::TYPE;
                 type Ref = <#actor as #library::__private::Declared>::Ref;
                 const STATE_CODEC: ::core::option::Option<#library::StateCodec<Self>> = #state_codec;
-                // Without Cargo, the variable does not exist.
+                // Cargo sets `CARGO_PKG_VERSION`. Other build tools may not, so the version is optional.
                 const CRATE_VERSION: ::core::option::Option<&'static str> =
                     ::core::option_env!("CARGO_PKG_VERSION");
 

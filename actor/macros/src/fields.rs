@@ -55,9 +55,9 @@ pub(crate) fn list_structs(library: &Path, fields: &Fields, place: Span) -> Toke
     }
 }
 
-/// Generates a statement that makes the compiler report each collection inside the fields of an actor. The
-/// fields themselves may be collections. The statement belongs into an `impl` block of the actor, because the
-/// types may contain `Self`.
+/// Generates a statement that makes the compiler report each collection that is nested inside a field of an actor.
+/// The fields themselves may be collections. The statement must be placed in an `impl` block of the actor, because
+/// the field types may contain `Self`.
 pub(crate) fn refuse_inner_collections(library: &Path, fields: &Fields) -> TokenStream {
     let checks = stored(fields).map(|field| {
         let (conditions, of) = (conditions(&field.attrs), &field.ty);

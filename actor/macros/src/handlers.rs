@@ -139,8 +139,8 @@ impl Hook {
     }
 }
 
-/// Checks that a migration is not `async`, has this number of parameters and returns a value. The compiler checks
-/// the types.
+/// Checks that a migration function is not `async`, has as many parameters as `parameters` says, and returns a value.
+/// The compiler checks the types.
 fn check_migration(function: &ImplItemFn, parameters: usize, form: &str) -> Result<Ident> {
     let signature = &function.sig;
     let answers = matches!(signature.output, syn::ReturnType::Type(..));

@@ -49,8 +49,8 @@ use proc_macro::TokenStream;
 /// field that a build does not know is preserved. If a field is a `Map`, `List`, `Value` or `Blob`, a step
 /// stores only the changes, so such a field may have any size.
 ///
-/// Such a collection follows `#[serde(rename, alias, skip)]`, too. With an alias, its entries stay under the first
-/// alias, so that a build with the former name finds them.
+/// `#[serde(rename, alias, skip)]` also applies to these collection fields. If a collection has aliases, its entries
+/// stay under the first alias, so that a build with the former name finds them.
 ///
 /// * `volatile`: the state exists only in memory, and is created again after the actor was passivated or
 ///   moved.

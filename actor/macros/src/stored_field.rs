@@ -31,7 +31,8 @@ pub(crate) fn stored_fields(input: &DeriveInput) -> Vec<StoredField> {
     data.fields.iter().zip(data.fields.members()).map(stored).collect()
 }
 
-/// Refuses fields whose stored names only the compiler knows: those that depend on conditions, and flattened ones.
+/// Refuses fields whose stored names the macro cannot determine: flattened fields, and fields whose name or position
+/// depends on `cfg_attr` or `cfg`.
 pub(crate) fn check_names(input: &DeriveInput) -> Result<()> {
     let Data::Struct(data) = &input.data else { return Ok(()) };
     for field in &data.fields {
@@ -56,8 +57,8 @@ pub(crate) fn check_names(input: &DeriveInput) -> Result<()> {
     Ok(())
 }
 
-/// Whether serde stores a field or a variant with these attributes, and uses the `Serialize` of its type for
-/// this.
+/// Whether serde stores a field or a variant with these attributes through the `Serialize` of its own type. False if
+/// serde skips it or uses a custom function.
 pub(crate) fn is_stored(attributes: &[Attribute]) -> bool {
     let SerdeArguments { is_skipped, is_custom, .. } = SerdeArguments::read(attributes);
     !is_skipped && !is_custom
@@ -121,8 +122,8 @@ impl SerdeArguments {
                 self.set(&meta.path, value.value());
             }
         } else {
-            // With `skip_deserializing`, a collection is stored: serde writes the field, and refuses a collection
-            // whose entries are not in the store.
+            // `skip_deserializing` does not count as skipped. Serde still writes such a field, and that fails for a
+            // collection whose entries are not in the store.
             self.is_skipped |= meta.path.is_ident("skip") || meta.path.is_ident("skip_serializing");
             self.is_flattened |= meta.path.is_ident("flatten");
         }

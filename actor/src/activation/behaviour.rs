@@ -49,8 +49,8 @@ pub(crate) trait Turn<S>: Send {
     fn deadline(&self) -> Option<Instant>;
     /// Reports to the caller that its deadline has passed. The handler continues.
     fn expire(&mut self);
-    /// A copy of the state from before this turn, on which queries can run while the turn waits. `None` if
-    /// there is none.
+    /// A copy of the state from before this turn, on which queries can run while the turn waits. `None` if the
+    /// turn cannot provide a copy.
     fn state_before(&self) -> Option<Box<S>> {
         None
     }

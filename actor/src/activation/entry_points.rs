@@ -19,7 +19,7 @@ use crate::call::header::Header;
 
 impl<S: Send + 'static> Activation<S> {
     /// Runs or queues a call or message. Refuses it if the mailbox is full, and returns it to the host if the
-    /// actor has left memory. The call or message may run on this thread only if `here` is set.
+    /// actor has left memory. The call or message may run on this thread only if the flag `here` is true.
     pub(crate) fn accept(self: &Arc<Self>, job: impl Job<S> + 'static, here: bool) {
         self.accept_any(&mut Some(job), here);
     }
@@ -27,7 +27,7 @@ impl<S: Send + 'static> Activation<S> {
     /// Does the work of [`Self::accept`]. The type of the job is erased, because the compiler would otherwise build
     /// this function for each method of each actor.
     fn accept_any(self: &Arc<Self>, job: &mut dyn Accepted<S>, here: bool) {
-        // If the caller is itself a handler, run only the turn of its own call on this thread.
+        // If the caller is itself a handler, this thread runs only the turn of that handler's call.
         let turns = if job.header().chain.is_empty() { self.limits().turns_at_once } else { 1 };
         let entered = self.enter(&mut || job.take_boxed());
         match entered {

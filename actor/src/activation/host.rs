@@ -70,8 +70,8 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// The large objects of an actor's tenant. `chain` contains the actors that wait while a handler of the actor uses
-    /// them, the actor itself included. `None` if the host has no large objects.
+    /// Access to the large objects of an actor's tenant. `chain` contains the actor itself and all actors that wait for
+    /// its handler. `None` if the host does not support large objects.
     fn object_access(self: Arc<Self>, _actor: &ActorAddress, _chain: Chain) -> Option<Arc<dyn ObjectAccess>> {
         None
     }
@@ -96,7 +96,7 @@ pub trait Host: Send + Sync + 'static {
     /// Called when a message has failed. No caller waits for it, so only the node can report the failure.
     fn dead_letter(&self, _letter: DeadLetter<'_>) {}
 
-    /// Called when a durable actor's handler has refused or panicked on a message or reminder that will be retried.
+    /// Called when a durable actor's handler refuses a message or reminder, or panics, and a retry will follow.
     fn refused(&self, _address: &ActorAddress, _method: &str, _failure: &Failure) {}
 
     /// Whether an operator has decided to skip a message that a durable actor has received. Its handler then
@@ -105,10 +105,10 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
-    /// Called when a message or reminder that a durable actor has received does not run, because its method is
-    /// unknown to this node's build, the arguments do not fit, or an operator has skipped it. Returns whether
-    /// the actor makes a dead letter of it. If not, the actor makes no step, and the node retries the message
-    /// or makes the dead letter itself.
+    /// Called when a durable actor has received a message or reminder that does not run: this node's build lacks
+    /// the method, the arguments do not fit, or an operator has skipped the message. Returns whether the actor
+    /// turns the message into a dead letter. If not, the actor makes no step, and the node either retries the
+    /// message or makes the dead letter itself.
     fn cannot_run(&self, _message: &Header, _arguments: &[u8], _failure: &Failure) -> bool {
         false
     }

@@ -31,7 +31,7 @@ pub(crate) struct Mailbox<S, J: ?Sized> {
     last_used_s: u32,
     /// The number of calls that found the actor idle since the node last read this counter.
     direct_calls: u32,
-    /// The number of queries that have begun while a handler waited, and wait themselves.
+    /// The number of queries that began while a handler waited, and that now wait in their own tasks.
     waiting_queries: u32,
     /// Whether the activation closes as soon as the current turn has ended.
     closing: bool,
@@ -99,8 +99,8 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         }
     }
 
-    /// Queues a job. Returns the waker of the current turn's task if the job is a query, which this task can
-    /// run while the turn waits, or if the job's deadline is earlier than the task's next check.
+    /// Queues a job. Returns the waker of the current turn's task in two cases: the job is a query, which the task
+    /// can run while the turn waits, or the job's deadline is earlier than the task's next check.
     pub(crate) fn push(&mut self, job: Box<J>) -> Option<Waker> {
         let (deadline, is_query) = (job.header().deadline, job.is_query());
         self.queue.push_back(job);

@@ -12,8 +12,8 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Number of pauses between the first two checks: enough for several short handlers. Each further wait is
-/// twice as long, up to [`PAUSES_MAX`].
+/// Number of pauses (`spin_loop` hints) between the first two checks: enough for several short handlers. Each
+/// further wait is twice as long, up to [`PAUSES_MAX`].
 const PAUSES_MIN: u32 = 32;
 
 /// Maximum number of pauses between two checks.

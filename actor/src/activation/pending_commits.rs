@@ -43,7 +43,7 @@ impl PendingCommits {
             waiting.push(waker.clone());
         }
         drop(waiting);
-        // Check again, because a commit that was decided after the first check found no waker.
+        // Check again: a commit that was decided between the first check and the push above did not wake `waker`.
         self.outstanding() >= outstanding_max
     }
 }

@@ -1,7 +1,7 @@
 //! Runs queries of an actor while its handler waits.
 //!
 //! **Problem.** A handler that waits for another actor holds the state, perhaps for seconds. Queries behind it
-//! would wait as long. If the other actor makes one of these queries, both would wait forever.
+//! would wait equally long. If the other actor made one of these queries, both actors would wait forever.
 //!
 //! **Design.** The waiting turn provides a copy of the state from before the turn. The task of the turn runs the
 //! queued queries on this copy, one after the other. A query that has to wait takes the copy along, and
@@ -66,8 +66,8 @@ impl<S: Send + 'static> Queries<S> {
             self.clear();
         }
         let state = self.state.take().or_else(|| if may_run { turn.state_before() } else { None });
-        // Without a state, a query runs after the turn. If the turn waits for this query, neither would ever
-        // end, so the query is refused.
+        // Without a copy of the state, a query must wait until the turn ends. If the turn itself waits for the
+        // query, that would be a deadlock, so such a query is refused.
         let actor = &activation.info.address;
         let query =
             activation.mailbox.lock().take_query(|header| state.is_some() || header.chain.contains(actor));

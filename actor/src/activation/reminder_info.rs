@@ -15,7 +15,7 @@ pub enum MisfirePolicy {
     CatchUp,
 }
 
-/// A reminder that is set.
+/// A reminder that an actor has set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct ReminderInfo {

@@ -35,8 +35,8 @@ impl<M: Message> Sink<M> {
         }
     }
 
-    /// Forwards an encoded result: that of a call that ran on another node, or the failure of a call that did
-    /// not run or did not end in time.
+    /// Forwards an encoded result: the result of a call that ran on another node, or the failure of a call that
+    /// did not run or did not end in time.
     pub(crate) fn relay(self, result: Result<Vec<u8>, Failure>) {
         match self {
             Self::None => {}

@@ -124,7 +124,7 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
                     while self.is_task && self.watch_deadlines(cx) {
                         self.alarm = None;
                     }
-                    // The alarm is set first. It wakes this task for each query that is queued from now on.
+                    // The alarm is set before the queries run, so that each query that is queued later wakes this task.
                     if self.is_task {
                         self.run_queries(cx);
                     }

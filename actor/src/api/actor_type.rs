@@ -27,14 +27,14 @@ use crate::durable::state::StateCell;
 use crate::durable::state_codec::StateCodec;
 use crate::durable::unhandled;
 
-/// The beginning of the names of Gritmesh's own actor types.
+/// The name prefix of Gritmesh's own actor types.
 pub(super) const BUILT_IN: &str = "gritmesh.";
 
 /// A registered actor type with its methods.
 pub(crate) struct TypeEntry<A: Actor> {
     info: TypeInfo,
     methods: Vec<Method<A>>,
-    /// Determined when it is first needed, because that takes a while.
+    /// The type's schema. It is slow to compute, so it is computed on first use.
     schema: OnceLock<TypeSchema>,
     trials: Arc<MigrationTrials>,
 }
@@ -85,8 +85,8 @@ impl<A: Actor> TypeEntry<A> {
     /// The failure of a call from outside to an internal method. `None` if the method is not internal.
     pub(crate) fn why_internal(&self, name: &str) -> Option<Failure> {
         if name == DELETE && A::TYPE.starts_with(BUILT_IN) {
-            // For example, if the catalog of a tenant were deleted, the nodes would delete all large objects
-            // of this tenant.
+            // Clients must not delete Gritmesh's own actors. For example, without the catalog of a tenant, the nodes
+            // would delete all large objects of this tenant.
             let detail = format!("`{}` is a type of Gritmesh itself: its actors cannot be deleted", A::TYPE);
             return Some(Failure::new(FailureCode::UnknownMethod, detail));
         }
@@ -150,8 +150,8 @@ impl<A: Actor> Behaviour<StateCell<A>> for TypeEntry<A> {
     }
 }
 
-/// The failure of a call to a method that the type does not have. `known` are its methods, and whether they are
-/// internal.
+/// The failure of a call to a method that the type does not have. `known` lists the type's methods, each with a flag
+/// that says whether the method is internal.
 pub(super) fn unknown_method(actor_type: &str, name: &str, known: &[(&str, bool)]) -> Failure {
     let shown = |(method, is_internal): &(&str, bool)| match is_internal {
         true => format!("{method} (internal)"),
@@ -210,7 +210,7 @@ pub(super) fn open<A>(activation: &Activation<StateCell<A>>, codec: &StateCodec<
     }
 }
 
-/// Like [`open`], but first checks that the migration of an older state returns.
+/// Like [`open`], but first runs the migration of an older state as a trial, to check that it terminates.
 async fn open_after_trial<A: 'static>(
     activation: Arc<Activation<StateCell<A>>>,
     codec: StateCodec<A>,

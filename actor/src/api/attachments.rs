@@ -61,7 +61,7 @@ pub struct Attachments {
     host: Arc<dyn Host>,
     /// `None` if the host has no large objects.
     access: Option<Arc<dyn ObjectAccess>>,
-    /// `None` for a volatile actor.
+    /// The handler's turn. `None` for a volatile actor.
     turn: Option<Arc<TurnContext>>,
 }
 
@@ -109,7 +109,7 @@ impl From<Failure> for AttachmentError {
 }
 
 impl Attachments {
-    /// The objects of an actor, for a handler whose turn is `turn`. `chain` contains the actor.
+    /// Gives the handler of `turn` access to its actor's large objects. `chain` includes the actor itself.
     pub(crate) fn new(
         host: &Arc<dyn Host>,
         actor: &ActorAddress,
@@ -286,9 +286,9 @@ impl Attachments {
         Ok(LargeBlobWriter::new(access.upload()?, access, turn))
     }
 
-    /// Checks whether an object with this name can be added, and waits until all earlier steps of the actor are
-    /// committed. Others see a new object before the handler's step is committed, and its content may reveal the
-    /// earlier steps. A large blob has no name.
+    /// Checks whether an object with this name can be added. For a large blob, `name` is empty. Then waits until all
+    /// earlier steps of the actor are committed: a new object is visible before the handler's step is committed,
+    /// and its content could reveal uncommitted steps.
     async fn begin_change(
         &self,
         name: &str,

@@ -190,9 +190,9 @@ impl<A: Handler<M>, M: Message> CallFuture<'_, A, M> {
 }
 
 impl RefusalRetry {
-    /// Prepares to repeat a call. `None` if the calling handler is not being retried. A durable receiver
-    /// always gives the same answer to the same key. So if it refused the call in an earlier attempt, the
-    /// call is repeated with another key. A successful call keeps its key, so it does not run twice.
+    /// Prepares to repeat a call. `None` if the calling handler is not being retried. A durable receiver always
+    /// gives the same answer to the same idempotency key. So a call that was refused in an earlier attempt is
+    /// repeated with another key. A successful call keeps its key, so it does not run twice.
     fn of<M: Message>(turn: &TurnContext, request: &CallRequest<M>) -> Option<Self> {
         let refusals = turn.origin.refusals().filter(|refusals| *refusals > 0)?;
         let (key, arguments) = (request.key.clone()?, request.message.encode().ok()?);
@@ -210,8 +210,8 @@ impl RefusalRetry {
     }
 }
 
-/// Records the call of a durable handler. The call then waits until all earlier steps of the handler's actor
-/// are committed. Without an idempotency key, it gets one that belongs to the handler's run.
+/// Records the call of a durable handler. The call then waits until all earlier steps of the handler's actor are
+/// committed. If a call to a durable actor has no idempotency key, it gets a key derived from the handler's run.
 fn record_call<A: Actor>(
     reference: &ActorRef<A>,
     turn: &TurnContext,

@@ -31,7 +31,7 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// Creates the context of a handler. The actors of `chain` wait for the handler, until the deadline.
+    /// Creates the context of a handler. The actors in `chain` wait for the handler until `deadline`.
     pub(crate) const fn new(
         actor: &'a ActivationInfo,
         chain: &'a Chain,
@@ -107,8 +107,8 @@ impl Context<'_> {
 
     /// Declares that a retry of the current message or reminder is useless. If the handler then returns
     /// `Err`, the message or reminder becomes a dead letter at once. This has no effect in a volatile actor,
-    /// or if the policy of the method is [`OnError::Accept`](crate::OnError::Accept). An error can also declare
-    /// this itself, see [`TerminalError`](crate::TerminalError).
+    /// or if the policy of the method is [`OnError::Accept`](crate::OnError::Accept). An error type can also
+    /// declare that a retry is useless, see [`TerminalError`](crate::TerminalError).
     pub fn do_not_retry(&self) {
         if let Some(turn) = self.turn {
             turn.disable_retry();
@@ -142,8 +142,8 @@ impl Context<'_> {
         self.host.resource(TypeId::of::<T>())?.downcast().ok()
     }
 
-    /// A variable of the application. A deployed bundle sets it in its `gritmesh.toml`, other applications provide an
-    /// [`ActorEnvironment`]. The environment variables of the process are not visible.
+    /// A variable of the application. A deployed bundle sets it in its `gritmesh.toml`. Other applications provide
+    /// an [`ActorEnvironment`]. The environment variables of the process are not visible.
     pub fn env(&self, name: &str) -> Option<String> {
         self.resource::<ActorEnvironment>()?.variable(name).map(str::to_owned)
     }
@@ -159,7 +159,7 @@ impl Context<'_> {
         self.host.spawn().sleep_until(self.now() + duration)
     }
 
-    /// Creates a reference for calls by this handler. This actor is in their call chain.
+    /// Creates a reference for calls by this handler. The chain of each such call includes this actor.
     pub(crate) fn reference<A: Send + 'static>(&self, address: ActorAddress) -> ActorRef<A> {
         let chain = self.chain.then(self.address.clone());
         let reference = ActorRef::new(Arc::clone(self.host), address, chain);

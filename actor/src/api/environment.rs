@@ -1,4 +1,4 @@
-//! What an application brings along beside its code: variables and files.
+//! The variables and files that an application provides in addition to its code.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 /// The variables and assets of an application, which its handlers read by [`Context::env`](crate::Context::env) and
 /// [`Context::asset`](crate::Context::asset).
 ///
-/// A deployed bundle has its own. For actors in the process of a node, the application provides them as a resource, so
-/// that the same source works in both:
+/// A deployed bundle contains its variables and assets. For actors that are compiled into a node, the application
+/// provides them as a resource. So the same source code works in both cases:
 ///
 /// ```
 /// use std::sync::Arc;

@@ -142,7 +142,7 @@ impl<T> ListNothing for &FieldType<T> {}
 /// A type that contains no collection. The compiler derives `Unpin` for every type of a state, except for
 /// collections and the types that contain them.
 ///
-/// `Box`, `Arc` and `BTreeMap` are always `Unpin`. A collection inside them is refused when the state is stored.
+/// `Box`, `Arc` and `BTreeMap` are always `Unpin`, so a collection inside them is refused only at run time.
 #[diagnostic::on_unimplemented(
     message = "the collection in `{Self}` cannot be stored",
     label = "only the actor's own struct can have collections",

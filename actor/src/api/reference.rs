@@ -73,7 +73,7 @@ impl<A> ActivationCache<A> {
         self.activation.get().map(ArcSwap::load)
     }
 
-    /// Caches the activation from the second call on.
+    /// Caches the activation, unless this is the first call through the reference.
     fn insert(&self, activation: &Arc<Activation<StateCell<A>>>) {
         if !self.called.load(Relaxed) {
             return self.called.store(true, Relaxed);

@@ -117,8 +117,8 @@ impl Registry {
         Ok(())
     }
 
-    /// If the application has not set a version, uses that of the crate that declares the first registered
-    /// type. Without Cargo, a crate has no version.
+    /// If the application has not set a version, uses the version of the crate that declares the first registered
+    /// type. A crate that was built without Cargo has no version.
     pub fn set_default_version(&mut self) {
         if self.version.is_empty() {
             let version = self.crate_version.filter(|version| is_version(version));
@@ -158,7 +158,7 @@ impl Registry {
         Ok(())
     }
 
-    /// The same registry after changes of its types: each name gets the given type, or loses its type.
+    /// A copy of the registry with `changes` applied: `Some` adds or replaces the named type, and `None` removes it.
     #[must_use]
     pub fn with_changes(&self, changes: BTreeMap<String, Option<Arc<dyn ActorType>>>) -> Self {
         let mut changed = self.clone();
@@ -190,9 +190,9 @@ impl Registry {
     }
 
     /// Reports failed messages and reminders to the application: each refusal after which a message is retried,
-    /// each dead letter, and each actor that the node pauses. The node that detects a failure calls `hook` with
-    /// one message after the other, and does its other work meanwhile. While 1,024 messages wait for the
-    /// application, further ones are only counted. A second hook replaces the first.
+    /// each dead letter, and each actor that the node pauses. The node that detects a failure calls `hook` in the
+    /// background, for one failed message at a time. While 1,024 reports wait for the hook, further failures are
+    /// only counted. A second hook replaces the first.
     ///
     /// ```
     /// use gritmesh_actor::{Consequence, Registry};

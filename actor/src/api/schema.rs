@@ -1,8 +1,8 @@
 //! The schema of a build: the fields, methods and parameters of its actor types. A comparison of two schemas
 //! shows before a deployment what would break.
 //!
-//! **Problem.** Without a check, only production shows whether the next build can read the data of this
-//! build.
+//! **Problem.** Without a check, developers learn only in production whether the next build can read the data
+//! of this build.
 //!
 //! **Design.** A [`Schema`] lists the types of a build with their fields and methods. To find the shape of a
 //! type, the library deserializes the type from little or no data, and records which types serde requests.
@@ -50,9 +50,9 @@ pub struct TypeSchema {
     /// The collections whose values are migrated from older versions. Absent in JSON if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub migrated_collections: Vec<String>,
-    /// The fields of a durable state. Fields of the values in a collection are listed, too, under names such as
-    /// `seats.price`. So are the fields of a struct inside the state if it derives `Fields`. If the state is not
-    /// a struct with named fields, its shape has an empty name.
+    /// The fields of a durable state. Also lists the fields of collection values, under names such as `seats.price`,
+    /// and the fields of inner structs that derive `Fields`. If the state is not a struct with named fields, its shape
+    /// is listed under an empty name.
     pub state: BTreeMap<String, Shape>,
     /// The collections whose entries are stored under an alias, with that alias. Absent in JSON if there are none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

@@ -59,7 +59,7 @@ impl fmt::Display for Principal {
     }
 }
 
-/// The text is not the name of a client.
+/// The error for a text that is not a valid client name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a principal has 1 to {PRINCIPAL_BYTES_MAX} bytes without control characters")]
 pub struct PrincipalError;

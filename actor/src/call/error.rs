@@ -82,7 +82,7 @@ pub enum CallError<E = NoError> {
     /// The idempotency key belongs to another call, so this call did not run. Call again with a new key.
     #[error("key reused: {detail}")]
     KeyReused {
-        /// For which other request the key was used.
+        /// Describes the other request that has used the key.
         detail: String,
     },
     /// A newer build has written the actor's state, and no node has a build that can read it. The call did not
@@ -107,12 +107,12 @@ pub enum CallError<E = NoError> {
         /// The panic's message.
         detail: String,
     },
-    /// The node stopped the handler of a sandboxed actor, which exceeded a limit or gave up. Its changes are undone.
+    /// The node stopped the handler of a sandboxed actor, which exceeded a limit or aborted. Its changes are undone.
     #[error("{}: {detail}", code.as_str())]
     Stopped {
         /// The stable code of the reason.
         code: FailureCode,
-        /// Which limit the handler exceeded, or the message with which it gave up.
+        /// Which limit the handler exceeded, or the message with which it aborted.
         detail: String,
     },
     /// The handler ran, but its answer could not be delivered.

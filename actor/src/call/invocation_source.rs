@@ -18,10 +18,10 @@ pub type RequestHash = [u8; 16];
 /// retries of the run have the same hash.
 pub(crate) type InvocationId = [u8; 32];
 
-/// The hash of a method and its arguments, to which an idempotency key is bound. `arguments` are the
-/// arguments as the caller sent them, without the defaults of this build. The order of fields and of the entries of
-/// maps does not count. If a trusted proxy has authenticated the `client`, the key is bound to it, too: a handler may
-/// give each client another answer.
+/// The hash of a method and its arguments, to which an idempotency key is bound. `arguments` are the arguments as
+/// the caller sent them, without the defaults of this build. The hash does not depend on the order of fields or of
+/// map entries. If a trusted proxy has authenticated the `client`, the hash includes the client, because a handler may
+/// give each client a different answer.
 pub fn request_hash(client: Option<&Principal>, method: &str, arguments: &[u8]) -> RequestHash {
     let mut hasher = blake3::Hasher::new();
     hasher.update(method.as_bytes()).update(&[0]).update(&canonical(arguments));
@@ -68,11 +68,11 @@ pub enum InvocationSource {
         id: [u8; 32],
         /// How many times the handler has refused the message.
         refusals: u32,
-        /// The first message that the sender still holds for this receiver, by its position. The receiver has
-        /// processed all earlier ones, even if it has no record of them.
+        /// The sequence number of the oldest message that the sender still holds for this receiver. The receiver has
+        /// processed all earlier messages, even if it has no record of them.
         held_from: u64,
-        /// The last entry of its log that the sender's shard had applied when it sent this copy of the message. By it,
-        /// the receiver recognizes a late copy after it has lost all records of the sender.
+        /// The log index that the sender's shard had applied when it sent this copy of the message. A purged receiver
+        /// has no record of the sender, so its shard compares this index with the fence to detect a late duplicate.
         log_index: u64,
         /// The arguments of the message, which its dead letter needs. `None` until the message reaches its receiver.
         arguments: Option<Arc<[u8]>>,

@@ -18,9 +18,9 @@ limits! {
         /// If more commits are pending, the store is too slow, and further steps would only increase the work
         /// that is lost if a step is refused.
         outstanding: usize = 1_000, small ["1", "3"];
-        /// Maximum number of queries of one actor that wait, for example for another actor, while other
-        /// handlers of the actor run. Each of them has its own copy of the plain fields, which may have 1 MiB.
-        /// Above this number, a query runs only between two handlers.
+        /// Maximum number of queries of one actor that wait, for example for another actor, while other handlers
+        /// of the actor run. Each such query has its own copy of the plain fields, of up to 1 MiB. When the limit
+        /// is reached, further queries do not run while a handler waits.
         waiting_queries: u32 = 16, small ["0", "1"];
         /// Maximum number of queued calls and messages of any actor. In production there is no common limit:
         /// each actor type sets its own.

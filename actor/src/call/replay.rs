@@ -23,7 +23,7 @@ pub(crate) fn mark_replay(mut answer: Result<Vec<u8>, Failure>) -> Result<Vec<u8
     answer
 }
 
-/// Removes the mark of a recorded answer. Returns whether there was one.
+/// Removes the mark of a recorded answer. Returns whether the answer had the mark.
 pub fn take_replay_mark(answer: &mut Result<Vec<u8>, Failure>) -> bool {
     let bytes = match answer {
         Ok(bytes) => bytes,

@@ -1,8 +1,8 @@
 //! The names of reminders that retry one firing of a recurring reminder.
 
-/// One firing of a recurring reminder, which is retried while the recurring reminder goes on. It is stored as a
-/// reminder of its own that fires once. Its name contains everything that a usual reminder has no field for, so
-/// every release can store and run it. Handlers cannot set reminders with such names.
+/// One firing of a recurring reminder, which is retried while the recurring reminder continues. The firing is stored
+/// as a separate reminder that fires once. The additional data is encoded in that reminder's name and needs no new
+/// field, so every release can store and run the reminder. Handlers cannot set reminders with such names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetriedFiring<'a> {
     /// The name of the recurring reminder.
@@ -17,7 +17,7 @@ pub struct RetriedFiring<'a> {
 const BEFORE_NUMBERS: &str = " (retry ";
 
 impl<'a> RetriedFiring<'a> {
-    /// Reads the name of a reminder. `None` if the reminder does not retry the firing of another one.
+    /// Parses the name of a reminder. `None` if it is not the name of a retried firing.
     pub fn read(name: &'a str) -> Option<Self> {
         let (reminder, numbers) = name.strip_suffix(')')?.rsplit_once(BEFORE_NUMBERS)?;
         let (due, delay) = numbers.split_once('+')?;
@@ -30,7 +30,7 @@ impl<'a> RetriedFiring<'a> {
         format!("{reminder}{BEFORE_NUMBERS}{due_unix_ms}+{delay_ms})")
     }
 
-    /// The beginning of the names of all reminders that retry a firing of `reminder`.
+    /// The name prefix of all reminders that retry a firing of `reminder`.
     pub(crate) fn names_begin_with(reminder: &str) -> String {
         format!("{reminder}{BEFORE_NUMBERS}")
     }

@@ -13,12 +13,12 @@ pub struct RetryPolicy {
     /// The maximum number of attempts, including the first. A new leader of the sender's shard restarts the
     /// count.
     pub attempts: u32,
-    /// The time after the first refusal in which the message is retried. The next refusal after this time is
-    /// the last one. `None` if only the attempts are limited. A new leader of the sender's shard restarts the
-    /// time.
+    /// How long the message is retried, counted from the first refusal. A refusal after this time ends the
+    /// retries. `None` if only the attempts are limited. A new leader of the sender's shard restarts the
+    /// timer.
     pub age: Option<Duration>,
-    /// The waits between the attempts. `None` for the waits of the node, which grow from half a second to a
-    /// minute.
+    /// The waits between the attempts. `None` selects the node's default backoff, which grows from half a second
+    /// to a minute.
     pub backoff: Option<Backoff>,
     /// Whether a recurring reminder continues with its next time while one of its firings is retried. If not,
     /// it waits for the end of the retries.
@@ -36,12 +36,12 @@ pub struct Backoff {
 }
 
 impl RetryPolicy {
-    /// The policy of methods that declare no other.
+    /// The policy of methods that do not declare one.
     pub const DEFAULT: Self = Self { attempts: ATTEMPTS, age: None, backoff: None, reminder_goes_on: false };
 
     /// The wait before the next attempt in milliseconds, or zero if the node decides how long to wait. `None`
-    /// if no further attempt is allowed. `refusals` includes the latest one, and `refused_for` is the time
-    /// since the first.
+    /// if no further attempt is allowed. `refusals` includes the latest refusal, and `refused_for` is the time
+    /// since the first refusal.
     pub(crate) fn next_wait_ms(&self, refusals: u32, refused_for: Duration) -> Option<u32> {
         if refusals >= self.attempts || self.age.is_some_and(|age| refused_for >= age) {
             return None;

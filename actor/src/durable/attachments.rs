@@ -18,20 +18,20 @@ use crate::durable::state::{DurableState, SaveError};
 /// Maximum number of large objects of one actor. The step that deletes the actor contains the keys of all of them.
 pub(crate) const ATTACHMENTS_MAX: usize = 1_000;
 
-/// The first character of the names that Gritmesh gives to the attachments of [large blobs](LargeBlob). No name of an
-/// application begins with it. Such a name says which part of the state contains which blob. So a blob has an
-/// attachment for each part that contains it, all with the same key.
+/// The name prefix of the attachments of [large blobs](LargeBlob). An application cannot use names with this prefix.
+/// The rest of the name identifies a part of the state and a blob in that part. So a blob has one attachment for each
+/// part that contains it, and all these attachments have the same key.
 pub(crate) const OF_BLOBS: char = '\0';
 
-/// Why a state cannot be stored that contains the blob of another actor, or one that the actor has released.
+/// The error message for a state that contains a blob of another actor, or a blob that the actor has released.
 const FOREIGN_BLOB: &str = "the state contains a `LargeBlob` of another actor, or one that this actor no \
                             longer has: pass the id of the blob to `ctx.objects().keep_blob`";
 
 /// The attachments of an actor by name, with the changes of the current turn.
 pub(crate) struct AttachmentList {
     stored: Box<dyn Collection>,
-    /// The attachments of the large blobs that the turn has made, by key. Those that the state contains after the turn
-    /// get names.
+    /// The attachments of the large blobs that the turn has created, by key. If the state contains such a blob
+    /// after the turn, its attachment gets a name and is stored.
     new: BTreeMap<String, Attachment>,
     /// The keys of the attachments that the turn has removed or replaced.
     detached: Vec<String>,
@@ -52,9 +52,9 @@ impl AttachmentList {
         self.list_named("")
     }
 
-    /// The attachments whose names begin with a text, sorted by name.
+    /// The attachments whose names have the prefix `beginning`, sorted by name.
     fn list_named(&self, beginning: &str) -> Result<Vec<(String, Attachment)>, Failure> {
-        // No name of a large blob has a character that sorts after this one.
+        // `~` ends the range, because no name of a large blob has a character that sorts after `~`.
         let end = (!beginning.is_empty()).then(|| format!("{beginning}~"));
         let entries =
             self.stored.range(beginning.as_bytes(), end.as_deref().map(str::as_bytes), ATTACHMENTS_MAX)?;
@@ -115,7 +115,7 @@ impl AttachmentList {
         known.append(&mut self.new);
         removed.iter().for_each(|(name, _)| self.stored.remove(name.as_bytes()));
         for (name, key) in added {
-            // The value may come from a caller, whose message must not be retried forever.
+            // A caller may have sent the foreign blob. The turn is refused, so that the message is not retried forever.
             let foreign = || SaveError::Refused(Failure::new(FailureCode::Panicked, FOREIGN_BLOB));
             let attachment = known.get(key).ok_or_else(foreign)?;
             let encoded = codec::encode(attachment).map_err(|error| SaveError::Store(malformed(&error)))?;
@@ -160,8 +160,8 @@ impl AttachmentList {
     }
 }
 
-/// The names of the large blobs in the changed parts of a state, with their keys. Also returns the beginnings of all
-/// names that these parts may have had before.
+/// Returns the attachment names of the large blobs in the changed parts of a state, with their keys. Also returns the
+/// name prefixes of these parts, which find the attachments that the parts had before.
 fn names_of(changed: &ChangedBlobs) -> (BTreeMap<String, &str>, Vec<String>) {
     let hash = |bytes: &[u8]| blake3::hash(bytes).to_hex();
     let collection = format!("{OF_BLOBS}{}", &hash(changed.collection.as_bytes())[..16]);

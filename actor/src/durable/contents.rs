@@ -58,7 +58,7 @@ pub struct Contents {
     values: ValueCodec,
     /// The name under which the entries are stored.
     name: &'static str,
-    /// Makes collections the only types of a state that are not `Unpin`, by which `#[actor]` recognises a
+    /// Makes collections the only types of a state that are not `Unpin`. `#[actor]` uses this property to detect a
     /// collection inside another value.
     _pinned: PhantomPinned,
 }
@@ -275,8 +275,8 @@ impl Contents {
         }
     }
 
-    /// The large blobs in the entries that have changed since the last call. `None` if no such entry has any, before
-    /// and after the change.
+    /// The large blobs in the entries that have changed since the last call. `None` if no changed entry contains a
+    /// blob, either before or after the change.
     pub(crate) fn take_blobs(&mut self) -> Option<ChangedBlobs> {
         self.entries.get_mut().blobs.take(self.name)
     }
@@ -316,8 +316,8 @@ impl Inner {
         })
     }
 
-    /// Notes the blobs of all entries, because they are now stored under the name of another collection. `replaced` has
-    /// watched that collection.
+    /// Records the blobs of all entries again, because a handler has moved the entries to another collection field.
+    /// `replaced` is the `BlobWatch` of the collection that they replace.
     fn note_blobs_again(&mut self, replaced: &BlobWatch) -> Result<(), Failure> {
         let Backing::Stored(stored) = &mut self.backing else { return Ok(()) };
         if !self.blobs.replace(replaced) {
@@ -355,10 +355,10 @@ fn empty(stored: &mut dyn Collection) -> Result<(), Failure> {
 /// Encodes the collection as `()` among the plain fields of its actor, because the entries are stored
 /// separately.
 ///
-/// Refuses a collection inside another value. `#[actor]` already refuses it, but not if it is in a `Box`, in an
-/// `Arc` or in a `BTreeMap`: the trait `Unpin`, by which it recognises collections, does not see their content.
-/// No other trait can replace it. A trait of this crate would have to be implemented by each type of each
-/// library.
+/// Refuses a collection inside another value. `#[actor]` detects most such collections at compile time, through
+/// `Unpin`. But `Box`, `Arc` and `BTreeMap` are `Unpin` whatever they contain, so this check is needed, too.
+/// No other trait can replace `Unpin`: each type of each library would have to implement a trait of this
+/// crate.
 impl Serialize for Contents {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.entries.lock().backing {

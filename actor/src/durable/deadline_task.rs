@@ -1,4 +1,4 @@
-//! The task that reports passed deadlines to callers while a step is being committed. Each node has one.
+//! The task that notifies callers whose deadline passes while a step is being committed. Each node has one such task.
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};

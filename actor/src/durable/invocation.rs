@@ -58,7 +58,7 @@ pub(crate) type Ran<A, M> = Result<(Box<StateCell<A>>, Outcome<M>), String>;
 /// A run of the method with the arguments `M`. `R` runs the handler.
 pub(crate) struct TypedInvocation<A, M: Message, R> {
     stage: Stage<A, M, R>,
-    /// `None` if the caller has an answer.
+    /// The reply channel. `None` once the caller has been answered.
     sink: Option<Sink<M>>,
 }
 

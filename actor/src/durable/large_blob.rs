@@ -3,9 +3,9 @@
 //! **Problem.** The cluster keeps an object as long as the state of an actor contains it. The application decides
 //! where in its state a value is, and when it disappears.
 //!
-//! **Design.** An encoded [`LargeBlob`] begins with a name that no other value has. So the blobs in a changed part of
-//! the state are found in its bytes, whatever types are around them. A part is all plain fields together, or one entry
-//! of a collection. Only the changed parts are searched.
+//! **Design.** An encoded [`LargeBlob`] begins with a field name that no other value has. So a search in the encoded
+//! bytes finds all blobs, whatever types contain them. Only the changed parts of the state are searched. A part is
+//! either all plain fields together, or one entry of a collection.
 //!
 //! **Deliberately absent.** The parts that have not changed: the actor's list of attachments says which blobs they
 //! contain.
@@ -26,8 +26,8 @@ const MARK: &[u8] = b"\xab$large_blob";
 /// [`Attachments::create_blob`](crate::Attachments::create_blob) or
 /// [`Attachments::keep_blob`](crate::Attachments::keep_blob). The default value has no bytes.
 ///
-/// A copy in an answer or a message does not keep the object. To keep it too, another actor passes the [id](Self::id)
-/// to `keep_blob`.
+/// A copy in an answer or a message does not keep the object. If another actor needs the object, too, that actor
+/// passes the [id](Self::id) to `keep_blob`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeBlob {
     // `read_key` relies on the names, the types and the order of the fields.
@@ -44,8 +44,8 @@ impl LargeBlob {
         Self { key, id, bytes }
     }
 
-    /// The id of the object, which follows from its content. Other programs can read the object by this id. Empty for
-    /// the default value.
+    /// The id of the object, which is computed from its content. Other programs can read the object by this id. Empty
+    /// for the default value.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -72,8 +72,8 @@ pub(crate) fn keys_in(encoded: &[u8]) -> BTreeSet<String> {
     keys
 }
 
-/// Reads the key of a blob from the bytes after [`MARK`]. `None` if they do not belong to a blob. A text of a user may
-/// contain the same bytes as `MARK`, but not all others of a blob, because these are not UTF-8.
+/// Reads the key of a blob from the bytes after [`MARK`]. `None` if they do not belong to a blob. A user's string may
+/// contain the bytes of `MARK`, but not a whole encoded blob, because such an encoding is not valid UTF-8.
 fn read_key(encoded: &[u8]) -> Option<String> {
     let mut reader = rmp_serde::Deserializer::new(encoded);
     let key = String::deserialize(&mut reader).ok()?;
@@ -89,7 +89,7 @@ fn read_key(encoded: &[u8]) -> Option<String> {
 pub(crate) struct ChangedBlobs {
     /// The name of the collection. Empty for the plain fields.
     pub(crate) collection: &'static str,
-    /// Whether the entries that are not listed contain no blobs.
+    /// Whether `entries` lists every entry of the collection that contains a blob.
     pub(crate) is_complete: bool,
     /// The keys of the blobs in each changed entry, by the key of the entry. The plain fields are one entry with an
     /// empty key.
@@ -97,7 +97,7 @@ pub(crate) struct ChangedBlobs {
 }
 
 impl ChangedBlobs {
-    /// The change of the plain fields. `None` if they contain no blobs, before and after the change.
+    /// The blobs in the changed plain fields. `None` if the fields contain no blob, either before or after the change.
     pub(crate) fn of_fields(before: Option<&[u8]>, after: &[u8]) -> Option<Self> {
         let keys = keys_in(after);
         if keys.is_empty() && before.is_none_or(|before| keys_in(before).is_empty()) {
@@ -110,10 +110,10 @@ impl ChangedBlobs {
 /// Which changed entries of a collection are searched for large blobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Watched {
-    /// None: the entries are pieces of bytes, and not values.
+    /// No entries, because they are pieces of bytes and not encoded values.
     #[default]
     Nothing,
-    /// Only entries that contain blobs after the change. No other entry can have lost a blob.
+    /// Only entries that contain blobs after the change. The collection had no blobs, so no entry can have lost one.
     Additions,
     /// All changed entries, even those that contain no blobs after the change.
     Everything,
@@ -157,15 +157,15 @@ impl BlobWatch {
         }
     }
 
-    /// Takes over the entries of a collection that `replaced` has watched. Returns whether all entries must be noted
-    /// again.
+    /// Records that the watched entries replace another collection, whose watch is `replaced`. Returns whether the
+    /// caller must record all entries again.
     pub(crate) fn replace(&mut self, replaced: &Self) -> bool {
         self.watched = self.watched.max(replaced.watched);
         self.clear();
         self.watched == Watched::Everything
     }
 
-    /// The changes since the last call, of which `collection` is the name. `None` if there are none.
+    /// Returns the changes since the last call, labelled with the name `collection`. `None` if nothing has changed.
     pub(crate) fn take(&mut self, collection: &'static str) -> Option<ChangedBlobs> {
         let changed = std::mem::take(&mut self.changed);
         let is_changed = changed.is_complete || !changed.entries.is_empty();

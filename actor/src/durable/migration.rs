@@ -31,9 +31,9 @@ use crate::durable::state::{DurableState, SaveError, StateCell, StateChanges};
 use crate::durable::state_codec::StateCodec;
 
 /// The method that stores an actor's migrated state. It has no arguments. Its answer is a pair: whether the
-/// call has migrated anything, and the version of the stored state. If this is still an older version, the
-/// collections contain more old values, and the call must be repeated. No method of an application can have
-/// this name.
+/// call has migrated anything, and the version of the stored state. If that version is still older than this
+/// build's, the collections contain more old values, and the call must be repeated. No method of an application
+/// can have this name.
 pub const MIGRATE: &str = "$migrate";
 
 /// The method that deletes an actor: its state, its reminders and its history. It has no arguments and no answer. No
@@ -45,8 +45,8 @@ pub(crate) fn is_built_in(method: &str) -> bool {
     [MIGRATE, DELETE, ATTACHMENTS].contains(&method)
 }
 
-/// Whether this is a call to a method that every durable actor has. A message or a reminder cannot use these methods,
-/// because their steps do not record that it was processed.
+/// Whether `header` is a call to a method that every durable actor has. A message or a reminder cannot use these
+/// methods, because their steps would not record the message or reminder as processed.
 pub(crate) fn is_requested(header: &Header) -> bool {
     is_built_in(&header.method) && matches!(header.origin, InvocationSource::Call)
 }
@@ -196,7 +196,7 @@ fn store(
     migrates
 }
 
-/// Deletes the actor. Returns false if its attachments cannot be read, which the answer then says.
+/// Deletes the actor. If its attachments cannot be read, answers with that failure and returns false.
 fn delete(
     activation: &Arc<dyn TurnOwner>,
     header: &Header,
@@ -227,8 +227,8 @@ fn delete(
     true
 }
 
-/// Answers with the keys of all attachments, when all steps so far are committed. So if a key is missing, no step
-/// of an earlier turn can add it later.
+/// Answers with the keys of all attachments, once all steps so far are committed. Because the answer waits, no
+/// step of an earlier turn can later add a key that the answer lacks.
 fn list_attachments(
     activation: &Arc<dyn TurnOwner>,
     header: &Header,

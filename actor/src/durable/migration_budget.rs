@@ -10,8 +10,8 @@ const VALUES: usize = 100;
 /// stores several values in one tree node.
 const BYTES: usize = 128 << 10;
 
-/// The bytes that the first changed value of a collection adds to the step in addition to its own: the tree
-/// nodes above the value.
+/// The size of the tree nodes above a value. A step counts these bytes once for each collection, with the first
+/// changed value.
 pub(crate) const CHANGED_COLLECTION_BYTES: usize = 16 << 10;
 
 /// The number of values and bytes that one step of a migration already contains.

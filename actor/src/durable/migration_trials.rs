@@ -1,12 +1,12 @@
 //! Protects a node from a `migrate` function that never returns.
 //!
 //! **Problem.** A state is migrated when its actor loads, on a thread that also serves other actors. Nothing can
-//! interrupt native code. An endless loop would stop that thread, then the threads of each node that takes the shard
-//! over, although nobody has called a handler.
+//! interrupt native code. An endless loop would block that thread, and then the threads of each node that takes over
+//! the shard. This would happen although nobody has called a handler.
 //!
 //! **Design.** Each migration first runs as a trial on a separate thread, with a time limit. The function is pure, so
 //! if the trial returns, the function also returns whenever the activation decodes this state. A trial that exceeds the
-//! limit keeps its thread. So the trials of a type run one at a time, and only a few of them may be overdue.
+//! limit still blocks its thread. To bound such threads, a type runs one trial at a time and allows few overdue trials.
 //!
 //! **Deliberately absent.** Trials for the values of collections. A handler migrates them when it reads them.
 
@@ -26,7 +26,7 @@ use crate::durable::state_codec::{StateCodec, mismatch};
 /// How long a trial may take. The plain fields have at most 1 MiB, which is converted in milliseconds.
 const TRIAL_LIMIT: Duration = Duration::from_secs(2);
 
-/// The limit is measured in this many sleeps, so that a pause of the whole process uses up only one of them.
+/// The time limit is split into this many sleeps, so that a pause of the whole process uses up only one sleep.
 const SLEEPS: u32 = 8;
 
 /// Maximum number of overdue trials of one type. Each of them keeps a thread busy. With this many, the node migrates no
@@ -36,16 +36,16 @@ const OVERDUE_MAX: usize = 2;
 /// The trials of one actor type on one node.
 #[derive(Debug, Default)]
 pub(crate) struct MigrationTrials {
-    /// The actors whose trials have exceeded the limit. A channel ends if its trial returns after all. The running
-    /// trial holds the lock.
+    /// The actors whose trials have exceeded the limit, each with a channel that closes if the trial returns later.
+    /// The lock is held during each trial, so that only one trial runs at a time.
     overdue: Mutex<Vec<(ActorAddress, oneshot::Receiver<()>)>>,
 }
 
 impl MigrationTrials {
-    /// Checks that the migration of a stored state returns. Its result does not matter.
+    /// Checks that the migration of a stored state terminates. The result of the migration does not matter.
     ///
     /// # Errors
-    /// `unfit_state` if it has not returned in time, or if too many migrations of the type have not.
+    /// `unfit_state` if the migration does not end in time, or if too many trials of the type are overdue.
     pub(crate) async fn run<A: 'static>(
         &self,
         host: &dyn Host,

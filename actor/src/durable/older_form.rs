@@ -1,7 +1,7 @@
 //! The plain fields of a state in the form of an older version of its type.
 //!
 //! **Problem.** A new version may store a field in a form that the old build cannot read. After a rollback, the
-//! actors that the new build has changed would wait until it returns.
+//! actors that the new build has changed could not run until the new build is deployed again.
 //!
 //! **Design.** The old build does not have the code that converts a state back. So the new build converts the state
 //! in each step, with the type's `migrate_back`, and stores the result in a field before the other fields. The
@@ -34,7 +34,7 @@ pub struct OlderForm {
 }
 
 impl OlderForm {
-    /// Converts the state, if there is one.
+    /// Converts `state` to its older form. Without a state, only describes the form.
     pub fn of<A, Old: Serialize + DeserializeOwned>(
         migrate_back: fn(&A) -> Option<Old>,
         state: Option<&A>,
@@ -46,7 +46,7 @@ impl OlderForm {
     }
 }
 
-/// Writes an older form before the fields of an encoded state. `None` if the state or the form is not a struct.
+/// Prepends an older form to the fields of an encoded state. `None` if the state or the form is not a struct.
 pub(super) fn put(older: &[u8], state: &[u8]) -> Option<Vec<u8>> {
     codec::header(older)?;
     let (count, fields) = codec::header(state)?;

@@ -14,8 +14,8 @@ use crate::call::replay::mark_replay;
 use crate::durable::deadline_task;
 use crate::durable::state::DurableState;
 
-/// Passes a reply to the store, which releases it when `step` is committed. Without a step, it is released
-/// when the newest step is committed. While the reply waits, the caller's deadline is watched.
+/// Passes a reply to the store, which releases it when `step` is committed. Without a step, the store releases the
+/// reply when the newest step is committed. While the reply waits, the caller's deadline is watched.
 pub(crate) fn submit(
     activation: &Arc<dyn TurnOwner>,
     state: &mut DurableState,

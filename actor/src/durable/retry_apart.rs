@@ -1,4 +1,4 @@
-//! Retries a firing of a recurring reminder while the reminder goes on.
+//! Retries a firing of a recurring reminder while the reminder continues its schedule.
 //!
 //! **Problem.** A recurring reminder has one row in the store. If a handler refuses a firing, the row must keep
 //! the time of this firing until the retries end. So the reminder would miss its next times.
@@ -16,16 +16,16 @@ use crate::call::message::OnError;
 use crate::call::retried_firing::RetriedFiring;
 use crate::call::retry_policy::RetryPolicy;
 
-/// The maximum number of firings of one actor that are retried apart from their reminders. The actor needs the
+/// The maximum number of firings of one actor that are retried through separate reminders. The actor needs the
 /// rest of its [`REMINDERS_MAX`] reminders for itself.
 const APART_MAX: usize = 100;
 
 /// The wait before the first retry if the handler declares no backoff: the minimum of the nodes' own backoff.
 const WAIT_MS: u64 = 500;
 
-/// The change that retries a refused firing apart from its recurring reminder. `None` if the reminder waits for
-/// the retries: because the policy says so, because the actor has too many reminders, or because the name of the
-/// additional reminder would be too long.
+/// The change that sets a separate reminder to retry a refused firing. `None` if the recurring reminder must wait
+/// for the retries: because the policy says so, because the actor has too many reminders, or because the name of the
+/// separate reminder would be too long.
 pub(crate) fn retry_apart(
     policy: OnError,
     origin: &InvocationSource,

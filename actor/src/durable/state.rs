@@ -1,4 +1,4 @@
-//! The state of an actor. A durable actor's state comes with its access to the store.
+//! The state of an actor and, for a durable actor, its access to the store.
 
 use std::sync::Arc;
 
@@ -105,8 +105,8 @@ impl<A> StateCell<A> {
 pub(crate) struct DurableState {
     persistence: Box<dyn Persistence>,
     commits: Arc<PendingCommits>,
-    /// The encoded initial state, if the plain fields were never stored. As long as they are equal to it, a
-    /// change of the actor need not store them.
+    /// The encoded initial state, if the plain fields were never stored. While the plain fields equal this value, a
+    /// step need not store them.
     initial: Option<Vec<u8>>,
     /// Whether a newer build wrote plain fields that this build does not know. Each step preserves them.
     has_unknown: bool,
@@ -216,8 +216,8 @@ impl DurableState {
         self.open_with(ValueCodec::default(), collection)
     }
 
-    /// Opens a collection under the name under which it has entries. A renamed collection keeps its former name
-    /// in the store, because an older build may still use it.
+    /// Opens a collection by the name that holds its entries in the store. A renamed collection keeps its former name
+    /// in the store, because an older build may still use that name.
     fn open_with(&self, values: ValueCodec, collection: CollectionInfo) -> Result<StoredCollection, Failure> {
         let mut name = collection.name();
         let mut stored = self.persistence.read(name)?;
@@ -266,8 +266,8 @@ impl DurableState {
             budget.add_bytes(fields.len());
         }
         let is_last_value = self.migrate_values(codec, state, &mut budget).map_err(SaveError::Store)?;
-        // The version of the oldest value is stored with the plain fields. If they do not fit into this step, the
-        // next one stores them.
+        // `oldest_value` is stored with the plain fields. If the plain fields do not fit into this step, the next
+        // step stores them and updates `oldest_value`.
         if is_last_value && (has_changed_fields || budget.add_bytes(fields.len())) {
             self.oldest_value = own;
         }
@@ -363,8 +363,8 @@ impl DurableState {
             self.initial = None;
         }
         let known = stored.as_deref().or(self.initial.as_deref());
-        // The first values of a collection need a stored version, so that an older build does not read them. A
-        // collection that became empty needs stored fields, so that it does not get its default entries again.
+        // Even initial plain fields are stored if a collection of a versioned type changes, so that older builds see
+        // the newer version. They are also stored if a collection is emptied, so its defaults do not return.
         let needs_fields = stored.is_none()
             && collections.iter().any(|(_, flushed)| codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);

@@ -30,7 +30,7 @@ pub struct StateCodec<A> {
     version: Version,
     migrate: Option<Migrate<A>>,
     migrate_back: Option<MigrateBack<A>>,
-    /// The migration of the values in a collection, by its name.
+    /// Returns the function that migrates the values of the named collection.
     migrate_value: Option<fn(&str) -> Option<MigrateValue>>,
     shape: fn() -> Shape,
     /// The shapes of the fields of a struct.
@@ -76,8 +76,8 @@ impl<A> StateCodec<A> {
         }
     }
 
-    /// Creates a codec for states that are already encoded, such as those of described types. It knows no fields, so
-    /// the type itself must preserve those that it does not know.
+    /// Creates a codec for states that are already encoded, such as the states of described types. This codec knows no
+    /// field names, so the actor type itself must preserve unknown fields.
     pub(crate) const fn of_encoded(
         start: fn() -> A,
         encode: fn(&A) -> Result<Vec<u8>, CodecError>,
@@ -116,8 +116,8 @@ impl<A> StateCodec<A> {
         Self { removed, ..self }
     }
 
-    /// Writes this version into each state. Versions older than `readable_from` cannot read such a state. If
-    /// `readable_from` is 0, no older version can.
+    /// Writes the version `number` into each state. `readable_from` is the oldest version that can read such a
+    /// state. The value 0 means that only `number` and later versions can.
     #[must_use]
     pub const fn versioned(self, number: u32, readable_from: u32) -> Self {
         Self { version: Version::new(number, readable_from), ..self }
@@ -180,9 +180,9 @@ impl<A> StateCodec<A> {
         self.removed
     }
 
-    /// The fields of a state with their shapes. The fields of a struct inside the state are listed, too, under
-    /// names such as `venue.city`, if the struct preserves unknown fields. So are the fields of values in
-    /// collections. If the state is not a struct with named fields, its own shape is listed under an empty name.
+    /// The fields of a state with their shapes. Also lists, under names such as `venue.city`, the fields of collection
+    /// values and of inner structs that preserve unknown fields. If the state is not a struct with named fields, its
+    /// own shape is listed under an empty name.
     pub(crate) fn shapes(&self) -> BTreeMap<String, Shape> {
         let structs = Structs::listed_by(self.structs);
         let mut shapes = catch_panic(|| (self.fields)(&structs)).unwrap_or_default();
@@ -237,7 +237,7 @@ impl<A> StateCodec<A> {
                     .ok_or("`migrate_back` must return a struct with named fields")?
             }
         };
-        // Older versions must not read the new form, even if there is no other.
+        // Older versions must not read the new form, even if `migrate_back` has returned no older form.
         Ok(Version { readable_from: 0, ..version }.put(encoded))
     }
 
@@ -343,7 +343,7 @@ impl CollectionInfo {
         self.names[0]
     }
 
-    /// The fields of the collection's values among fields such as `seats.price`.
+    /// Selects the `fields` that belong to this collection's values, without the prefix: `seats.price` gives `price`.
     fn fields_among(self, fields: &[&'static str]) -> Vec<&'static str> {
         let of_collection = |field: &&'static str| {
             self.names.iter().find_map(|name| field.strip_prefix(name)?.strip_prefix('.'))

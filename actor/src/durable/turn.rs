@@ -156,9 +156,9 @@ impl<A: Send + 'static> DurableTurn<A> {
         TurnEnd::Panicked
     }
 
-    /// Whether this turn makes no step. Such a turn begins even if the maximum number of commits is pending. Otherwise,
-    /// queries that wait for commits could use up the limit of waiting queries, and a query for which a handler of this
-    /// actor waits would be refused.
+    /// Whether this turn is a call to a query, which makes no step. Such a turn begins even if the maximum number of
+    /// commits is pending. Otherwise, queries that wait for commits could use up the limit of waiting queries. The
+    /// actor would then refuse a query that one of its own handlers waits for.
     fn is_plain_query(&self, origin: &InvocationSource) -> bool {
         self.responder.method.query && !origin.is_delivery()
     }
@@ -180,7 +180,7 @@ impl<A: Send + 'static> DurableTurn<A> {
             effects.finish_attachments(info.host.as_ref(), &info.address, &changes.blobs)?;
             Ok(changes)
         });
-        // The message that releases large objects is sent only now.
+        // `finish_attachments` may have added a message that releases large objects, so the messages are checked again.
         if saved.is_ok()
             && effects.sends.len() > checked
             && let Some(failure) = effects.state.refusal(origin, &effects.sends)

@@ -46,7 +46,7 @@ pub(crate) struct TurnEffects {
     pub(crate) deletes: bool,
     /// The collection with the actor's attachments, if the turn has changed it. Set when the turn ends.
     pub(crate) attached: Option<(&'static str, Flushed)>,
-    /// The first failure of the store when it read or wrote the attachments, or of the program that ran the handler.
+    /// The first failure that fails the turn: a store error for the attachments, or a failure of the guest program.
     pub(crate) failure: Option<Failure>,
     /// The points that the handler has used, see [`Draft::cost`](crate::Draft::cost).
     pub(crate) cost: u64,
@@ -262,8 +262,8 @@ impl TurnEffects {
         Ok(self.attachments.insert(attachments))
     }
 
-    /// Writes the changed attachments, and adds the message that releases the objects of removed ones. `blobs` are the
-    /// large blobs in the parts of the state that the turn has changed.
+    /// Writes the changed attachments, and adds the message that releases the objects of removed attachments.
+    /// `blobs` are the large blobs in the parts of the state that the turn has changed.
     pub(crate) fn finish_attachments(
         &mut self,
         host: &dyn Host,

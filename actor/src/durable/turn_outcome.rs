@@ -17,11 +17,11 @@ use crate::durable::state::{DurableState, StateChanges};
 pub(crate) enum TurnOutcome {
     /// The changes become a step, if there are any. The answer is that of the handler.
     Keep(StateChanges),
-    /// The state is rolled back, and the answer is an error: that of the handler, or this failure. A message counts as
-    /// processed.
+    /// The state is rolled back. The answer is the contained failure or, for `None`, the handler's error. A message
+    /// counts as processed.
     Refuse(Option<Failure>),
-    /// The state is rolled back, and the message becomes a dead letter, because of the error of the handler or because of
-    /// this failure.
+    /// The state is rolled back, and the message becomes a dead letter. The reason is the contained failure or, for
+    /// `None`, the handler's error.
     DeadLetter(Option<Failure>),
     /// The state is rolled back, and the message is retried.
     Retry(Failure),
@@ -61,7 +61,7 @@ impl TurnOutcome {
         }
     }
 
-    /// The outcome of a message or reminder, for which no caller waits. The outcome of a call stays the same.
+    /// Adjusts the outcome for a message or reminder, which has no waiting caller. Leaves a call's outcome unchanged.
     ///
     /// If the handler has exceeded a limit, the message becomes a dead letter, because a retry would exceed the
     /// limit again. If the actor has no room for another dead letter, the message is retried until there is
@@ -83,8 +83,8 @@ impl TurnOutcome {
 }
 
 /// The reply to the node that delivers a message from outside. `None` for any other call or message. If the
-/// message becomes a dead letter, the reply is the refusal with the mark of a recorded answer. So the node
-/// does not retry the message, and stores it as a dead letter.
+/// message becomes a dead letter, the reply is the refusal, marked as a recorded answer. The mark tells the node
+/// to store the message as a dead letter instead of retrying it.
 pub(crate) fn reply_to_outside(step: &Draft) -> Option<Result<Vec<u8>, Failure>> {
     let InvocationSource::Outside { .. } = &step.origin else { return None };
     Some(step.dead_letter.clone().map_or_else(|| Ok(Vec::new()), |refusal| mark_replay(Err(refusal))))

@@ -133,7 +133,7 @@ impl<A: Send + 'static> Turn<StateCell<A>> for UnhandledTurn<A> {
     fn expire(&mut self) {}
 }
 
-/// Makes a step for the message if another build has not processed it, and if the message need not wait.
+/// Makes a step for the message, unless another build has already processed it or it must wait.
 fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>, state: &mut DurableState) {
     let Envelope { header, payload: UnhandledMessage { payload, reason } } = message;
     let deadline = header.awaited_until();
@@ -156,11 +156,11 @@ fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>,
     }
 }
 
-/// Returns the reason for the dead letter of a message that does not run, and no reason for a reminder that is too
+/// Returns the reason why a message that does not run becomes a dead letter. `None` for a reminder that is too
 /// late.
 ///
 /// # Errors
-/// If the message waits, because nobody has skipped it or there is no room for its letter.
+/// If the message must wait, because no operator has skipped it or there is no room for its dead letter.
 fn reason_of_letter(
     actor: &ActivationInfo,
     state: &mut DurableState,

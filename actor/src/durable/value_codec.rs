@@ -82,8 +82,8 @@ impl ValueCodec {
         self.migrate.is_some() && self.oldest < self.version
     }
 
-    /// The bytes of a value that moves to a collection with the codec `to`. That collection neither knows the migration
-    /// of this one, nor may it apply its own. `None` if the value can stay as it is.
+    /// Re-encodes a value that moves to a collection with the codec `to`. Applies this codec's migration, which `to`
+    /// lacks, and adds the version of `to`, so that `to` does not migrate the value. `None` if no change is needed.
     pub(crate) fn moved(&self, stored: &[u8], to: &Self) -> Result<Option<Vec<u8>>, StateError> {
         let (version, value) = to.split(stored);
         let current = self.migrated(stored)?.or_else(|| to.migration_from(version).map(|_| value.to_vec()));
@@ -103,7 +103,7 @@ impl ValueCodec {
 /// Splits a stored value into the version that wrote it, which is 0 if there is none, and the encoded value.
 fn split(stored: &[u8]) -> (u32, &[u8]) {
     match stored.strip_prefix(&VERSION).and_then(|rest| rest.split_first_chunk::<4>()) {
-        // An extension with no value after it is itself a value of the application.
+        // If no bytes follow the extension, it is not a version prefix but the application's own value.
         Some((version, value)) if !value.is_empty() => (u32::from_be_bytes(*version), value),
         _ => (0, stored),
     }

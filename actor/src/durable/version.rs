@@ -66,7 +66,7 @@ impl Version {
         (version, fields)
     }
 
-    /// Like [`Self::take`], for a type of this version: if it cannot read the state but its older form, returns that.
+    /// Like [`Self::take`], but returns the older form of the state if this version can read only that form.
     pub(crate) fn take_readable(self, state: &[u8]) -> (Self, Cow<'_, [u8]>) {
         let (version, older, fields) = Self::split(state);
         let older = older.filter(|_| !self.reads(version)).map(Self::take);

@@ -126,7 +126,7 @@ fn a_later_call_with_an_earlier_deadline_expires_in_time() {
     assert!(running.take().is_none());
     world.advance(200 * MS);
     assert!(is_unknown(&running.take()));
-    // The task watches no deadline now. It must notice the deadline of the next call.
+    // The actor's task has no deadline left to watch. It must still notice the deadline of the next call.
     let again = call(5, 50);
     world.advance(50 * MS);
     assert!(is_not_delivered(&again.take()));

@@ -1,4 +1,4 @@
-//! Types that data describes, and whose program is a function of this test.
+//! Described actor types, with guest programs that are plain Rust code in this file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ struct Fields {
     total: u64,
 }
 
-/// Adds numbers. It refuses 0, and stops at 13.
+/// A guest program that adds numbers. It refuses 0, and reports exhausted fuel for 13.
 struct Adder;
 
 impl GuestProgram for Adder {
@@ -163,7 +163,8 @@ fn a_description_is_the_schema_of_its_type() {
     assert_eq!(types.schema(), expected);
 }
 
-/// Calls, and sends to, the type and the method that its argument selects. Answers with the codes of the refusals.
+/// A guest program that makes a call and sends a message to the entry of `TARGETS` that its argument selects.
+/// It answers with the failure codes of both attempts.
 struct Intruder;
 
 const TARGETS: [(&str, &str); 4] =

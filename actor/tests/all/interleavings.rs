@@ -74,8 +74,8 @@ fn add(host: &Arc<LocalHost>, times: u64) -> thread::JoinHandle<u64> {
 /// Races the last call against passivation, and an activation against a lookup. Every call must find an
 /// activation that accepts it, and no two activations of the actor may run at once.
 ///
-/// Guards against an activation that leaves the directory after it has released its lock
-/// (`Activation::retire`), and against an activation that does not reroute its queued calls.
+/// This test fails if an activation releases its lock before it leaves the directory (`Activation::retire`),
+/// or if an activation does not reroute its queued calls.
 #[test]
 fn calls_that_race_with_passivation_run_once() {
     check_random(

@@ -57,7 +57,7 @@ impl World {
         self.begin_boxed(Box::pin(future))
     }
 
-    /// Starts a future. The compiler builds this function for each result, and not for each future.
+    /// Starts a boxed future. The compiler instantiates this function once per result type, not once per future type.
     fn begin_boxed<T: Send + 'static>(&self, future: BoxFuture<T>) -> Pending<T> {
         let result = Arc::new(Mutex::new(None));
         let place = Arc::clone(&result);

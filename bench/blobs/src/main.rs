@@ -3,11 +3,11 @@
 //! **Problem.** The speed of large objects is meaningful only in comparison with another system that does similar work in
 //! the same run on the same machine.
 //!
-//! **Design.** This process starts a second one, which adds the file to its store on disk. Then this process fetches it
-//! over loopback into a store of its own, also on disk. Both hash everything. The program prints lines of
+//! **Design.** This process starts a child, which adds the file to its store on disk. Then this process fetches the
+//! file over loopback into its own store, also on disk. Both processes hash all data. The program prints lines of
 //! `name=value unit`, which `gritmesh-bench` reads.
 //!
-//! **Deliberately absent.** Relays and the search for nodes: this process gets the address of the other one. Copies on
+//! **Deliberately absent.** Relays and node discovery, because the child reports its address. Copies on
 //! several nodes, because iroh-blobs makes none.
 
 use std::io::{BufRead, BufReader};

@@ -1,7 +1,7 @@
 //! Calls of sandboxed and native actors on one node in this process.
 //!
-//! Both kinds are called by the names of their methods, as by HTTP or from another node. The handlers do
-//! nothing, so the difference is the cost of the sandbox.
+//! The benchmark calls both kinds by method name, as HTTP clients and other nodes do. The handlers do
+//! nothing, so the difference between the two kinds is the cost of the sandbox.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::role::Role;
 
 const MODULE: &[u8] = include_bytes!("../../../wasm/fixtures/empty.wasm");
 
-/// The two kinds of actors in the names of figures, with their actor types.
+/// For each kind of actor: its label in the names of figures, and its actor type.
 const KINDS: [(&str, &str); 2] = [("native", "empty"), ("guest", "wempty")];
 /// The number of calls that are not measured. A node runs the first calls of a sandboxed method on another
 /// thread, until it knows that the method is quick.

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, stock_binary};
 
 /// The number of nodes to which builds are rolled out.
 pub(super) const NODES: usize = 3;
-/// The number of actors among which each node leads some.
+/// The number of actors that are tried in order to find one on each node.
 const CANDIDATES: usize = 64;
 const POLL: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,8 +55,8 @@ impl Deployer {
         self.until_adding(build.step, actors, || self.push("counter", &module, &version))
     }
 
-    /// Returns to the previous build of `wcounter`, which is like `build`. Returns the same time as
-    /// [`Self::push_counter`].
+    /// Rolls `wcounter` back to its previous build, which must behave like `build`. Measures and returns the time
+    /// as [`Self::push_counter`] does.
     pub(super) fn roll_back_counter(&self, build: CounterBuild, actors: &[String]) -> Result<Duration> {
         self.until_adding(build.step, actors, || self.deploy(&["rollback", "counter"]))
     }
@@ -76,7 +76,7 @@ impl Deployer {
         Ok(())
     }
 
-    /// Makes a change, and returns the time until `add(1)` increases each actor by `step`. Calls the first
+    /// Makes a change, and returns the time until `add(1)` increases each actor's total by `step`. Calls the first
     /// actor through the first node, and so on.
     fn until_adding(
         &self,
@@ -100,7 +100,7 @@ impl Deployer {
         })
     }
 
-    /// Returns when `add(1)` has increased an actor by `step` for the first time.
+    /// Returns the instant at which `add(1)` first increases an actor's total by `step`.
     fn first_addition(&self, node: usize, actor: &str, step: i64) -> Result<Instant> {
         let (started, path) = (Instant::now(), format!("/v1/call/{actor}/add"));
         let mut before = None;
@@ -116,7 +116,7 @@ impl Deployer {
         }
     }
 
-    /// Returns an actor of this type for each node, which runs on this node.
+    /// Returns, for each node, an actor of `actor_type` that runs on that node.
     pub(super) fn led_by_each(&self, actor_type: &str) -> Result<Vec<String>> {
         let started = Instant::now();
         loop {
@@ -138,8 +138,8 @@ impl Deployer {
     }
 }
 
-/// Adds a section to a module that changes only its hash. So every node must fetch and compile the module
-/// again.
+/// Appends a custom section to a module. The section changes the module's hash but not its behaviour, so every
+/// node must fetch and compile the module again.
 fn with_section(module: &[u8], number: u8) -> Vec<u8> {
     // A custom section: its kind, its length, the length of its name, its name, and its content.
     [module, &[0, 6, 4], b"push", &[number]].concat()

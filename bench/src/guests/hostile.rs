@@ -17,8 +17,8 @@ use crate::open_loop::{self, Ended};
 
 /// How long native calls are measured without hostile actors, and with them.
 const TIME: Duration = Duration::from_secs(8);
-/// The native calls are this share of the steps that the nodes can make. It is low, because the hostile
-/// actors also need processor time, and this measurement is about latencies.
+/// The rate of native calls, as a fraction of the steps per second that the nodes can make. It is low, because
+/// the hostile actors also need processor time, and this benchmark measures latencies.
 const LOAD: f64 = 0.1;
 const POLL: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(30);

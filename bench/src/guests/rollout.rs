@@ -14,7 +14,7 @@ use super::steps;
 use crate::figures::{Figures, percentile_us};
 use crate::open_loop::{self, Ended};
 
-/// How long calls are measured before the push, and from its beginning.
+/// How long calls are measured before the push begins, and again after it has begun.
 const AROUND_PUSH: Duration = Duration::from_secs(10);
 /// The maximum number of failures that are printed.
 const NAMED: usize = 5;
@@ -44,7 +44,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Records the 99th percentile of the latencies in a time after `begun`, and in the same time before it.
+/// Records the 99th percentile of the latencies in two periods of length `time`: before and after `begun`.
 pub(super) fn compare(
     figures: &mut Figures,
     name: &str,

@@ -19,7 +19,7 @@ const LABELS: u32 = 5;
 pub(super) fn write(path: &Path, samples: &[Sample], missed: &[String]) -> Result<()> {
     let picture = path.with_extension("svg");
     let name = picture.file_name().context("the page has a name")?.to_string_lossy().into_owned();
-    // Once the picture is written, the checkout has uncommitted changes.
+    // Read the commit first, because writing the plot gives the checkout uncommitted changes.
     let origin = Origin::here()?;
     fs::write(&picture, svg(samples))?;
     Ok(fs::write(path, markdown(&origin, samples, missed, &name))?)

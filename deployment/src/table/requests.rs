@@ -8,8 +8,8 @@ use crate::event::{DeploymentRequest, DeploymentSurvey};
 /// The maximum number of builds. Every node loads each of them, and each decision sends the whole table.
 const BUILDS_MAX: usize = 100;
 
-/// The number of rollbacks of a bundle that can follow each other. The cluster keeps the bundles of the builds to which
-/// they return, which may have 64 MiB each.
+/// The maximum number of consecutive rollbacks of a bundle. The cluster keeps the bundle of each build to which a
+/// rollback can return, and each may have 64 MiB.
 const RETURNS_MAX: usize = 3;
 
 /// The maximum length of a name or a version in bytes. Both are part of build ids, which people type.
@@ -88,7 +88,7 @@ impl BuildTable {
         check(&new.build)?;
         let (name, version) = (new.build.name.clone(), new.build.version.clone());
         let is_same = |old: &DeployedBuild| old.build.name == name && old.build.version == version;
-        // The same content is the same build, even if it was pruned.
+        // A pruned build with this name and version counts as the same build only if it has the same content.
         let is_known =
             |old: &DeployedBuild| is_same(old) && (!old.pruned || old.build.object == new.build.object);
         let known = self.builds.iter().position(is_known);
@@ -167,8 +167,8 @@ impl BuildTable {
     }
 
     /// Ends the last activation if its build is still loading or ramping up. Otherwise returns to the earlier
-    /// build. `unreadable` is the number of actors whose state the earlier build cannot read. Returns the place of
-    /// the build that is current then. If there is none, returns that of the build whose activation has ended.
+    /// build. `unreadable` is the number of actors whose state the earlier build cannot read. Returns the index of
+    /// the build that is current afterwards or, if there is none, of the build whose activation has ended.
     fn roll_back(&mut self, name: &str, unreadable: u64) -> Result<usize, DeploymentError> {
         if let Some((earlier, _)) = self.rolled_back(name)?.filter(|_| unreadable > 0) {
             let build_id = earlier.map(|earlier| earlier.build.build_id.clone());
@@ -191,7 +191,7 @@ impl BuildTable {
         build.returning = true;
         let state = build.build.state;
         if std::mem::take(&mut build.pruned) || state == BuildState::Failed || is_loading(state) {
-            // The nodes must load it first.
+            // The nodes must load the build before it can become current.
             (build.expected, build.build.ramp_percent) = (None, 100);
             self.set(at, BuildState::Fetching, String::new());
         } else {
@@ -252,7 +252,7 @@ impl BuildTable {
         };
         let found = self.builds[at].build.clone();
         let mut reasons = self.why_needed(&self.builds[at]);
-        // The nodes also report the reasons that they know from the table.
+        // The reports of the nodes repeat the reasons from the table, so duplicates are skipped.
         let needs = survey.needs.get(&found.build_id).into_iter().flatten();
         let others: Vec<String> = needs.filter(|need| !reasons.contains(need)).cloned().collect();
         reasons.extend(others);
@@ -262,13 +262,13 @@ impl BuildTable {
         if !dry_run {
             self.decision += 1;
             self.builds[at].pruned = true;
-            // Only rollbacks need pruned builds.
+            // A pruned build stays in the table only if a rollback can return to it.
             self.builds.retain(|it| !it.pruned || !it.replaced.is_empty());
         }
         Ok(found)
     }
 
-    /// The place of a build that the nodes have loaded.
+    /// The index of a build that the nodes have loaded.
     fn loaded(&self, build: &str) -> Result<usize, DeploymentError> {
         let at = self.place(build)?;
         let Build { build_id, state, .. } = &self.builds[at].build;
@@ -278,7 +278,7 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// The running builds of a bundle that may replace the types of others.
+    /// The running builds of a bundle that may take over types from other bundles or from the nodes themselves.
     fn taking_over(&self, name: &str) -> impl Iterator<Item = &DeployedBuild> {
         self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
     }

@@ -21,7 +21,7 @@ struct Inner {
 }
 
 impl CardService {
-    /// Charges an amount under a key. To test retries, the service fails on purpose. Of three new charges, it
+    /// Charges an amount under a key. To test retries, the service fails on purpose. Of every three new charges, it
     /// loses the request of the first and the answer of the second. It answers the third charge, and every
     /// retry.
     ///

@@ -18,7 +18,7 @@ pub(super) struct Choice {
     pub(super) cents: u64,
 }
 
-/// How far the payment of a cart is.
+/// The progress of a cart's payment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
     #[default]
@@ -29,8 +29,8 @@ pub(super) enum Stage {
 
 /// The cart of one customer.
 ///
-/// The stored state has a version from the beginning. So the [next build](super::next::Cart) can store
-/// version 2, and declare that this build can read it.
+/// The first build already declares a version of its state. So the [next build](super::next::Cart) can store
+/// version 2, and declare that the first build can read that version.
 #[actor(version = 1)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Cart {

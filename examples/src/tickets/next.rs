@@ -48,9 +48,9 @@ mod tests {
         let (first, next) = (crate::tickets::types(Arc::default()), types(Arc::default()));
         let findings = first.schema().compare(&next.schema());
         let found: Vec<_> = findings.iter().map(|finding| (finding.impact, finding.place.as_str())).collect();
-        // Only the next build can run a new parameter, two new names of methods, and a new type. The notes say that a
-        // rollback does not bring back a removed field, and how `migrate` must treat states that the first build has
-        // changed.
+        // Calls wait for the next build if they use the new parameter, one of the two new method names, or the new
+        // type. One note says that a rollback does not restore the removed field. The other says how `migrate` must
+        // treat states that the first build has changed.
         let waits = ["auditor.record_payment", "auditor.receipts", "cart.collect", "printer"];
         let mut expected = waits.map(|place| (Impact::Waits, place)).to_vec();
         expected.extend([(Impact::Note, "auditor.latest"), (Impact::Note, "cart")]);

@@ -19,7 +19,7 @@ pub(super) enum Alarm {
     Found,
     /// If the first seed address is a host name: check again whether this node may found a cluster.
     Name,
-    /// Ask each peer for its cluster if this node does not know it.
+    /// Ask each peer whose cluster is unknown which cluster it belongs to.
     AskClusters,
     /// Check whether the seed address with this index must be dialled.
     Seed(usize),

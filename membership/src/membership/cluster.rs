@@ -109,7 +109,7 @@ impl Cluster {
         self.peers.get(node).is_some_and(|peer| peer.cluster == Some(cluster))
     }
 
-    /// Whether a peer's request for the member list is answered. Too frequent requests are not.
+    /// Whether this node may answer a peer's request for the member list. It ignores too frequent requests.
     pub(super) fn may_serve(&mut self, to: NodeId, context: &mut Context) -> bool {
         let Some(peer) = self.peers.get_mut(&to) else { return false };
         let now = context.now;
@@ -176,8 +176,8 @@ impl Cluster {
         context.swim.shared().lock().evidence.contacts.remove(&peer);
     }
 
-    /// If this node has a cluster, schedules a message that asks all peers whose cluster is unknown. Most
-    /// peers report their cluster before that.
+    /// If this node has a cluster, schedules a request to each peer whose cluster is unknown. Most peers report
+    /// their cluster before the request is due.
     pub(super) fn ask_clusters_soon(&mut self, context: &mut Context) {
         let asks = context.cluster.is_some() && self.peers.values().any(|peer| peer.cluster.is_none());
         if asks && !self.asking {
@@ -246,7 +246,7 @@ impl Cluster {
         }
     }
 
-    /// Founds a cluster if this node may do so and all other seed nodes report that they have none. After
+    /// Founds a cluster if this node may do so and all other seed nodes report that they have no cluster. After
     /// [`found_after`](crate::Options::found_after), a majority of the seed nodes is enough. Fewer are not
     /// enough: if this node's disk was replaced, its former cluster may still exist on the other seed nodes.
     pub(super) fn found_if_agreed(&mut self, context: &mut Context) {
@@ -347,9 +347,8 @@ impl Cluster {
         }
     }
 
-    /// Forgets that another process with this node's identity was detected. Because this process was
-    /// suspended, the other one may have ended since, and must be detected for the whole `duplicate_patience`
-    /// again.
+    /// Forgets that another process with this node's identity was detected. That process may have ended while this
+    /// process was suspended. So `duplicate_patience` starts again at the next detection.
     pub(super) const fn forget_duplicate(&mut self) {
         self.duplicate = None;
     }

@@ -114,7 +114,7 @@ impl Context {
         }
     }
 
-    /// Announces another description of this node.
+    /// Changes this node's information about itself, and announces the change.
     pub(super) fn change_own(&mut self, info: NodeInfo) {
         let own = self.swim.own();
         if *own.info() == info {
@@ -169,7 +169,7 @@ impl Context {
         period / 2 + period.mul_f64(self.rng.below(1000) as f64 / 1000.0)
     }
 
-    /// Schedules an immediate transmission after news about a member.
+    /// Schedules a round of gossip as soon as possible, because there is news about a member.
     pub(super) fn spread_soon(&mut self) {
         if let Some(due) = self.news.schedule(self.now) {
             self.alarms.insert(due, Alarm::Spread);

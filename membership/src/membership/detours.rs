@@ -1,11 +1,11 @@
 //! Detours: the paths to members that answer other nodes, but not this one.
 //!
-//! **Problem.** The link between two nodes may be cut while both reach a third one. Then neither of them is
-//! declared down, because the third one forwards their answers to probes. But all other messages between the
+//! **Problem.** The link between two nodes may be cut while both reach a third node. Then neither of them is
+//! declared down, because the third node forwards their answers to probes. But all other messages between the
 //! two are lost.
 //!
 //! **Design.** This node probes every member. If only forwarded answers arrive from a member for some time,
-//! there is a detour to it, through the members that forwarded the answers (the relays). A member that is
+//! this node uses a detour through the members that forwarded the answers (the relays). A member that is
 //! only slow also answers directly within that time, because a connected stream loses no messages. The next
 //! direct answer to a probe ends the detour. Other messages from the member do not end it, because the link
 //! may be cut in one direction only.
@@ -39,7 +39,7 @@ pub(super) struct Detours {
 struct Reach {
     /// When the member last answered directly.
     answered: Instant,
-    /// When the first forwarded answer after the last direct one arrived.
+    /// The arrival time of the first forwarded answer since the last direct answer.
     missed: Option<Instant>,
     is_detour: bool,
     relays: Vec<NodeId>,

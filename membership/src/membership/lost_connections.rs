@@ -32,8 +32,8 @@ struct LostConnection {
     incarnation: foca::Incarnation,
     address: String,
     failures: u32,
-    // Failed dials before this time do not count: several dials to the same address may fail at the same
-    // time, and that proves no more than one failure.
+    // Failed dials before this time do not count. Several dials to the same address may fail at the same
+    // time, and together they count as one failure.
     counts_from: Instant,
     /// When the connection was lost.
     since: Instant,
@@ -96,7 +96,7 @@ impl LostConnections {
     }
 
     /// Forgets a member's lost connection after `reset_window`, so that only probes decide whether the member
-    /// is down. A newer loss stays.
+    /// is down. If the connection was lost again since then, the newer record stays.
     pub(super) fn expire(&mut self, peer: NodeId, context: &Context) {
         let (now, window) = (context.now, context.options.reset_window);
         self.members.retain(|node, lost| *node != peer || now - lost.since < window);

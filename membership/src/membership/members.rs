@@ -36,7 +36,7 @@ pub(super) struct Members {
 #[derive(Debug, Default)]
 pub(super) struct Refreshed {
     pub(super) view_changed: bool,
-    /// Whether a member has returned whose process was running all the time.
+    /// Whether a member has returned without a restart of its process.
     pub(super) has_returned: bool,
     /// The members whose state has changed.
     pub(super) members: Vec<(NodeId, Presence)>,
@@ -132,15 +132,15 @@ impl Members {
         }
         report(old, &info, state, &mut context.out);
         let since = old.filter(|old| old.state == state).map_or(now, |old| old.since);
-        // If the member's process was running all the time, a network partition has healed.
+        // If the member returns without a restart, a network partition has healed.
         refreshed.has_returned |= state.is_active()
             && old.is_some_and(|old| {
                 old.state == MemberState::Down && old.info.incarnation == info.incarnation
             });
         refreshed.members.push((node, if state.is_active() { Presence::Active } else { Presence::Gone }));
         refreshed.view_changed = true;
-        // A running member that announces another list still hosts most of its types. So the old list counts
-        // until the new one is known.
+        // A running member that announces a new list of actor types still hosts most of its old types. So the
+        // old list stays valid until this node knows the new list.
         let mut member = match old.filter(|old| old.info.incarnation == info.incarnation) {
             Some(old) => Member { info, state, since, ..old.clone() },
             None => Member::without_types(info, state, since),

@@ -57,7 +57,7 @@ impl Membership {
                 if !context.swim.receive(packet) {
                     context.counters.malformed += 1;
                 }
-                // A node that leaves is about to declare itself down.
+                // A leaving identity is not applied as alive, because its node is about to declare itself down.
                 let renewed = context.swim.shared().lock().evidence.renewed.take();
                 if let Some(renewed) = renewed.filter(|renewed| !renewed.is_leaving()) {
                     context.swim.apply([SwimMember::alive(renewed)], true);

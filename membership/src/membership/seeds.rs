@@ -61,8 +61,8 @@ impl Name {
         self.resolved.keys().copied()
     }
 
-    /// The other addresses, whose nodes must answer before this node may found a cluster, and since when
-    /// their answers count. `None` if this node may not found one. `own` contains this node's addresses.
+    /// Returns the addresses whose nodes must answer before this node may found a cluster, and the time from which
+    /// their answers count. `None` if this node may not found a cluster. `own` contains this node's addresses.
     pub(super) fn others(
         &self,
         now: Instant,
@@ -153,9 +153,9 @@ impl Seeds {
         })
     }
 
-    /// Whether this node and the seed addresses that satisfy a condition are more than half of all seed
-    /// addresses, including this node. A name satisfies the condition if one of its addresses does. An
-    /// address whose dial reached this node itself is not counted again.
+    /// Whether this node and the seed addresses that satisfy a condition form a majority of the seed nodes. This
+    /// node counts exactly once, even if the dial of a seed address led back to it. A name satisfies the
+    /// condition if one of its addresses does.
     pub(super) fn majority(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
         let others = || self.list.iter().filter(|seed| !seed.own && !seed.led_back);
         let agreeing = others().filter(|seed| match &seed.kind {

@@ -25,7 +25,7 @@ const HEARD_SLACK: Duration = Duration::from_millis(20);
 /// Minimum time between two messages that send a member this node's record of it.
 const NOTIFY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Number of peers that this node asks for a late refutation. One of them may have missed it, too.
+/// Number of peers that this node asks if a refutation is overdue. A single peer may have missed the refutation too.
 const WITNESSES: usize = 3;
 
 /// When this node last heard from the members, and which of them did not answer.
@@ -177,8 +177,8 @@ pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mu
     context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
 }
 
-/// Asks some peers about a member that is still suspected. Gossip repeats a refutation only a few times, so it may have
-/// reached all nodes except this one. A peer that knows the refutation answers with it, and any other notifies the member.
+/// Asks some peers about a member that is still suspected. Gossip repeats a refutation only a few times, so this node
+/// may have missed it. A peer that knows the refutation answers with it. Any other peer notifies the member.
 pub(super) fn ask_for_refutation(
     identity: Identity,
     incarnation: Incarnation,
@@ -196,8 +196,8 @@ pub(super) fn ask_for_refutation(
     }
 }
 
-/// Declares a member down if it still has this identity and has not refuted the suspicion. Returns whether it
-/// does so.
+/// Declares a member down if it still has this identity and has not refuted the suspicion. Returns whether the
+/// member was declared down.
 pub(super) fn declare_down(identity: &Identity, incarnation: Incarnation, context: &mut Context) -> bool {
     let stands = context.known(identity.node_id()).is_some_and(|member| {
         member.id() == identity && member.incarnation() == incarnation && is_active(member.state())

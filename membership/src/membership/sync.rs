@@ -110,7 +110,8 @@ impl ListExchange {
         }
         context.swim.apply(alive, false);
         let wait = context.options.suspicion.mul_f64(growth(context.swim.active_others() + 1));
-        // A faulty peer may list a member many times, and each wait ends with messages.
+        // A faulty peer may list a member many times. Wait for each refutation only once, because each wait
+        // causes messages.
         let distinct: BTreeMap<NodeId, &SwimMember> =
             accused.iter().map(|it| (it.id().node_id(), it)).collect();
         distinct.into_values().for_each(|member| await_refutation(member, wait, context));

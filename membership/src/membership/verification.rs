@@ -141,7 +141,8 @@ impl Verifications {
             now - *reported_at <= STALE_REPORT_VALIDITY && is_connected(peer)
         });
         let (reporters, peers) = (self.stale.len(), peers());
-        // One report is enough only if no other member could confirm it. Another member may just not be connected.
+        // One report is enough only if there is no other member that could confirm it. The number of peers alone
+        // does not show that, because a member may be disconnected.
         let is_only_member = peers == 1 && context.swim.active_others() <= 1;
         if reporters * 2 > peers && (reporters > 1 || is_only_member) {
             let seen = self.stale.values().map(|(seen, _)| *seen).min().unwrap_or(theirs.incarnation);
@@ -205,8 +206,8 @@ pub(super) fn resolve_self_report(speaker: &Identity, context: &mut Context) -> 
     let known = context.known(node).filter(|known| known.id().win_addr_conflict(speaker))?;
     let known_start = known.id().info().incarnation;
     let is_only_reported = match known_start == speaker.info().incarnation {
-        // If the numbers of renewals differ by less, this node keeps the newer identity. The peer learns of
-        // it, and takes an even newer one.
+        // Only a false report explains such a large gap in renewals. With a smaller gap, this node keeps the newer
+        // identity. The peer learns of that identity, and takes an even newer one.
         true => known.id().renewals() > speaker.renewals().saturating_add(RENEWALS_JUMP_MAX),
         false => context.is_unverified(node, known_start),
     };

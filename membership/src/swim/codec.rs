@@ -258,8 +258,8 @@ impl Codec<Identity> for SwimCodec {
     fn encode_member(&mut self, member: &Member, buf: impl BufMut) -> Result<(), WireError> {
         let known = {
             let exchange = self.0.lock();
-            // If this node knows a member only from reports, it does not send its record to that member. Foca
-            // must write some member, so the codec writes this node instead.
+            // A record that is based only on reports is never sent to the member that it describes. Foca requires
+            // a member here, so the codec writes this node instead.
             let (node, start) = (member.id().node_id(), member.id().info().incarnation);
             let is_only_reported =
                 exchange.receiver == Some(node) && exchange.evidence.is_unverified(node, start);

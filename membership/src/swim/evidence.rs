@@ -27,7 +27,7 @@ use crate::identity::Identity;
 use crate::message::{Member, is_active};
 
 /// Maximum amount by which one report of a peer can raise a member's number of renewals. A node may believe a
-/// greater number if it does not know the member yet. Then the member's own report replaces it later.
+/// greater number if it does not know the member yet. The member's own report corrects the number later.
 pub(crate) const RENEWALS_JUMP_MAX: u32 = 1 << 12;
 
 /// If a member has been silent for this long, a report that it is dead is believed immediately.
@@ -54,11 +54,11 @@ pub(crate) struct Evidence {
     pub(crate) unverified: BTreeMap<NodeId, Incarnation>,
     /// Members that became unverified since the last check.
     pub(crate) newly_unverified: Vec<NodeId>,
-    /// Reports that connected members are gone.
+    /// Gossip that a member is gone, although this node is still connected to that member.
     pub(crate) claims: Vec<Member>,
-    /// Members that sent an older identity of themselves than the one that this node knows.
+    /// Identities that members have sent for themselves, although this node knows newer ones.
     pub(crate) contradicted: Vec<Identity>,
-    /// A member that sent a newer identity of itself in a packet that foca ignores.
+    /// A newer identity that a member has sent for itself in a packet that foca ignores.
     pub(crate) renewed: Option<Identity>,
     /// Reports of later incarnations of this node, with the reporting peer.
     pub(crate) later_incarnations: Vec<(NodeId, Identity)>,
@@ -164,10 +164,10 @@ impl SharedState {
         None
     }
 
-    /// Records a peer that sends another identity of itself than the one that this node knows.
+    /// Records a peer's identity if it differs from the identity that this node knows for the peer.
     ///
-    /// Foca learns a newer identity by itself, but only from packets that are addressed to this node's current one. So
-    /// if two nodes take new identities at the same time, each would ignore the other.
+    /// Foca learns a newer identity by itself, but only from packets that are addressed to this node's current
+    /// identity. Without this function, two nodes that take new identities at the same time would ignore each other.
     pub(super) fn compare_with_known(&mut self, speaker: &Identity, is_addressed_to_us: bool) {
         let Some(known) = self.known.get(&speaker.node_id()).map(Member::id) else { return };
         if known.win_addr_conflict(speaker) && self.evidence.contradicted.len() < NOTED_MAX {
@@ -186,8 +186,8 @@ impl SharedState {
                 self.evidence.later_incarnations.push((self.sender, claimed.clone()));
             }
         } else if claimed.renewals() <= self.own.renewals().saturating_add(2 * RENEWALS_JUMP_MAX) {
-            // Reports with more renewals are ignored: other nodes reject them too, so there is nothing to
-            // refute.
+            // Only reports within this limit need a refutation, because other nodes reject reports with more
+            // renewals.
             self.evidence.claimed_renewals = self.evidence.claimed_renewals.max(Some(claimed.renewals()));
         }
     }

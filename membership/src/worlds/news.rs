@@ -28,8 +28,8 @@ impl Life {
         }
     }
 
-    /// A new node joins while its first messages are lost. It must get into the cluster all the same. Then it leaves,
-    /// and all members must know that it did not fail.
+    /// A new node joins while its first messages are lost. It must still become a member. Then it leaves, and all
+    /// members must know that it left on purpose.
     fn joins_and_leaves(&mut self) {
         let (number, seed) = (self.size + 1, self.any());
         self.world.muted = Some(World::id(number));
@@ -45,8 +45,8 @@ impl Life {
         self.world.expect_within(DETECTED, |world| world.all_see(number, MemberState::Left));
     }
 
-    /// A node gets the list that a peer has at the end of a partition: it reports the members on the node's own side as
-    /// down. In a real partition, these members have mostly renewed their identities before the list arrives.
+    /// A node gets a peer's member list as at the end of a partition: the list reports the members on the node's own
+    /// side as down. After a real partition, these members have usually renewed their identities by then.
     fn gets_list_of_other_side(&mut self) {
         let receiver = self.any();
         let sender = receiver % self.size + 1;

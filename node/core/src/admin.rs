@@ -31,14 +31,14 @@ pub(crate) use request::{ActorRequest, released_call, sender_text};
 const MARK: char = '$';
 
 /// Whether a method is administrative. The leader's engine handles such methods, never the actor. [`MIGRATE`],
-/// [`DELETE`] and [`ATTACHMENTS`] also begin with `$`, but the actor handles them: the first needs the code of
-/// the actor's type, and the others must not run at the same time as a handler.
+/// [`DELETE`] and [`ATTACHMENTS`] also begin with `$`, but the actor handles them. `MIGRATE` needs the code of
+/// the actor's type, and the other two must not run at the same time as a handler.
 pub(crate) fn is_administrative(method: &str) -> bool {
     method.starts_with(MARK) && ![MIGRATE, DELETE, ATTACHMENTS].contains(&method)
 }
 
-/// The maximum number of steps, from the newest, that a search for a sent message reads. It does not find
-/// messages of older steps. That rarely matters: only a dead letter without its arguments needs the search, and
+/// A search for a sent message reads at most this many of the newest steps, so it misses the messages of older
+/// steps. That rarely matters: only a dead letter without its arguments needs the search, and
 /// only earlier releases have written such letters.
 const SENT_STEPS_MAX: usize = 10_000;
 
@@ -147,8 +147,8 @@ pub(crate) fn done() -> Vec<u8> {
     gritmesh_actor::codec::encode(&()).expect("an empty value can be encoded")
 }
 
-/// The answer to a command that changed nothing, because an earlier one had the same effect. Earlier releases do not
-/// read the answers to commands.
+/// The answer to a command that changed nothing, because an earlier command had the same effect. Nodes of earlier
+/// releases accept this answer, because they do not decode the answers to commands.
 pub(crate) fn done_before() -> Vec<u8> {
     gritmesh_actor::codec::encode(&true).expect("a boolean can be encoded")
 }

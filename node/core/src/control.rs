@@ -61,7 +61,7 @@ pub(crate) struct Control {
     limits: ControlLimits,
 }
 
-/// An effect of the machine for membership or of the one for placement. Some effects of one machine become
+/// An effect of the membership machine or of the placement machine. Some effects of each machine become
 /// events of the other.
 #[derive(Debug)]
 enum InnerEffect {
@@ -109,7 +109,7 @@ impl Control {
         self.malformed
     }
 
-    /// The highest format level that a shard on this node has had or that a peer has named.
+    /// The highest format level that a shard on this node has had or that a peer has reported.
     pub(crate) fn format_level(&self) -> u8 {
         self.levels.highest()
     }
@@ -293,7 +293,7 @@ impl Control {
 
     fn drain(&mut self, now: Instant, announcement: membership::Event<'_>, out: &mut Effects) {
         self.tell_membership(now, announcement);
-        // Placement learns from the view whether this node keeps its replicas.
+        // Placement needs the new view before the drain, because the view says whether this node keeps its replicas.
         self.exchange_effects(now, out);
         self.tell_placement(now, sharding::Event::Drain);
     }
@@ -381,7 +381,7 @@ impl Machine for Control {
                 self.tell_membership(now, event);
             }
             Event::Leave => {
-                // A node that had no time for a handover keeps its replicas, too.
+                // Announce the stop here too, so that a node that leaves without a handover also keeps its replicas.
                 self.tell_membership(now, membership::Event::AnnounceStop);
                 self.tell_membership(now, membership::Event::Leave);
             }

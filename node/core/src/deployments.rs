@@ -5,8 +5,8 @@
 //!
 //! **Design.** One durable actor, the [`DeploymentActor`], decides. So the decisions are replicated, have a
 //! history, and survive the loss of any node. Its state is a [`BuildTable`](gritmesh_deployment::BuildTable)
-//! with the number of the last decision. Each node has a copy of the table. Gossip spreads the number of each
-//! copy, so a node notices that its own copy is old. Bundles are large objects. A [`BuildLoader`] turns a
+//! with the number of the last decision. Each node has a copy of the table. Gossip spreads each node's decision
+//! number, so a node notices when its own copy is outdated. Bundles are large objects. A [`BuildLoader`] turns a
 //! bundle into actor types.
 //!
 //! ```text

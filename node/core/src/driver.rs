@@ -18,8 +18,8 @@
 //! passed to the disk before anything of the same batch is sent. A machine that must not send before a record
 //! is durable waits for the event that reports the end of the write.
 //!
-//! A thread locks one machine at a time. An effect may post an event to another machine, which then runs after this
-//! batch. If it ran at once, it would start its handlers while the first machine is still locked.
+//! A thread locks one machine at a time. If an effect posts an event to a second machine, that machine runs after
+//! the current batch. Otherwise it would start its handlers while the first machine is still locked.
 //!
 //! **Deliberately absent.** No handler runs while the machine is locked. Effects that start handlers are
 //! performed after its release. Only the serialization of an application's messages and answers runs under the lock.
@@ -137,8 +137,8 @@ impl<M: Machine> Driver<M> {
         self.drive(performer);
     }
 
-    /// Returns whether this thread has locked the machine to handle a batch. If so, it calls [`Performer::resume`] after it has
-    /// unlocked the machine.
+    /// Returns whether this thread has locked the machine to handle a batch. If so, the thread calls
+    /// [`Performer::resume`] after it has unlocked the machine.
     pub(crate) fn postpone(&self) -> bool {
         self.holder.postpone()
     }

@@ -15,8 +15,8 @@ use crate::limits::CallLimits;
 pub(crate) const NUMBERS_REMEMBERED: u64 = 1024;
 const WORDS: usize = (NUMBERS_REMEMBERED / 64) as usize;
 
-/// The number of incarnations of one peer whose windows are kept. A connection to an ended process can complete
-/// after the peer's next process has connected. It must not displace the windows of the next process.
+/// The number of incarnations of one peer whose windows are kept. A connection to a peer's old process can complete
+/// after its new process has connected. The late connection must not displace the windows of the new process.
 const INCARNATIONS_REMEMBERED: usize = 4;
 
 /// Remembers the numbers of the last calls from all connected peers, and from some disconnected ones.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 const EVENTS_WAITING_MAX: usize = 1024;
 
 /// The maximum number of subscribers of one node. An application needs only a few, so a higher number is
-/// probably a leak. At this number, a new subscriber replaces the oldest one.
+/// probably a leak. At the limit, a new subscriber replaces the oldest one.
 const SUBSCRIBERS_MAX: usize = 1024;
 
 /// Changes of the cluster's members, as seen by one node. The stream ends when the node stops, or when the

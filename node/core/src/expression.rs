@@ -29,21 +29,21 @@ const EXPRESSION_BYTES_MAX: usize = 1_000;
 /// take about ten times as much.
 const EVALUATED_BYTES_MAX: usize = 256 * 1024;
 
-/// The maximum cost of one evaluation in bytes, see [`Expression::cost`]. The limit prevents that a single
-/// actor fills the memory or blocks a thread for long.
+/// The maximum cost of one evaluation in bytes, see [`Expression::cost`]. The limit prevents a single
+/// actor from filling the memory or blocking a thread for a long time.
 const COST_MAX: usize = 64 * 1024 * 1024;
 
 /// The estimated memory of one value of a state, without its text.
 const VALUE_BYTES: usize = 64;
 
-/// The maximum depth of an expression: brackets, operators and functions inside each other. The interpreter
-/// calls itself for each of them, on the stack of a thread that also does other work. Conditions that are
+/// The maximum nesting depth of brackets, operators and functions in an expression. The interpreter
+/// recurses for each level, on the stack of a thread that also does other work. Conditions that are
 /// joined by `&&` or `||` hardly add to the depth.
 const DEPTH_MAX: u32 = 32;
 
-/// The size of the parser's stack. The parser calls itself about twenty times for each bracket, and accepts
-/// 96 nested brackets. They must fit even without compiler optimisations, because an overflow would end the
-/// process. The system provides memory only for the used part.
+/// The size of the parser's stack. The parser makes about twenty nested calls for each bracket, and accepts
+/// 96 nested brackets. These calls must fit even without compiler optimisations, because a stack overflow would
+/// end the process. The operating system allocates memory only for the used part of the stack.
 const PARSER_STACK_BYTES: usize = 64 * 1024 * 1024;
 
 /// The variables of an expression. They describe the actor.
@@ -73,7 +73,7 @@ const FUNCTIONS: [&str; 16] = [
     "value",
 ];
 
-/// An expression that chooses stored actors.
+/// An expression that selects stored actors.
 pub struct Expression {
     text: String,
     program: Program,
@@ -81,11 +81,11 @@ pub struct Expression {
     reads_state: bool,
     /// The number of names in the expression.
     reads: usize,
-    /// How many loops are nested in each other.
+    /// The nesting depth of the loops.
     loops: u32,
 }
 
-/// Why an expression is invalid.
+/// The error for an invalid expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionError {
     /// The expression is too long.
@@ -194,9 +194,9 @@ impl Expression {
         }
     }
 
-    /// An upper limit of the bytes that an evaluation reads or copies. Each name in the expression may copy
-    /// the whole state, and every second byte of it may be a literal value. Each run of a loop repeats that. No
-    /// loop runs more often than the state has values, see [`is_made`].
+    /// An upper bound on the bytes that an evaluation reads or copies. Each name in the expression may copy the
+    /// whole state, and every second byte of the expression may be a literal value. Each loop iteration repeats this
+    /// cost. No loop has more iterations than the state has values, see [`is_made`].
     fn cost(&self, bytes: usize, values: usize) -> usize {
         let size = bytes.saturating_add(values.saturating_mul(VALUE_BYTES)).saturating_mul(self.reads);
         let size = size.saturating_add(self.text.len() / 2 * VALUE_BYTES);
@@ -232,7 +232,7 @@ fn malformed(errors: &[ParseError]) -> ExpressionError {
     }
 }
 
-/// Checks a parsed expression: refuses unknown names, and counts what determines the cost of its evaluation.
+/// Checks a parsed expression: refuses unknown names, and counts the names and loops that determine its cost.
 struct Check<'a> {
     text: &'a str,
     program: &'a Program,
@@ -268,7 +268,7 @@ impl<'a> Check<'a> {
             Expr::Select(select) => self.visit(&select.operand),
             Expr::List(list) => self.visit_all(&list.elements),
             Expr::Call(call) => {
-                // Operators are calls, too. Their names have no letters at the beginning.
+                // Operators are calls, too. Their names do not begin with a letter.
                 let is_function = call.func_name.starts_with(|first: char| first.is_ascii_alphabetic());
                 if is_function && !FUNCTIONS.contains(&call.func_name.as_str()) {
                     return Err(self.unknown_function(part, &call.func_name));
@@ -313,7 +313,7 @@ impl<'a> Check<'a> {
         if self.variables.contains(&name) {
             return Ok(());
         }
-        // A name with a dot before it never means the variable of a loop.
+        // A name with a leading dot never refers to a loop variable.
         let name = name.trim_start_matches('.');
         self.reads_state |= name == "state";
         if VARIABLES.contains(&name) || TYPES.contains(&name) {
@@ -368,7 +368,7 @@ fn is_filter(each: &ComprehensionExpr) -> bool {
     matches!(&*added.elements, [IdedExpr { expr: Expr::Ident(name), .. }] if *name == each.iter_var)
 }
 
-/// The number of values in a JSON document, including those that contain others.
+/// The number of values in a JSON document, including arrays and objects.
 fn count(json: &Json) -> usize {
     let inside: usize = match json {
         Json::Array(items) => items.iter().map(count).sum(),

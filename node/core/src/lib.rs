@@ -6,7 +6,7 @@
 //! **Design.** A [`Node`] is built from an [`Environment`](gritmesh_runtime::Environment). Three kinds of machines
 //! make every decision: one Control, which knows the cluster; a few engines, which route the calls that the fast
 //! path cannot serve; and one machine that stores the pieces of large objects. A driver runs each machine on the
-//! thread that brings an event, and performs its effects.
+//! thread that posts an event, and performs the machine's effects.
 //!
 //! ```text
 //!    call ─► Directory ─► idle? run here            (fast path: no machine involved)

@@ -79,8 +79,8 @@ impl LimitSet for NodeLimits {
 limits! {
     /// Limits of Control.
     pub struct ControlLimits in "control" {
-        /// The maximum number of live members with which a node sends the new descriptor of a shard to all of
-        /// them directly. In a larger cluster, only gossip spreads it. Founding a cluster of this size sends
+        /// The maximum number of live members at which a node sends a shard's new descriptor directly to every
+        /// member. In a larger cluster, only gossip spreads the descriptor. Founding a cluster of this size sends
         /// each member about 300 small messages within the first second.
         told_directly: usize = 16, small ["0", "3"];
     }
@@ -123,8 +123,8 @@ limits! {
         /// [`NUMBERS_REMEMBERED`](crate::duplicate_filter::NUMBERS_REMEMBERED) numbers.
         out_of_order: u64 = NUMBERS_REMEMBERED, small ["1", "20"];
         /// The maximum number of disconnected peers whose call numbers are kept in case they reconnect. Above
-        /// it, a node forgets the peer that disconnected first, and no longer detects duplicates of its earlier
-        /// calls. So a cluster should have fewer nodes than this.
+        /// the limit, a node forgets the peer that disconnected first, and no longer detects duplicates of that
+        /// peer's earlier calls. So a cluster should have fewer nodes than this limit.
         absent_peers: usize = 4096, small ["6"];
         /// The timeout of one attempt to deliver a message or a reminder. Delivery retries by itself, so this only
         /// bounds how long an unanswered call is kept.
@@ -142,8 +142,8 @@ limits! {
         /// The maximum size of a log entry with several commands, in bytes. Larger entries would hardly lower
         /// the cost of each command, and would delay other entries. A larger command gets an entry of its own.
         entry_bytes: usize = 256 * 1024, small ["1", "2000"];
-        /// The maximum number of refused steps that a shard's leader remembers, one for each actor, to refuse the
-        /// steps that build on them. If a refused step is forgotten, the replicas refuse these steps instead.
+        /// The maximum number of refused steps that a shard's leader remembers, one for each actor. The leader
+        /// refuses the steps that build on a remembered step. For a forgotten step, the replicas do so instead.
         refused: usize = 1024, small ["1"];
         /// The maximum number of keys in write-behind. Above it, the changes are written early, which limits
         /// memory to some megabytes.
@@ -178,11 +178,11 @@ limits! {
         /// disk. The same limit applies to pairs of a sender and a receiver with pending messages.
         portion: usize = 256, small ["1", "2"];
         /// The maximum number of shards that an engine scans each second for expired answers of calls with
-        /// idempotency keys, and for expired dead letters. With `rows_per_look` rows in each scan, the answers take
-        /// about two milliseconds.
+        /// idempotency keys, and for expired dead letters. With `rows_per_look` rows in each scan, the scans for
+        /// answers take about two milliseconds.
         looks_per_second: usize = 8, small ["1"];
-        /// The maximum number of further scans each second in shards where many answers have expired. They take up to
-        /// 20 ms, and remove more answers than an engine can make steps.
+        /// The maximum number of additional scans each second in shards where many answers have expired. These scans
+        /// take up to 20 ms. They remove answers faster than an engine can make steps.
         further_looks: usize = 80, small ["0", "2"];
         /// The number of rows in each scan for expired answers or dead letters.
         rows_per_look: usize = 256, small ["1", "3"];
@@ -198,8 +198,8 @@ limits! {
         /// The maximum time for which a node keeps the leadership of a shard that it received because of its build,
         /// even if placement prefers another leader. It is several times the downtime of a node in a rolling update.
         kept: Duration = Duration::from_secs(60), small ["2s"];
-        /// How long a node assumes that another node keeps a shard whose work the build here cannot run. The
-        /// other node confirms this every second, when it asks whether it can return the shard.
+        /// How long a node assumes that another node keeps a shard whose work this node's build cannot run. The
+        /// other node renews this period every second, when it asks whether it can return the shard.
         kept_heard_for: Duration = Duration::from_secs(5), small ["2s"];
         /// How long a node waits for a replica to answer whether its build can run a call.
         answer: Duration = Duration::from_millis(500), small ["100ms"];
@@ -209,15 +209,15 @@ limits! {
         /// The maximum number of calls for which a node remembers which build can run them. For any other call,
         /// it asks the other nodes again.
         answers: usize = 64, small ["0", "1"];
-        /// The pause before a call that waits for a node with another build is routed again. It does not grow, so
-        /// with a much shorter one, a hundred waiting calls keep a node busy.
+        /// The pause before a call that waits for a node with another build is routed again. The pause does not
+        /// grow. If it were much shorter, a hundred waiting calls would keep a node busy.
         again: Duration = Duration::from_millis(50), small ["10ms"];
-        /// The maximum number of nodes without a replica of a shard that its leader asks whether their build
-        /// can run a call. The leader asks them after the replicas. It first asks one node of each build, and
-        /// then a second one, because the first may be about to stop.
+        /// The maximum number of nodes without a replica that a shard's leader asks whether their build can run
+        /// a call. The leader asks them after the replicas. It first asks one node of each build, and then a
+        /// second node of each build, because the first node may be about to stop.
         asked: usize = 4, small ["1"];
         /// The maximum size of the arguments that a node sends when it asks whether another build can run a
-        /// call. Of larger arguments, it sends only the beginning of each long text, list and map.
+        /// call. If the arguments are larger, the node sends only the beginning of each long text, list and map.
         argument_bytes: usize = 4 * 1024, small ["0"];
         /// The maximum number of calls that search for another build at the same time. Each holds its
         /// arguments. Further calls fail with `Overloaded`.
@@ -231,8 +231,8 @@ limits! {
         /// The maximum number of chunks of a stream that are in flight or wait to be checked: one is read, one is
         /// sent, one is checked, and one more evens out their different sizes. Together they have about 1 MiB.
         parts: u32 = 4, small ["2"];
-        /// How long a leader keeps a snapshot that no follower fetches, and how long a follower keeps what it
-        /// received of a snapshot that no longer exists. Snapshots prevent the disk from reclaiming space.
+        /// How long a leader keeps a snapshot that no follower fetches, and how long a follower keeps the received
+        /// parts of a snapshot that no longer exists. Snapshots prevent the disk from reclaiming space.
         kept: Duration = Duration::from_secs(60), small ["5s"];
         /// The maximum number of snapshots that a leader keeps for one shard: one for each replica that can be
         /// added at a time. If all of them are in use, another follower must retry.
@@ -266,8 +266,8 @@ limits! {
         /// The maximum duration of an upload. It is half of `kept`, so that an upload ends before its first pieces
         /// expire.
         upload_time: Duration = Duration::from_secs(12 * 60 * 60), small ["10s"];
-        /// How long an object stays that nothing keeps. An interrupted upload can be continued for the same
-        /// time.
+        /// How long an object stays if no pin, ref or attachment keeps it. An interrupted upload can be continued
+        /// for the same time.
         kept: Duration = Duration::from_secs(24 * 60 * 60), small ["60s"];
         /// The maximum size of pieces from other nodes that a node keeps in memory after they were read.
         cache_bytes: usize = 16 << 20, small ["0", "100000"];
@@ -283,16 +283,16 @@ limits! {
         /// How long a node waits for a piece that it has asked another node to send. After that, it asks the
         /// next node that offers the piece.
         expected_for: Duration = Duration::from_secs(30), small ["500ms"];
-        /// If none of the holders of a piece has it, all other nodes are asked, because they may have held it before.
-        /// They are divided into groups of this size. All groups are asked at the same time, and the nodes of a group
+        /// The group size for the search for a piece that none of its holders has. A node then asks all other nodes,
+        /// because they may have held the piece before. It asks all groups in parallel, and the nodes of each group
         /// one after the other.
         others: usize = 16, small ["1"];
         /// The maximum number of claims in one offer of pieces to another node. The receiver looks each of them up.
         offered: usize = 256, small ["1", "5"];
-        /// The maximum number of old uploads of which a node remembers during a round whether they are still needed.
-        /// Above it, the node forgets them all, and asks the catalogs again.
+        /// The maximum number of old uploads for which a round caches whether they are still needed. Above the
+        /// limit, the node clears the cache and asks the catalogs again.
         needed: usize = 10_000, small ["1"];
-        /// How often a node checks whether its pieces have other holders now.
+        /// How often a node checks whether the holders of its pieces have changed.
         check_every: Duration = Duration::from_secs(2), small ["500ms"];
         /// How often a node offers all its pieces to their holders, even if nothing has changed. This
         /// restores the copies that a holder has missed.
@@ -303,7 +303,8 @@ limits! {
         /// How long all shards must have had the same replicas before a node deletes pieces that it no longer has
         /// to hold. After a restart, a node gets its shards back within this time, and needs the pieces again.
         settled_after: Duration = Duration::from_secs(2 * 60), small ["1s"];
-        /// A round that has worked for this time pauses for the same time, which leaves time for uploads and downloads.
+        /// How long a round works between two pauses, and how long it pauses. The pauses leave time for uploads and
+        /// downloads.
         round_pause: Duration = Duration::from_millis(5), small ["1ms"];
     }
 }
@@ -336,7 +337,7 @@ limits! {
         /// The maximum number of bytes that a busy node copies in a second, in each direction. A terabyte then takes
         /// a day and a half.
         busy_bytes: u64 = 8 << 20, small ["1000000"];
-        /// The number of calls and log commands in a second from which a node counts as busy.
+        /// The number of calls and log commands per second at which a node counts as busy.
         busy_calls: u64 = 100, small ["0"];
     }
 }
@@ -346,20 +347,21 @@ limits! {
     pub struct DeploymentLimits in "deployments" {
         /// The maximum size of a bundle. A node has the whole bundle in memory while it loads it.
         bundle_bytes: u64 = 64 << 20, small ["100000"];
-        /// How long a node waits for another one to learn a decision and to report. A slower node learns it by gossip.
+        /// How long a node waits for another node to learn a decision and to send its report. A slower node learns
+        /// the decision by gossip.
         answer: Duration = Duration::from_secs(2), small ["200ms"];
         /// How many times in a row a node may fail to fetch a bundle while calls wait for it. After that,
-        /// another node runs the actors. The node tries again every second. A node that starts is ready after as many
-        /// seconds even if no member has told it the newest decision.
+        /// another node runs the actors. The node retries every second. The same number limits, in seconds, how long
+        /// a starting node waits for the newest decision before it becomes ready.
         fetches: usize = 10, small ["1"];
         /// How often the node that leads the deployment actor's shard asks whether the others have loaded a
         /// new build.
         ask_every: Duration = Duration::from_millis(50), small ["5ms"];
-        /// How long a build that most nodes have loaded waits for the nodes that still load it. After that, the build
-        /// runs, and the calls to the shards of these nodes wait.
+        /// How long the cluster waits for the remaining nodes after most nodes have loaded a build. After that, the
+        /// build runs, and calls to the shards of the remaining nodes wait.
         stragglers: Duration = Duration::from_secs(5), small ["100ms"];
-        /// How long a request to activate a build waits for the nodes to load it. After that, the nodes load
-        /// it anyway.
+        /// How long a request to activate a build waits for the nodes to load the build. After that, the request
+        /// returns, and the nodes continue to load.
         activation: Duration = Duration::from_secs(60), small ["1s"];
     }
 }

@@ -7,10 +7,10 @@ use gritmesh_runtime::Instant;
 /// A machine has no clock and no threads, and its only randomness is the generator that it was created with. It
 /// writes and sends only by effects. So a run can be repeated exactly.
 ///
-/// A machine may read the node's own store inside [`handle`](Self::handle), as those of shards and large objects
-/// do. The store is embedded in the process, and such a row is usually in a cache. As an effect, each read would
-/// delay a shard's log until a later event. But a read from the physical disk blocks the whole machine. So it reads
-/// single rows and short pages, and [divides longer reads into turns](crate::engine).
+/// A machine may read the node's own store inside [`handle`](Self::handle). The engines and the machine for large
+/// objects do so. The store is embedded in the process, and the rows are usually cached. If reads were effects, each
+/// read would delay a shard's log until a later event. But a read from the physical disk blocks the whole machine.
+/// So a machine reads single rows and short pages, and [divides longer reads into turns](crate::engine).
 pub(crate) trait Machine: Send {
     /// The input of the machine.
     type Event: Send;

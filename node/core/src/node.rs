@@ -7,8 +7,8 @@
 //! [`operator_log`] and [`dead_letters`] report problems to operators, and [`failed_messages`] reports failed
 //! messages to the application. [`objects`] uploads and downloads large objects. [`copies`] limits how fast
 //! replicas and pieces are copied. [`scrubber`] finds damaged data. Work that needs several parts is a function
-//! in a module named after that work. [`applications`] and [`operators`] contain the methods that call this work from
-//! outside.
+//! in a module named after that work. [`applications`] and [`operators`] contain the node's public methods, which
+//! call these functions.
 
 mod administration;
 mod all_nodes;
@@ -104,8 +104,8 @@ pub struct Node {
     environment: Environment,
     info: NodeInfo,
     options: NodeOptions,
-    /// The node that owns the replicas on this disk, if it is not this node. That happens if a node has lost
-    /// its key and therefore has a new id.
+    /// The node id that owns the replicas on this disk, if it differs from this node's id. The ids differ if a
+    /// node has lost its key and therefore has a new id.
     previous_owner: Option<NodeId>,
     metrics: Arc<Metrics>,
     machines: Machines,

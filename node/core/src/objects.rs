@@ -5,7 +5,7 @@
 //!
 //! **Design.** An object is cut into pieces of 64 KiB. The hash of a piece is its id, and also determines a
 //! token: the nodes that hold the shard at this token hold the piece. Pieces never change, so they need no
-//! log. One machine does both sides of the work. [`Exchange`] sends questions to the holders of a piece,
+//! log. One machine is both client and server. [`Exchange`] sends requests to the holders of a piece,
 //! which may include this node. [`Holder`] answers them. It collects the pieces that arrive during a write,
 //! and stores them with the next write.
 //!
@@ -17,7 +17,7 @@
 //! ```
 //!
 //! A piece is kept while an upload claims it. [`Catalog`], a durable actor of each tenant, knows which uploads are still
-//! needed. It lists the objects, and what keeps them.
+//! needed. It lists the objects, and the pins, refs and attachments that keep them.
 //!
 //! **Deliberately absent.** The choice of the holders, and work that takes hours: the node offers pieces to
 //! new holders and asks the catalogs in separate tasks.
@@ -60,7 +60,7 @@ pub(crate) enum Event {
     /// A node, possibly this one, offers pieces. This node has no intact copy of the `unreadable` ones, whatever its
     /// claims say.
     Offer { from: NodeId, number: u64, claims: Arc<[Claim]>, unreadable: BTreeSet<Piece> },
-    /// A node, possibly this one, has answered a question.
+    /// A node, possibly this one, has answered a request.
     Answered { from: NodeId, number: u64, answer: Answer },
     /// The connection to a peer is lost.
     Lost(NodeId),
@@ -98,8 +98,8 @@ pub(crate) struct Objects {
     holder: Holder,
     /// The callers of the running operations.
     callers: BTreeMap<u64, oneshot::Sender<Outcome>>,
-    /// The number of the last operation. It begins with the incarnation, so that no answer to an earlier incarnation
-    /// counts.
+    /// The number of the last operation. Its high bits contain the incarnation, so that no answer to an earlier
+    /// incarnation matches an operation.
     last: u64,
 }
 

@@ -32,7 +32,7 @@ pub fn engines_for(cores: usize) -> usize {
 pub struct NodeOptions {
     /// Seed addresses (`host:port`), through which the node finds its cluster.
     pub seeds: Vec<String>,
-    /// Texts that count as this node's own address if they appear in `seeds`.
+    /// Addresses that count as this node's own if they appear in `seeds`.
     pub own_addresses: Vec<String>,
     /// The number of engines that share the node's shards. [`engines_for`] recommends a number.
     pub engines: usize,
@@ -93,8 +93,8 @@ pub struct NodeOptions {
     pub sabotage: Sabotage,
 }
 
-/// How many bytes a node copies in a second, at most, if replicas or pieces of large objects are missing or move. The
-/// rate applies to each direction.
+/// The maximum number of bytes per second that a node copies when replicas or pieces of large objects are missing or
+/// move. The rate applies to each direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CopyRate {
     /// At most 8 MiB in a second while the node serves calls. There is no limit while it is idle.
@@ -161,7 +161,7 @@ pub enum Sabotage {
     KeepDeleted,
     /// Bug: only the leader of a shard deletes the steps that are cut from a history.
     CutAlone,
-    /// Bug: a restarted node takes every stored state for that of a newer build.
+    /// Bug: a restarted node treats every stored state as written by a newer build.
     RefuseStates,
     /// Bug: large objects expire although a pin or a ref keeps them.
     CollectPinned,
@@ -236,7 +236,7 @@ impl fmt::Debug for NodeOptions {
     }
 }
 
-/// Why a node cannot start with its settings.
+/// The error for settings with which a node cannot start.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeOptionsError {
     /// The number of engines is 0 or more than [`ENGINES_MAX`].

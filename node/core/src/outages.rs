@@ -25,8 +25,8 @@ use condition::{Condition, Notice};
 use members::Members;
 pub(crate) use record::Record;
 
-/// How long a shard may lack a majority or be unserved while this node is starting. After that, it counts as an
-/// outage. A node is starting until it is ready for the first time.
+/// How long a shard may lack a majority or be unserved on a starting node before it counts as an outage. A
+/// node is starting until it is ready for the first time.
 const STARTING_TIME: Duration = Duration::from_secs(30);
 
 /// How long the majority of a shard's replicas must be missing before this counts as an outage. The routes
@@ -187,9 +187,9 @@ impl Outages {
         }
     }
 
-    /// Logs leaderships that this node has lost without a successor, that it has regained, or that it has taken
-    /// over from a node that is gone. A takeover from a dead node is logged as a warning, and one from a node
-    /// that left as information. An orderly handover has a new leader at once and is not logged.
+    /// Logs the shards whose leadership this node has lost without a successor, regained, or taken over from a
+    /// node that is gone. A takeover from a dead node is a `WARN` line, and a takeover from a node that left is
+    /// an `INFO` line. An orderly handover has a new leader at once and is not logged.
     fn check_leaders(&mut self, now: Instant, observation: &Observation, out: &mut Vec<Record>) {
         let (mut won, mut inherited, mut regained, mut lost) = (0, 0, 0, 0);
         for shard in &observation.shards {

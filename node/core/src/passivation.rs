@@ -15,8 +15,8 @@ use crate::admin::yield_once;
 /// The duration of one pass over the directory in seconds, and so the precision of idle times.
 const PASS_S: usize = 4;
 
-/// Actors are passivated early when memory use exceeds the upper bound, until it falls below the lower one
-/// (percent of the limit).
+/// Early passivation starts when memory use exceeds `PRESSURE_HIGH`, and ends when it falls to
+/// `PRESSURE_LOW`. Both are percentages of the memory limit.
 const PRESSURE_HIGH: u64 = 80;
 const PRESSURE_LOW: u64 = 75;
 

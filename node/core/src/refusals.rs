@@ -1,5 +1,5 @@
-//! Why connections that this node tried to make were refused or got no answer. This explains to an operator why the
-//! node does not join its cluster.
+//! Records why this node's outgoing connections were refused or got no answer. These reasons show an operator
+//! why the node does not join its cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const NOTED_TIME: Duration = Duration::from_secs(2 * 60);
 /// The maximum length of a refusal in characters. Its text may come from a peer, and the node's status shows it.
 const NOTED_LETTERS_MAX: usize = 300;
 
-/// The key of addresses that do not answer. It differs from the names of all refusals.
+/// The map key for addresses that do not answer. No kind of refusal has this name.
 const SILENT: &str = "silent";
 
 /// The last refusal of each kind. There are few kinds, so peers cannot fill the memory with refusals.

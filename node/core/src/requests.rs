@@ -96,8 +96,8 @@ pub enum NodeRequest {
     Runs {
         /// The shard of the actor.
         shard: u32,
-        /// Whether the addressed node will receive the shard if it can run the work. If so, it keeps the shard
-        /// for a while. It may have no replica of the shard yet.
+        /// Whether the addressed node will receive the shard if it can run the work. That node then keeps the
+        /// shard for a while. It may have no replica of the shard yet.
         takes_over: bool,
         /// The actor type and the method that the build must be able to run.
         work: Work,
@@ -113,7 +113,7 @@ pub enum NodeRequest {
     /// The durable actors that match an expression, in the shards that the node leads. Answered by
     /// [`NodeAnswer::Found`].
     Find {
-        /// For which actors to evaluate the expression.
+        /// The actors for which the node evaluates the expression.
         query: StoredQuery,
         /// The text of an [`Expression`](crate::Expression).
         expression: String,
@@ -155,7 +155,7 @@ pub enum NodeRequest {
     },
     /// The schema of the actor types that the node hosts. Answered by [`NodeAnswer::Schema`].
     Schema,
-    /// The actors from whose histories steps would be cut now, in the shards that the node leads. Answered by
+    /// The actors whose histories have steps to cut now, in the shards that the node leads. Answered by
     /// [`NodeAnswer::Excess`].
     Excess {
         /// Which actors to list, such as those of one type.
@@ -191,7 +191,7 @@ pub struct Work {
     pub method: String,
     /// The arguments, a MessagePack array, if they decide whether a build can run the method.
     pub arguments: Option<Vec<u8>>,
-    /// If the stored state is too new for the asking build, the state version of that build. The answering
+    /// The state version of the requesting build, if the stored state is too new for that build. The answering
     /// build must have a later version.
     pub newer_than: Option<u32>,
 }
@@ -251,7 +251,7 @@ pub enum NodeRefusal {
     /// The request is for another node.
     #[error("the request reached node {}, but is for another one", node.short())]
     OtherNode {
-        /// The node that has got the request by mistake.
+        /// The node that received the request by mistake.
         node: NodeId,
     },
     /// The node is about to stop, so a drain cannot be cancelled.
@@ -314,7 +314,7 @@ impl PendingRequests {
         if self.waiting.len() >= PENDING_MAX {
             return None;
         }
-        // The number must fit into the tag without its first byte, which marks requests.
+        // The first byte of the tag marks requests, so the number must fit into the other bytes.
         self.numbered = (self.numbered + 1) % (1 << MARK_SHIFT);
         let (outcome, end) = oneshot::channel();
         self.waiting.insert(self.numbered, PendingRequest { to, outcome });

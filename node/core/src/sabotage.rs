@@ -1,9 +1,9 @@
-//! What the deliberate bugs of [`Sabotage`] change. Tests plant them to show that the simulator finds such bugs.
+//! The effects of the deliberate bugs in [`Sabotage`]. Tests plant them to show that the simulator finds such bugs.
 //!
 //! **Problem.** A bug must be planted where a real one could be. But readers of that code should not have to
 //! understand the bug.
 //!
-//! **Design.** The code has one short call for each bug. Here are the conditions under which the bug occurs.
+//! **Design.** The affected code has one short call for each bug. This module decides when the bug occurs.
 //! Without a planted bug, the functions that return a `bool` return `false`, and the others return their first
 //! argument.
 

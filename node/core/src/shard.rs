@@ -153,7 +153,7 @@ impl Shard {
     }
 
     fn has_unpersisted_steps(&self, header: &Header, context: &Context<'_>) -> bool {
-        // With this check, the deliberate bug `SkipCompareAndSet` would have no effect.
+        // The deliberate bug `SkipCompareAndSet` also disables this check, which would otherwise hide the bug.
         !context.shared.options.sabotage.skips_compare_and_set()
             && self.commits.has_unpersisted(|| ActorKey::at(&header.address, header.token))
     }
@@ -221,7 +221,7 @@ impl Shard {
         }
     }
 
-    /// Handles a peer's death. Cancels a leadership transfer to it. Wakes the shard if the peer has a replica.
+    /// Handles a peer's death. Cancels a leadership transfer to the peer. Wakes the shard if the peer has a replica.
     pub(crate) fn handle_peer_down(&mut self, peer: NodeId, context: &mut Context<'_>) {
         self.serving.fail_transfer(context.now, Some(peer));
         self.expire_transfer(context);
@@ -273,7 +273,7 @@ impl Shard {
         }
     }
 
-    /// Handles damaged records. A sole voter continues with them, because no other replica could replace it.
+    /// Handles damaged records. A sole voter keeps running despite the damage, because no replica could replace it.
     pub(crate) fn handle_records_damaged(&self, why: String, out: &mut Effects) -> Result<(), ShardError> {
         if self.config.is_sole_voter(self.replica.id()) {
             let shard = self.id;

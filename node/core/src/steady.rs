@@ -13,7 +13,7 @@
 //!
 //! **Deliberately absent.** There is no protection against a clock that is wrong at startup, because a node
 //! cannot distinguish a wrong clock from a long outage. Data that must survive a wrong clock does not use this
-//! clock, but the one that the replicas of a shard share (`shard::time`).
+//! clock. It uses the clock that the replicas of a shard share (`shard::time`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -22,7 +22,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Clock, Instant, UnixTime};
 use parking_lot::Mutex;
 
-/// Differences up to this are adopted at once, as corrections of a time server.
+/// The largest difference that counts as a correction by a time server. The node adopts it at once.
 const FOLLOWED_MS: i64 = 1_000;
 
 /// A clock whose wall time does not jump.

@@ -18,7 +18,7 @@ pub enum Mark {
     BecomesJoint,
     /// A shard's configuration is no longer joint.
     LeavesJoint,
-    /// A shard has got a learner.
+    /// A learner was added to a shard.
     HasLearner,
     /// A replica was removed from its shard.
     IsRemoved,
@@ -72,7 +72,7 @@ pub enum Mark {
     Repairs,
     /// Old steps were deleted from the history of an actor.
     CutsHistory,
-    /// A leader gets a follower's answer to a heartbeat when half of the lease that rests on it is already over.
+    /// A follower's answer to a heartbeat reaches the leader more than half a lease after the heartbeat was sent.
     GetsLateAnswer,
     /// The log records of a replica are split over two writes, and only the first write is on the disk.
     SplitsWrite,
@@ -133,7 +133,7 @@ impl Mark {
 pub enum ObjectMark {
     /// A damaged piece was replaced by the copy of another node.
     RepairsPiece,
-    /// No holder of a piece has it yet, and a node that held it before has sent it.
+    /// No current holder has a piece yet, so the node has fetched it from a former holder.
     FetchesMovedPiece,
     /// A node deletes the claims of an upload that nobody needs any more.
     ExpiresClaim,
@@ -144,8 +144,8 @@ impl ObjectMark {
     pub const ALL: [Self; 3] = [Self::RepairsPiece, Self::FetchesMovedPiece, Self::ExpiresClaim];
 }
 
-/// Learns at once what happens on a node. The simulator gives each node a watcher, and compares what the
-/// watchers learn: only the comparison reveals that two nodes lead the same shard.
+/// Observes the events of a node as they happen. The simulator gives each node a watcher, and compares their
+/// observations: only the comparison reveals that two nodes lead the same shard.
 #[doc(hidden)]
 pub trait Watcher: Send + Sync {
     /// The node has a lease: it believes that it is the only leader of the shard until the instant `until` of

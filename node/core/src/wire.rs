@@ -107,7 +107,7 @@ mod archive {
     /// An administrative request to one node.
     #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
     pub(crate) struct Request {
-        /// The sender's number for the answer.
+        /// The number by which the sender matches the answer to this request.
         pub(crate) number: u64,
         /// The incarnation of the sender's node, in which the number is valid.
         pub(crate) incarnation: u64,
@@ -152,8 +152,8 @@ mod archive {
         Fetch { shard: u32, token: u64, id: [u8; 32] },
         /// The pack that contains the object.
         Found { shard: u32, token: u64, id: [u8; 32], pack: Vec<u8> },
-        /// A question about pieces of large objects. The number identifies the operation of the sender that
-        /// needs the answer.
+        /// A request about pieces of large objects. `number` identifies the sender's operation that waits for the
+        /// answer.
         Ask { number: u64, question: Box<PieceQuestion> },
         /// The answer to [`Self::Ask`], with the same number.
         Tell { number: u64, answer: Box<PieceAnswer> },

@@ -35,7 +35,7 @@ fn simulate(matches: &ArgMatches) -> ExitCode {
     };
     match arguments.run(&mut context) {
         Ok(code) => ExitCode::from(code),
-        // The reader of the output has closed it, so the error cannot be printed either.
+        // The reader has closed the output, so the error cannot be printed either.
         Err(_) => ExitCode::from(1),
     }
 }

@@ -200,7 +200,7 @@ fn own_interfaces() -> Vec<IpAddr> {
     interfaces.iter().map(if_addrs::Interface::ip).filter(|ip| !ip.is_loopback()).collect()
 }
 
-/// Returns every text for this node's own address that a list of seed addresses may contain. All nodes may
+/// Returns every spelling of this node's own address that a list of seed addresses may contain. All nodes may
 /// have the same list, so the list can contain the node itself.
 pub(crate) fn own_addresses(listen: &str, bound: SocketAddr, advertised: SocketAddr) -> Vec<String> {
     let mut own = vec![listen.to_owned(), bound.to_string(), advertised.to_string()];

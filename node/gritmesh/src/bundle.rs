@@ -90,7 +90,7 @@ impl Bundle {
         self.manifest.version.as_deref()
     }
 
-    /// Whether `gritmesh.toml` lets the bundle replace actor types that belong to others.
+    /// Whether `gritmesh.toml` lets the bundle replace actor types of the nodes themselves or of another bundle.
     pub(crate) const fn takes_over(&self) -> bool {
         self.manifest.take_over
     }
@@ -100,7 +100,7 @@ impl Bundle {
         self.files.get(&self.module).expect("`new` has found the module")
     }
 
-    /// What the handlers of the module can read, and their limits. The secrets are missing: each node adds its own.
+    /// The variables, assets and limits for the module's handlers. Secrets are left out: each node adds its own.
     pub(crate) fn options(&self) -> GuestOptions {
         let Manifest { env, limits, types, .. } = &self.manifest;
         let mut environment = ActorEnvironment::new();
@@ -114,7 +114,7 @@ impl Bundle {
         GuestOptions { environment, limits: limits.of_guest(), type_limits: type_limits.collect() }
     }
 
-    /// Checks that a node with these limits allows those of the bundle.
+    /// Checks that the bundle's limits do not exceed the limits of the node.
     pub(crate) fn check_limits(&self, node: &Limits) -> Result<(), BundleError> {
         self.manifest.check_limits(node)
     }

@@ -14,7 +14,7 @@ use crate::config::{Limits, SecretString};
 /// again.
 const COMPILED: &str = "modules";
 
-/// The folder with the secrets of bundles, in the data directory. Each is a file with the name of its variable.
+/// The folder with the secrets of bundles, in the data directory. Each secret is a file named after its variable.
 const SECRETS: &str = "secrets";
 
 /// Loads bundles with WebAssembly modules.
@@ -59,7 +59,7 @@ impl BuildLoader for BundleLoader {
     }
 }
 
-/// The same bundle fails on every node, so the operator must change it.
+/// Returns the failure for a bundle that no node can load. The operator must change the bundle.
 fn unusable(error: &dyn fmt::Display) -> Failure {
     Failure::new(FailureCode::BadArguments, error.to_string())
 }

@@ -47,7 +47,7 @@ pub(crate) fn read(file: &Path) -> Result<Schema, String> {
     let shown = file.display();
     let text = fs::read_to_string(file).map_err(|error| format!("{shown} cannot be read: {error}"))?;
     let wrong = |reason: &dyn Display| format!("{shown} is not what `compat schema` prints: {reason}");
-    // All parts of a type's schema have defaults, so any object of objects would pass.
+    // All fields of a type's schema have defaults. Without the checks below, any JSON object of objects would parse.
     let types: Map<String, Value> = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
     if types.is_empty() {
         return Err(wrong(&"it has no actor types"));

@@ -9,7 +9,7 @@
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// The lowest limit with which a node starts. With a lower one, it would run out of files later.
+/// The lowest limit on open files with which a node starts. With a lower limit, the node would run out of files.
 pub(crate) const OPEN_FILES_MIN: u64 = 256;
 
 /// The number of files for standard streams, listeners, pollers and DNS lookups, and for files in `/proc`.

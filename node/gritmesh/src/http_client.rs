@@ -301,7 +301,7 @@ fn answer(
     match serde_json::from_str::<Value>(&text) {
         Ok(value) if status.is_success() => Ok(Ok(value)),
         Ok(problem) if problem["code"].is_string() => Ok(Err(ApiError(problem))),
-        // A proxy in front of the node may have lost the connection to it. Then nobody knows whether the
+        // A proxy may have lost its connection to the node. Then it is unknown whether the
         // request ran.
         _ if status.is_server_error() => Err(RequestError::Unanswered(format!(
             "{target} answered {status}, but not in the format of a node"

@@ -6,7 +6,7 @@
 //!
 //! **Design.** Start a few identical processes. They find each other, distribute the actors among themselves,
 //! and route every call to the node that runs its actor. An actor always exists, so no code has to create it
-//! or choose its node. The first call activates it, and it is passivated when idle. Three nodes keep its
+//! or choose its node. The first call activates the actor, and its node passivates it when idle. Three nodes keep its
 //! state on their disks, as a chain of steps. A caller gets an answer only after two of these nodes have
 //! stored the step that produced it.
 //!

@@ -18,14 +18,14 @@ use crate::http::{self, Token};
 use crate::secrets::{derive_keys, read_secrets, read_token, require_secret};
 use crate::start_error::StartError;
 
-/// How often a waiting caller checks whether the node is ready. No event reports this, because it depends on
-/// several conditions.
+/// How often a waiting caller checks whether the node is ready. No event reports readiness, because it depends
+/// on several conditions.
 const READY_CHECK_PERIOD: Duration = Duration::from_millis(20);
 
 /// A node of a cluster. Cloning it is cheap, and all clones are the same node.
 ///
 /// Stop it with [`Node::shutdown`], which moves its shards to other nodes so that no call fails. If the last
-/// clone is dropped without a shutdown, other nodes see the same as after a crash of the process.
+/// clone is dropped without a shutdown, this looks like a crash to the other nodes.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
@@ -39,8 +39,8 @@ struct Inner {
     web: Option<http::Server>,
     bound: SocketAddr,
     timeouts: Timeouts,
-    /// Whether a shutdown has begun. The lock is held until it ends, so later callers of `shutdown` wait for
-    /// that.
+    /// Whether a shutdown has begun. The shutdown holds the lock, so later callers of `shutdown` wait until the
+    /// shutdown ends.
     stopped: Mutex<bool>,
     disk: Arc<RocksDisk>,
     token: Token,
@@ -57,8 +57,8 @@ pub struct NotReady {
     pub waits_for: Vec<String>,
 }
 
-/// Closes the disk. Some tasks that use the disk end later, but another node can open the data directory at
-/// once.
+/// Closes the disk, so that another node can open the data directory at once, even if some tasks that use the
+/// disk have not ended yet.
 impl Drop for Inner {
     fn drop(&mut self) {
         self.client.end();

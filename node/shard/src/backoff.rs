@@ -10,7 +10,7 @@ limits! {
         /// Wait before the second attempt. It covers an election or a restart of an actor, the usual reasons
         /// for a refusal.
         min: Duration = Duration::from_millis(500), small ["5ms", "50ms"];
-        /// Maximum wait between two attempts, to which up to an eighth is added. This is also the longest delay after
+        /// Maximum wait between two attempts, plus up to an eighth as jitter. This is also the longest delay after
         /// the problem is solved. A thousand receivers that are down still cost only about sixteen calls a second.
         max: Duration = Duration::from_secs(60), small ["1s"];
         /// Maximum wait if the receiver cannot be reached. An attempt already waits for a route for up to
@@ -19,8 +19,9 @@ limits! {
     }
 }
 
-/// Number of failed attempts after which the receiver should be paused. Only panics and steps that are too
-/// large count. Because of the backoff, this takes more than an hour, in which a fixed build may be deployed.
+/// Number of failed attempts after which the receiver should be paused. Only the failures in `is_poison` count,
+/// such as panics and steps that are too large. With the backoff, these attempts take more than an hour, which
+/// leaves time to deploy a fixed build.
 pub const ATTEMPTS_BEFORE_PAUSE: u32 = 70;
 
 /// How often the handler of a message or reminder has refused it since this node became leader.
@@ -65,9 +66,9 @@ pub(crate) fn doubled(attempts: u32, min: Duration, max: Duration) -> Duration {
 }
 
 impl BackoffLimits {
-    /// The wait after `attempts` failed attempts, or the wait that the receiver asks for if that is longer,
-    /// up to `max`. `hash` adds up to an eighth of the wait, so that attempts that failed at the same moment
-    /// are retried at different times. The result depends on the arguments alone, so a simulated run can be
+    /// The wait after `attempts` failed attempts. If the receiver asks for a longer wait, that wait applies, up
+    /// to `max`. `hash` adds up to an eighth as jitter, so that attempts that failed at the same moment are
+    /// retried at different times. The result depends on the arguments alone, so a simulated run can be
     /// repeated.
     pub(crate) fn backoff(&self, attempts: u32, hash: u64, retry_after_ms: u32) -> Duration {
         let asked = Duration::from_millis(u64::from(retry_after_ms)).min(self.max);

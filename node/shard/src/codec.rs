@@ -143,16 +143,16 @@ impl StepPrefix {
         Ok(Self { body, actor, token, head, number, pack, is_marked })
     }
 
-    /// Whether the step was cut from its actor's history. The tables may be older than the log. But one batch
-    /// deletes the pack and writes the horizon to the head. So if a cut has deleted the pack, the head shows
-    /// it.
+    /// Whether the step was cut from its actor's history. The tables may lag behind the log, but the head is still
+    /// reliable here: a cut deletes the pack and writes the new horizon to the head in one batch.
     fn was_cut(&self, reads: &dyn Reads) -> Result<bool, StateError> {
         let head = read_head(&ActorKey::read(self.actor.clone())?, reads)?;
         Ok(head.is_some_and(|head| self.number < head.oldest()))
     }
 
-    /// Whether the step belongs to an actor that was purged. Such an actor has no head, or the head of a new history. But
-    /// the entry `index` was applied before a purge, and an applied step stays in the index as long as its pack exists.
+    /// Whether the step belongs to a purged actor. That actor's head is missing or belongs to a new history.
+    /// So the test is that the log entry `index` precedes a purge, and that the step is not in the history's index. An
+    /// applied step stays in that index as long as its pack exists.
     fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, StateError> {
         let is_before = PurgeRecord::read(reads, self.token)?.is_some_and(|purges| index < purges.index());
         Ok(is_before && !is_indexed(reads, self.token, self.number, &self.head)?)

@@ -92,7 +92,7 @@ pub enum Command {
     OutsideMessage {
         /// The actor that runs the message.
         actor: ActorKey,
-        /// The message's name and its row in the table Reminder. Without a row, the command deletes the
+        /// The message's name and its row in the table Reminder. If the row is `None`, the command deletes the
         /// message or its dead letter.
         message: ReminderEntry,
     },
@@ -143,8 +143,8 @@ pub struct StepCommand {
     /// The answer to store for an idempotency key: the part of its table key that follows the actor's key,
     /// and the [`IdempotencyRow`](crate::IdempotencyRow).
     pub answer: Option<(Bytes, Bytes)>,
-    /// The dead letter, if the actor could not process the message that caused the step, or if the step has run
-    /// the message of a dead letter.
+    /// A change of a dead letter. It is set if the actor could not process the message that caused the step, or
+    /// if the step replayed a dead letter.
     pub dead_letter: Option<DeadLetterEntry>,
     /// Whether the step deletes the actor. All steps before it are then cut.
     pub deletes: bool,
@@ -177,7 +177,7 @@ pub struct ReminderEntry {
 pub struct DeadLetterEntry {
     /// The actor that has sent the message.
     pub sender: ActorKey,
-    /// The sequence number of the message among those of the sender to this actor.
+    /// The message's sequence number among the sender's messages to this actor.
     pub sequence: u64,
     /// The [`DeadLetterRow`](crate::DeadLetterRow); `None` deletes the dead letter.
     pub row: Option<Bytes>,

@@ -6,19 +6,19 @@
 //! **Design.** A leader plans a cut on a snapshot of its disk, outside of all machines. The plan is a [`CutCommand`] that
 //! names each row that changes.
 //!
-//! *Kept steps have all their objects.* A step's pack has all objects that are in the state after the step,
-//! but not in the state before it. So the state after a kept step consists of objects in packs of kept steps,
-//! and of objects of the state after the oldest kept step. These last objects become loose objects, which
-//! have rows of their own. A plan compares the state after the old oldest step with the state after the new
-//! one, so its cost depends on the difference.
+//! *Kept steps have all their objects.* A step's pack contains all objects that the step adds to the state. So
+//! each object that a kept step needs is in a kept pack, or in the state after the oldest kept step. The objects
+//! of that state become loose objects, which have rows of their own. A plan compares two states: the state after
+//! the step that is oldest now, and the state after the step that will be oldest. So the cost of a plan depends
+//! on their difference.
 //!
 //! *Objects in kept packs can be found.* A location row leads from an object to a pack. If that pack is
 //! deleted, the row must lead to a kept pack with the same object, if there is one. The index of the history
 //! shows which packs have it.
 //!
-//! *Steps that are made during the planning keep their objects.* The pack of such a step may have an object
-//! of a deleted pack again, and then the object's location row must name this step. So the leader adds all
-//! steps that it has proposed to the command, see [`CutCommand::add_newer`]. Steps that it proposes later
+//! *Steps that are made during the planning keep their objects.* The pack of such a step may repeat an object
+//! of a deleted pack. Then the object's location row must name this step. So the leader updates the command
+//! with each step that it has proposed, see [`CutCommand::add_newer`]. Steps that it proposes later
 //! come after the command in the log, and write their location rows again. If another step was committed, for
 //! example one of an earlier leader, the head has a higher number than the command expects, and the command
 //! changes nothing.
@@ -60,29 +60,31 @@ limits! {
         /// bytes each.
         searched_steps: usize = 1_000, small ["1", "7"];
         /// Maximum number of objects that one command deletes because no kept step needs them. Further commands delete the
-        /// rest. Each takes 44 bytes, so the command still fits into the log if the step that it deletes is large.
+        /// rest. Each object takes 44 bytes, so the command fits into the log even if it deletes a large step.
         unneeded: usize = 16_000, small ["5", "50"];
-        /// Number of unneeded objects that are read before other tasks can run. They are blobs, and nodes of about 4
-        /// KiB.
+        /// Number of unneeded objects that are read before other tasks can run. These objects are blobs, or tree
+        /// nodes of about 4 KiB.
         searched_objects: usize = 250, small ["1", "7"];
         /// Maximum number of long histories of one shard that are cut at the same time. The leader keeps a list of new steps
         /// for each of them.
         planned: usize = 16, small ["1"];
-        /// The same for short histories, such as those of most deleted actors. A cut takes about a second, and the
-        /// histories that a node checks in this time may all belong to one shard.
+        /// Maximum number of short histories of one shard that are cut at the same time. Most deleted actors have a
+        /// short history. A cut takes about a second, and all histories that a node checks in this time may belong
+        /// to one shard.
         planned_short: usize = 512, small ["1"];
-        /// Maximum number of steps of a short history. All short cuts together delete no more steps than the long ones.
+        /// Maximum number of steps of a short history. With this limit, `planned_short` cuts of short histories
+        /// delete about as many steps as `planned` cuts of long histories.
         short_steps: u64 = 32, small ["0", "3"];
-        /// Size limit of the command that cuts a short history. With a larger one, the history counts as long. So all
-        /// short cuts together are no larger than the long ones.
+        /// Size limit of the command that cuts a short history. If the command is larger, the history counts as long.
+        /// So the commands for all short histories together are no larger than those for the long histories.
         short_bytes: usize = 8 * 1024, small ["0", "600"];
         /// Maximum number of steps that an actor makes while a cut of its history is planned. With more, the plan is
         /// discarded, because the lists of their objects need memory.
         steps_meanwhile: usize = 10_000, small ["0", "3"];
         /// How often a node checks the next histories for due cuts.
         look_every: Duration = Duration::from_secs(1), small ["300ms"];
-        /// Number of histories that a node checks each time. It reads one or two small rows of each, so that a disk with
-        /// slow random reads is busy for a part of the time only.
+        /// Number of histories that a node checks every `look_every`. A check reads one or two small rows, so even a
+        /// disk with slow random reads is busy only part of the time.
         looked_at: usize = 1_000, small ["5"];
         /// Number of histories that a node checks before other tasks can run.
         looked_at_once: usize = 20, small ["1"];
@@ -99,7 +101,7 @@ const MALFORMED: StateError = StateError::Malformed { what: "the index of a hist
 /// Number of packs that are read to estimate the size of all deleted ones.
 const SAMPLED_PACKS: usize = 16;
 /// Size limit of the mailboxes in a command that deletes the state of a deleted actor. A pack has at most 1 MiB,
-/// so the rest of the command is enough for its other parts.
+/// so this limit leaves enough room for the other parts of the command.
 const MAILBOXES_BYTES: usize = COMMANDS_BYTES_MAX / 4;
 
 /// A cut that is being planned. All reads must use the same snapshot.
@@ -129,7 +131,7 @@ pub struct PlannedCut {
 
 impl CutPlanner {
     /// Chooses the steps that the next cut deletes, oldest first. `None` if no step may be cut, and earlier cuts have
-    /// left nothing.
+    /// left no objects to delete.
     ///
     /// # Errors
     /// If the history cannot be read.
@@ -232,7 +234,7 @@ impl CutPlanner {
 /// at any time, and `None` if no cut becomes due without further steps.
 ///
 /// A cut waits until the history exceeds its limits by some margin, so that it deletes many steps at once. The history
-/// of a deleted actor is always cut, and so is one with objects that earlier cuts have left.
+/// of a deleted actor is always cut. A cut is also always due if earlier cuts have left objects to delete.
 ///
 /// # Errors
 /// If the disk cannot be read.
@@ -317,13 +319,13 @@ fn fitting(steps: &[IndexedStep], most: usize, head: &HeadRow, limits: &CutLimit
         room = left.unwrap_or(0);
         left.is_some()
     };
-    // A cut never passes the step that has deleted the actor.
+    // A cut stops before the step that deleted the actor.
     let is_before = |step: &&IndexedStep| head.deleted == 0 || step.number < head.deleted;
     steps.iter().take(most).take_while(is_before).take_while(fits).count().max(1)
 }
 
-/// The loose objects that change if all of these steps except the last one are cut, and the reason for the cut.
-/// `None` if the command would be too large. That cannot happen if it deletes a single step.
+/// The loose objects that change if all `steps` except the last are cut, and the reason for the cut. `None` if
+/// the command would be too large. A command that deletes a single step is never too large.
 fn loose_before(
     reads: &dyn Reads,
     actor: &ActorKey,

@@ -1,4 +1,4 @@
-//! A dead letter, as lists and leaders show it, and its time.
+//! A dead letter as lists show it, and a function that changes the time of a letter inside a command.
 
 use bytes::Bytes;
 use gritmesh_runtime::ActorAddress;
@@ -9,7 +9,7 @@ use crate::rows::{DeadLetterRow, ReminderRow};
 
 /// The position of the time in an encoded [`DeadLetterRow`]: after the version and the id.
 const TIME_AT: usize = 1 + ID_BYTES;
-/// The length of a letter from outside precedes it.
+/// The size of the length prefix in front of an encoded dead letter from outside.
 const LENGTH_BYTES: usize = 4;
 
 /// A dead letter: a message that its receiver refused or could not process.
@@ -26,8 +26,8 @@ pub struct StoredDeadLetter {
     pub row: DeadLetterRow,
 }
 
-/// Changes the time of the dead letter that a command stores, if it stores one. `date` gets the present time of the
-/// letter, and returns the new one, or `None` if the time stays.
+/// Changes the time of the dead letter that a command stores, if there is such a letter. `date` gets the
+/// letter's current timestamp and returns the new timestamp, or `None` to keep it.
 pub fn date_letter(command: &mut Command, date: impl FnOnce(u64) -> Option<u64>) {
     let Some((row, letter_at)) = stored_letter(command) else { return };
     let at = letter_at + TIME_AT;

@@ -20,9 +20,9 @@
 //!                                 └── refused ◄───────────────  higher: early; or the handler cannot run
 //! ```
 //!
-//! * Each message names the first one that the sender still holds. A receiver whose cursor is behind continues there,
-//!   because all earlier messages were processed. They did not move the cursor, for example, if the receiver's type
-//!   was volatile in an earlier build.
+//! * Each message names the first message that the sender still holds. A receiver whose cursor is behind skips to
+//!   that message, because all earlier messages were processed. A cursor can be behind if, for example, the
+//!   receiver's type was volatile in an earlier build.
 //! * For each pair, memory holds the first pending sequence number, the end of the pending ones, and a window of
 //!   message bodies. Pending messages are always contiguous, because steps number their messages and prunes remove
 //!   from the front. So memory is bounded for any backlog: bodies beyond the shard's budget stay on disk until a
@@ -35,9 +35,9 @@
 //! * Unreachable receivers and failing receivers have separate backoffs. If the receiver cannot be reached,
 //!   or the build on its node cannot run the message, the wait is at most five seconds and starts again from
 //!   the minimum when routes change. If the receiver was reached but refused or failed, the wait grows to a
-//!   minute. So the first panic after a long partition is not treated like the tenth.
+//!   minute. So the failed attempts of a long partition do not lengthen the wait after the first panic.
 //! * Each panic of a receiver's handler is reported. The engine pauses the actor after
-//!   [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) of them. A pair whose receiver is paused retries once
+//!   [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) panics. A pair whose receiver is paused retries once
 //!   a minute and loses nothing.
 //! * If `handle_committed` skips a sequence number, the missing messages are read from disk, like all others whose
 //!   bodies are not in memory. A row that is missing on disk too is counted and retried indefinitely, because the
@@ -106,8 +106,9 @@ impl Delivery {
         self.outbox.contains(pair)
     }
 
-    /// If the pair has no work left, returns the index of a log entry. Each earlier message of the pair was sent with a
-    /// lower `log_index`, and no later message of the shard is. The caller must have added the whole backlog.
+    /// If the pair has no work left, returns the index of the last applied log entry. Each earlier message of the
+    /// pair was sent with a lower `log_index`. The shard sends all later messages with at least this `log_index`.
+    /// The caller must have added the whole backlog.
     pub fn released_at(&self, pair: &PairName) -> Option<u64> {
         (!self.contains(pair)).then(|| self.outbox.log_index())
     }
@@ -152,8 +153,8 @@ impl Delivery {
         self.outbox.refusal(now, step, caused_by, uncommitted, limits)
     }
 
-    /// Returns a failure if the outbox has no room for messages to these receivers. This checks the limit for
-    /// new work. A step that handles a message of a durable actor may still have room.
+    /// Returns a failure if the outbox has no room for messages to these receivers. The check uses the plain
+    /// limit, which applies to new work. A step that handles a message of a durable actor has a higher limit.
     pub fn why_full(
         &self,
         sender: &ActorAddress,
@@ -206,8 +207,8 @@ impl Delivery {
     }
 
     /// Reports that leaders or connections have changed. Pairs without a route retry at once, with a fresh
-    /// backoff. To spread the retries of a node, `retried` counts these pairs over all its shards: the caller
-    /// passes the same counter to every shard.
+    /// backoff. `retried` counts these pairs over all shards of the node, so that their retries can be spread
+    /// over time. The caller passes the same counter to every shard.
     pub fn handle_routes(&mut self, now: Instant, retried: &mut usize, out: &mut Vec<DeliveryEffect>) {
         self.outbox.handle_routes(retried, &mut EventContext { now, counters: &mut self.counters, out });
     }

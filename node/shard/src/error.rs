@@ -28,7 +28,7 @@ pub enum StateError {
         token: Token,
         /// The id by which the object was requested.
         id: ObjectId,
-        /// `true` if there is no such object at all, `false` if it is damaged.
+        /// `true` if the object is missing, `false` if it exists but is damaged.
         missing: bool,
     },
     /// The item does not exist, or it belongs to another actor or tenant. The caller cannot tell the difference.
@@ -50,12 +50,12 @@ pub enum StateError {
         /// The largest size in bytes that the value may have.
         limit: usize,
     },
-    /// Objects that are intact by themselves do not fit together.
+    /// The objects of a history are intact, but inconsistent with each other.
     #[error("the history is broken at step {id}: {what}")]
     Broken {
         /// The step at which the history is broken.
         id: ObjectId,
-        /// Which objects do not fit together.
+        /// A description of the inconsistency.
         what: &'static str,
     },
     /// A newer release of Gritmesh has raised the shard's format level. The data must stay as it is.

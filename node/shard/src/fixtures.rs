@@ -75,7 +75,7 @@ impl Replica {
     }
 }
 
-/// A node that leads and commits on request.
+/// A fake node that acts as the leader. It commits proposals only when the test asks for it.
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) queue: Mutex<Vec<Proposal>>,

@@ -5,8 +5,8 @@ use gritmesh_store::ObjectId;
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 
-/// The record beside a history whose oldest steps were cut. With it, the kept steps can still be verified: the
-/// oldest one names the step before it, and the record says that this step was deleted, when and why.
+/// The record that stands for the steps that were cut from a history. It keeps the other steps verifiable: the
+/// oldest kept step names its predecessor, and the record says that this predecessor was deleted, when and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Horizon {
     /// The id of the oldest step that the cut has kept.
@@ -25,7 +25,7 @@ pub struct Horizon {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CutReason {
-    /// The history had more or older steps than the actor's type or the node keeps.
+    /// The history exceeded the limit on the number or age of steps that the actor's type or the node sets.
     Retention = 1,
     /// A later step deleted the actor.
     Deletion = 2,

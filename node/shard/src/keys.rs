@@ -104,7 +104,7 @@ impl ActorKey {
         Ok(self.unchecked_address()?.with_token(self.token()))
     }
 
-    /// The address without a stored token, because the token in the key may be wrong.
+    /// Parses the address, but does not cache the key's token in it, because that token may be wrong.
     fn unchecked_address(&self) -> Result<ActorAddress, StateError> {
         let text = self.0.get(TOKEN_BYTES..).and_then(|text| text.strip_suffix(&[0])).ok_or(MALFORMED)?;
         let text = std::str::from_utf8(text).map_err(|_| MALFORMED)?;
@@ -221,9 +221,9 @@ pub fn read_outbox(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), StateError>
     read_numbered(key)
 }
 
-/// The sequence number of a reminder's dead letter, which the step with this number makes. The sender of the letter is
-/// the actor itself. Its messages to itself have lower numbers. Programs that treat numbers as 64-bit floats still read
-/// the number exactly.
+/// The sequence number of the dead letter that step number `step` makes for a reminder. The letter names the actor
+/// itself as its sender, so the number lies above those of the actor's messages to itself. The number is still small
+/// enough for programs that read numbers as 64-bit floats.
 pub(crate) const fn letter_of_reminder(step: u64) -> u64 {
     (1 << 52) + step
 }

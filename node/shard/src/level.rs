@@ -1,8 +1,8 @@
 //! The format level of a shard: which commands, rows and objects it may contain.
 //!
 //! **Problem.** While nodes are upgraded one by one, old and new releases of Gritmesh share the replicas of a shard.
-//! A command that only the new release knows would stop the replicas of the old one, and would make it impossible to
-//! go back.
+//! A command that only the new release knows would stop the replicas that run the old release, and would make a
+//! downgrade impossible.
 //!
 //! **Design.** Each shard has a level. [`Command::SetLevel`](crate::Command) in the shard's log raises it,
 //! after all nodes have the new release. A leader proposes only commands of its shard's level or below. If a

@@ -20,8 +20,8 @@
 //!   objects of steps) out of the log.
 //! * `state` applies commands. A step is a compare-and-set on the head, so a step has at most one committed child.
 //! * `history` gives an activation access to its past and builds its next step.
-//! * `cut_planner` chooses old steps that are deleted. A `horizon` stands for them, and `loose_object` keeps the objects
-//!   that the other steps still need. `purge` removes the last step of a deleted actor.
+//! * `cut_planner` chooses old steps to delete. A `horizon` stands for the deleted steps, and `loose_object` keeps
+//!   those of their objects that the kept steps still need. `purge` removes the last step of a deleted actor.
 //! * `delivery` sends the messages of committed steps, and `reminders` fires their reminders. Both retry
 //!   until they succeed. `replay` names the dead letter that a call runs again.
 //! * `transfer` copies the leader's state to a lagging replica. `queries` answers operators and tools. `scrub` finds damaged

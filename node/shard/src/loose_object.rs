@@ -13,8 +13,8 @@ use crate::flat::Write;
 use crate::keys;
 use crate::step_index::{CHECKSUM_BYTES, seal, unseal};
 
-/// The first byte of a loose object's row. A pack begins with another byte, so a peer can send either of them as
-/// the copy of an object.
+/// The first byte of a loose object's row. A pack begins with a different byte, so a node can tell whether a
+/// peer's copy of an object is such a row or a pack.
 const FORM: u8 = 2;
 /// The length of the row before the object's bytes: [`FORM`] and the object's kind.
 const HEAD_BYTES: usize = 2;

@@ -70,8 +70,8 @@ impl<'a> DiskObjects<'a> {
         match <[u8; ID_BYTES]>::try_from(row.as_slice()) {
             Ok(step) => match self.pack(&ObjectId::from_bytes(step)) {
                 Ok(pack) => Ok(Found::Pack(pack)),
-                // The row names a step that was cut before this replica got the step's log entry. So its pack
-                // was never here.
+                // The location row names a step whose pack this replica never had, because the step was cut
+                // before the replica got its log entry.
                 Err(StateError::Damaged { missing: true, .. }) => self.find_loose(id),
                 // The error names the object, not the step, because the location row may be damaged instead of
                 // the pack. The repair then replaces both.
@@ -237,8 +237,8 @@ pub(crate) fn object_rows(token: Token, step: &ObjectId, pack: &Pack, located: &
     std::iter::once(row).chain(location_rows(token, step, located.iter().copied())).collect()
 }
 
-/// Whether every object's id occurs in another object of the pack. All objects of an intact pack are connected. A
-/// damaged object has another id, so this check finds it before anything reads it.
+/// Whether every object's id occurs in another object of the pack. All objects of an intact pack are connected.
+/// Damage changes an object's hash, so nothing refers to a damaged object. The check finds it before it is used.
 fn are_referred_to(pack: &Pack, entries: &[(ObjectKind, ObjectId)]) -> bool {
     let mut wanted: Vec<&[u8; ID_BYTES]> = entries.iter().map(|(_, id)| id.as_bytes()).collect();
     wanted.sort_unstable();

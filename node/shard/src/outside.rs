@@ -6,9 +6,9 @@
 //! **Design.** Such a message is stored among the reminders of its receiver, due at once or after its delay. Its
 //! name starts with a mark that the actor's own reminders cannot have. The name also contains the time of arrival,
 //! so that consecutive messages run in order, and the idempotency key. The step that runs the message also removes
-//! the row. If the handler refuses or panics, the message is retried like one of an actor. Its last refusal is recorded
-//! under the key, and the next command replaces the row by a [dead letter](letters). If there is no room for another
-//! letter, the message keeps waiting.
+//! the row. If the handler refuses or panics, the message is retried like a message from an actor. The final refusal
+//! is recorded under the idempotency key, and the next command replaces the row by a [dead letter](letters). If there
+//! is no room for another letter, the message keeps waiting.
 //!
 //! **Deliberately absent.** Any order between messages that arrive at the same time. A message that cannot run
 //! does not block others.
@@ -38,8 +38,8 @@ use row::{AT_ONCE, MARK, NO_STEP, ORDER_DIGITS, client_and_key, key_of, split_pr
 /// Limit of pending messages from outside for one actor: the default size of its mailbox.
 pub const OUTSIDE_MAX: usize = 1000;
 
-/// Limit of dead letters from outside for one actor. A leader of the previous release counts them as waiting
-/// messages, and must still have room for as many new messages.
+/// Limit of dead letters from outside for one actor. A leader of the previous release counts these letters as
+/// waiting messages, so the limit leaves half of that leader's room for new messages.
 pub const OUTSIDE_LETTERS_MAX: usize = OUTSIDE_MAX / 2;
 
 /// How long a message that does not run is retried after its due time. If no build can run it, a suitable one may be
@@ -66,8 +66,7 @@ impl OutsideMessage {
     /// Whether an equal message is among those that wait for the same actor.
     ///
     /// # Errors
-    /// [`FailureCode::KeyReused`] if the key belongs to a message of another client, with another method or other
-    /// arguments.
+    /// [`FailureCode::KeyReused`] if the key belongs to a message with a different client, method or arguments.
     pub fn is_waiting<'a>(
         &self,
         waiting: impl IntoIterator<Item = &'a PendingReminder>,
@@ -86,8 +85,8 @@ impl OutsideMessage {
     /// Whether the actor has already answered an equal message or call, as far as the disk shows.
     ///
     /// # Errors
-    /// [`FailureCode::KeyReused`] if the key belongs to another client, another method or other arguments, or an error
-    /// of the disk.
+    /// [`FailureCode::KeyReused`] if the key belongs to a request with a different client, method or arguments. Another
+    /// failure if the disk cannot be read.
     pub fn is_answered(&self, actor: &ActorKey, reads: &dyn Reads) -> Result<bool, Failure> {
         let (client, key) = split_principal(&self.key);
         let client = client.and_then(|client| client.parse::<Principal>().ok());
@@ -139,8 +138,9 @@ impl PendingReminder {
         RetriedFiring::read(&self.name).map_or(self.row.due_unix_ms, |firing| firing.retry_unix_ms())
     }
 
-    /// The command that removes a message from outside. Usually the step that has run the message has removed it.
-    /// But if the client has called the actor with the same key and the same arguments, the message does not run.
+    /// The command that removes a message from outside. Usually the step that runs the message removes it. But the
+    /// message does not run if the client has already called the actor with the same key and arguments. Then the
+    /// row needs this command.
     pub fn removal_of_outside_message(&self) -> Option<Command> {
         let message = ReminderEntry { name: Bytes::copy_from_slice(self.name.as_bytes()), row: None };
         self.is_from_outside().then(|| Command::OutsideMessage { actor: ActorKey::of(&self.actor), message })
@@ -160,10 +160,10 @@ impl PendingReminder {
         Some(StoredDeadLetter { receiver: self.actor.clone(), sender: None, sequence, row })
     }
 
-    /// Whether a message from outside is no longer retried after this failure, because its key belongs to
-    /// another message, or because it has been due for more than a week. If the handler has refused the message,
-    /// the policy of the method has already decided that it is retried. After an unknown outcome, the message may have
-    /// run, and only another attempt can tell.
+    /// Whether the leader stops retrying a message from outside after this failure. It stops if the key belongs to
+    /// another message, or if the message has been due for more than a week. Two failures are always retried. After
+    /// a refusal by the handler, the method's policy has already decided on a retry. After an unknown outcome, only
+    /// another attempt can tell whether the message has run.
     pub fn is_given_up_after(&self, code: FailureCode, now_unix_ms: u64) -> bool {
         let waited_ms = u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms));
         match code {

@@ -161,8 +161,8 @@ pub fn pending_reminders(
 }
 
 impl OutboxEntry {
-    /// The message in the form that delivery needs. If this process has made the row itself (`is_own`), the message
-    /// matches its id, and need not be hashed again.
+    /// The message in the form that delivery needs. `is_own` says that this process made the row itself. The message
+    /// is then known to match its id, and is not hashed again.
     ///
     /// # Errors
     /// If the row is damaged.

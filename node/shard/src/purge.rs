@@ -2,20 +2,21 @@
 //!
 //! **Problem.** After the history of a deleted actor is cut, the step that deleted it remains as a *tombstone*. Its two
 //! mailboxes keep messages exactly-once: the inbox recognizes repeated messages, and the outbox numbers the next
-//! ones. An application with ever new actors would fill its disks with tombstones.
+//! ones. An application that keeps creating and deleting actors would fill its disks with tombstones.
 //!
 //! **Design.** The leader of the shard purges a tombstone when nothing needs it any more. No condition depends on a
 //! time.
 //!
 //! * *The actor has no other rows:* no unacknowledged message, reminder, stored answer or dead letter, and no pause.
 //! * *No sender holds a message that the actor has processed.* The leader asks the shard of each sender in the inbox.
-//!   A message that is sent later needs no cursor, because it names the first one that its sender holds.
-//! * *Copies that are still on their way do not run.* Each delivery names the last log entry that the sender's shard
-//!   had applied, and so does each answer to the leader's question. The answers become *fences* in the shard's
-//!   [`PurgeRecord`](crate::PurgeRecord). An actor without a cursor for a sender refuses deliveries from before the fence. The sender
-//!   repeats those that it still holds.
+//!   A later message needs no cursor, because it names the first message that its sender still holds.
+//! * *Duplicates that are still in flight do not run.* Each delivery names the last log entry that the sender's shard
+//!   had applied, and so does that shard's answer to the leader. The answers become *fences* in the purging shard's
+//!   [`PurgeRecord`](crate::PurgeRecord). An actor without a cursor for a sender refuses deliveries from before the
+//!   fence. The sender resends the messages that it still holds.
 //! * *Sequence numbers never repeat.* The record has the highest number that a purged actor has used. Each new pair
-//!   of the shard begins above it. So an actor with the same address continues after the cursors of its receivers.
+//!   of the shard begins above that number. So if a new actor has the address of a purged one, the sequence numbers
+//!   of its messages lie above the cursors that its receivers still have.
 //!
 //! The command is a compare-and-set on the head. If the actor has made another step, it changes nothing.
 //!
@@ -39,14 +40,14 @@ use crate::step_index::{indexed_steps, is_alone};
 const OTHER_ROWS: [Table; 5] =
     [Table::IdempotencyRecord, Table::Outbox, Table::Reminder, Table::DeadLetter, Table::Paused];
 
-/// The purge of a tombstone, before its senders have been asked.
+/// The planned purge of a tombstone, before the leader has asked the shards of the senders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedPurge {
     /// The command, without fences.
     pub command: PurgeCommand,
     /// The actors whose messages the deleted actor has processed.
     pub senders: Vec<ActorAddress>,
-    /// The actors to which it has sent messages.
+    /// The actors to which the deleted actor has sent messages.
     pub receivers: Vec<ActorAddress>,
 }
 
@@ -67,8 +68,9 @@ pub fn is_purgeable(reads: &dyn Reads, actor: &ActorKey, head: &HeadRow) -> Resu
     is_alone(reads, actor.token())
 }
 
-/// Plans the purge of an actor of the shard with these tokens. `None` if it has more than a tombstone. All reads must
-/// use the same snapshot. The mailboxes of a tombstone have fitted into one log entry, which bounds the work.
+/// Plans the purge of an actor. `tokens` is the range of its shard. Returns `None` if more than a tombstone is left
+/// of the actor. All reads must use the same snapshot. The work is bounded, because the mailboxes of a tombstone fit
+/// into one log entry.
 ///
 /// # Errors
 /// If the tombstone cannot be read.

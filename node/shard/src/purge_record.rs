@@ -1,4 +1,4 @@
-//! What a shard remembers of all its purged actors together. Its size does not depend on their number.
+//! The one record that a shard keeps about all its purged actors. Its size does not grow with their number.
 
 use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, Table, Token};
@@ -10,8 +10,8 @@ use crate::keys::starting_with;
 use crate::step_index::{seal, unseal};
 
 const VERSION: u8 = 1;
-/// The key prefix of a record in the table Node. The shard's last token follows, so the first record at or after a
-/// token is the one of that token's shard, if that shard has one.
+/// The key prefix of a record in the table Node. The shard's last token follows the prefix. So a scan from any
+/// token of a shard finds that shard's record first, if the record exists.
 const KEY: &[u8] = b"purges/";
 const WHAT: &str = "the record of a shard's purged actors";
 
@@ -63,8 +63,8 @@ impl PurgeRecord {
         }
     }
 
-    /// Whether a delivery may be the copy of a message that a purged actor has processed. `log_index` is the last entry
-    /// that the shard of its sender had applied.
+    /// Whether a delivery may be a duplicate of a message that a purged actor has processed. `log_index` is the last
+    /// log entry that the sender's shard had applied when it sent the message.
     pub(crate) fn is_fenced(&self, sender: Token, log_index: u64) -> bool {
         let is_of_sender = |fence: &&Fence| (fence.tokens.0..=fence.tokens.1).contains(&sender);
         self.fences.iter().find(is_of_sender).is_some_and(|fence| log_index < fence.index)

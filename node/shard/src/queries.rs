@@ -45,9 +45,9 @@ pub const LISTED_MAX: usize = 1000;
 pub struct LoggedStep {
     /// The step's id.
     pub id: ObjectId,
-    /// The id of the step before it; `None` if there is none, or if it was cut.
+    /// The id of the previous step; `None` if there is none, or if it was cut.
     pub previous: Option<ObjectId>,
-    /// The record of the steps before it, if they were cut.
+    /// The record that stands for the earlier steps, if they were cut.
     pub horizon: Option<Horizon>,
     /// The step's number. The first step has number 1.
     pub number: u64,
@@ -65,8 +65,8 @@ pub struct LoggedStep {
     pub objects: usize,
     /// The number of messages that the step sent.
     pub sent: usize,
-    /// The sender and sequence number of the message that the step processed. `None` for the first step after a
-    /// cut, because only the step before it shows which message was new.
+    /// The sender and sequence number of the message that the step processed. `None` for the oldest step of a
+    /// cut history, because the message is found by a comparison with the inbox of the previous step.
     pub from: Option<(ActorAddress, u64)>,
 }
 
@@ -282,9 +282,9 @@ fn not_kept(head: &HeadRow) -> StateError {
     head.horizon.map_or(StateError::NotFound, |horizon| StateError::NotKept { cut: horizon.cut_steps() })
 }
 
-/// Reads a step of the actor. If `is_named`, a later step names it as its predecessor: if it belongs to
-/// another actor, the history is broken. Otherwise the caller chose the id, and another actor's step is
-/// reported as not found.
+/// Reads a step of the actor. `is_named` says that a later step names this step as its predecessor. A step of
+/// another actor then means that the history is broken. Without `is_named`, the caller chose the id, and a step
+/// of another actor is reported as not found.
 fn own_step<'a>(
     reads: &'a dyn Reads,
     actor: &ActorKey,
@@ -372,8 +372,8 @@ pub fn object(
     Ok((entry.kind, Bytes::copy_from_slice(entry.bytes)))
 }
 
-/// A loose object of the actor. Its key does not name the actor, only the token. But it cannot belong to
-/// another actor, because actors that share a token keep their whole histories.
+/// A loose object of the actor. The row's key names only the token, not the actor. The object still cannot belong
+/// to another actor: the histories of actors that share a token are never cut, so they have no loose objects.
 fn find_loose(reads: &dyn Reads, actor: &ActorKey, id: &ObjectId) -> Result<(ObjectKind, Bytes), StateError> {
     let token = actor.token();
     read_head(actor, reads)?.and_then(|head| head.horizon).ok_or(StateError::NotFound)?;

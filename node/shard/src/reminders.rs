@@ -7,10 +7,10 @@
 //!
 //! **Design.** A reminder is a row that the actor's own step writes, so it is as durable as the step. A new
 //! leader reads the rows of its shard into this index in pages. Nothing else in the index must survive a
-//! crash. To fire a reminder, the leader calls the actor with an origin that contains the reminder, its time
+//! crash. To fire a reminder, the leader calls the actor. The call's *origin* names the reminder, its time
 //! and the step that set it. The step that results from the call removes the row or moves it to [`next_due`],
 //! and its commit updates the index. A crash in between leaves the row unchanged, so the same firing is
-//! repeated. The actor compares the origin with the row, and either runs it or detects the duplicate.
+//! repeated. The actor compares the origin with the row, and either runs the handler or detects a duplicate.
 //!
 //! ```text
 //!  rows ──► add_rows ┌───────────┐ Fire (late by, skip) ──► call ──► actor: is the row unchanged?
@@ -27,7 +27,7 @@
 //! * Policies decide about missed times ([`MisfirePolicy`](gritmesh_actor::MisfirePolicy)). `CatchUp` fires
 //!   for each of them in order, because the row moves one period at a time. `Once` fires once for all missed
 //!   times. `Skip` runs the handler unless the reminder is late by more than both its period and one minute
-//!   ([`is_skipped`]). If it is, the step still moves the row.
+//!   ([`is_skipped`]). A skipped firing still makes a step that moves the row.
 //! * Refused firings are retried with backoff indefinitely. Each shard has [a limited number of
 //!   firings](ReminderLimits::firings_per_shard) in flight, and at most half of them are retries. So the backlog of
 //!   an outage does not cause a burst.
@@ -186,8 +186,8 @@ impl Reminders {
         message.is_from_outside() && self.index.is_waiting(&message.key())
     }
 
-    /// Whether the actor gets no further messages from outside, because it has dead letters and may not get
-    /// another one. An actor without dead letters gets messages even if the shard has too many letters of others.
+    /// Whether new messages from outside to the actor are refused, because it has dead letters and no room for
+    /// another letter. An actor without dead letters gets messages even if other actors fill the shard's limit.
     pub fn refuses_outside(&self, actor: &ActorAddress) -> bool {
         let has_letters = self.index.outside_messages(actor).any(PendingReminder::is_dead_letter);
         has_letters && !self.has_room_for_letter(actor)

@@ -1,7 +1,7 @@
 //! The idempotency key of a replay: a call that runs the message of a dead letter again.
 //!
 //! **Problem.** The letter must be deleted exactly when its message has run. If a separate command deleted it, a node
-//! could stop in between, and the message could run again after the retention of its answer.
+//! could stop in between, and the message could run again after its recorded answer has expired.
 //!
 //! **Design.** The step that runs the message also deletes the letter. To the receiver, a replay is an ordinary call
 //! with an idempotency key, so the key names the letter:
@@ -10,11 +10,11 @@
 //! mark │ number, 16 hexadecimal digits │ length of the sender, 3 digits │ sender │ key of the answer
 //! ```
 //!
-//! A message from outside has no sender. The answer is recorded under the last part, which may be the key that the
-//! client has given to the message.
+//! A message from outside has no sender. The answer is recorded under the last part of the key. That part may be the
+//! client's own idempotency key for the message.
 //!
 //! **Deliberately absent.** A protection against applications that make such keys themselves. Keys of clients contain
-//! only printable characters, so clients cannot.
+//! only printable characters and the mark contains zero bytes, so clients cannot forge such a key.
 
 use gritmesh_runtime::{ActorAddress, Reads, Table};
 

@@ -14,9 +14,8 @@ type NextKey = Option<Vec<u8>>;
 
 /// Finds idempotency records older than `before_unix_ms` in a range of tokens. The function scans the next
 /// `limit` rows, starting at a key: at most [`EXPIRED_RECORDS_MAX`] rows, and fewer if they are large.
-/// Returns the keys of old records for
-/// [`Command::ExpireIdempotencyRecords`], the key to continue
-/// from, or `None` at the end, and the number of scanned rows.
+/// Returns three values: the keys of old records for [`Command::ExpireIdempotencyRecords`], the key to
+/// continue from (`None` at the end), and the number of scanned rows.
 ///
 /// A leader scans all its records with this function, slowly and repeatedly. It must propose the deletion
 /// before it handles any other event, so that no idempotency key is used again between the scan and the

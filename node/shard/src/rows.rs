@@ -28,7 +28,8 @@ pub struct HeadRow {
     pub epoch: u64,
     /// The record that stands for the steps that were cut; `None` if the history still has all steps.
     pub horizon: Option<Horizon>,
-    /// The number of the last step that deleted the actor, while earlier steps are kept or it is the only step; else 0.
+    /// The number of the last step that deleted the actor. It is set only while earlier steps are still kept, or
+    /// while the deletion is the actor's only step. Otherwise 0.
     pub deleted: u64,
     /// The first page of the list of loose objects that the last cuts have not deleted yet. `None` if there are none.
     pub remainder: Option<ObjectId>,
@@ -57,7 +58,7 @@ impl HeadRow {
         self.remainder.is_none() && (self.deleted == 1 || self.horizon.is_some_and(was_cut))
     }
 
-    /// Whether this is the newest step that was cut. A walk back through the history ends there.
+    /// Whether `step` is the newest step that was cut. A walk back through the history ends there.
     pub(crate) fn was_cut(&self, step: &ObjectId) -> bool {
         self.horizon.is_some_and(|horizon| horizon.previous == *step)
     }
@@ -232,13 +233,12 @@ impl IdempotencyRow {
         row
     }
 
-    /// The answer to another call with the same key.
+    /// The answer to a later call that has the same key.
     pub(crate) fn answer_to(self, request: Option<&RequestHash>) -> Result<Vec<u8>, Failure> {
         if self.answers(request) { self.answer } else { Err(key_reused()) }
     }
 
-    /// Whether a call with the same key is the one that was answered. If either call has no request hash,
-    /// both count as the same call.
+    /// Whether this row answers a call with the same key and this request hash. A missing hash matches any other.
     pub(crate) fn answers(&self, request: Option<&RequestHash>) -> bool {
         self.request.as_ref().zip(request).is_none_or(|(first, request)| first == request)
     }

@@ -75,7 +75,7 @@ impl Shard {
         }
     }
 
-    /// Commits a step with one kind of output, chosen by its number.
+    /// Commits a step with one kind of output. `of` chooses the actor, and `seed` chooses the kind.
     pub(crate) fn varied_step(&mut self, of: u8, seed: u16) {
         let name = format!("tenant{}:account/{}", of % 2, of % 7);
         let mut history = self.open(&name);

@@ -4,8 +4,8 @@
 //! too.
 //!
 //! **Design.** [`check_page`] reads a few rows. The database verifies their checksums. Packs and loose
-//! objects also have hashes, and the rows of an index have checksums of their own. These also reveal damage
-//! that happened before the database wrote the row.
+//! objects also have hashes, and the rows of a history's index have checksums of their own. These extra checks
+//! also reveal damage that happened before the database wrote the row.
 //!
 //! **Deliberately absent.** Decoding of the other rows. The checksums of the database cover them, and a later release may
 //! have written them in another form.

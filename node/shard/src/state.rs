@@ -5,7 +5,7 @@
 //!
 //! **Design.** [`ShardStateMachine`] turns an entry into changes of tables and reports the outcomes. A command
 //! depends on one thing only, the head of an actor: a step is a compare-and-set, and so are a cut and a purge. Heads
-//! stay in memory until the engine reports that they are on disk. A limited number stays longer, which saves reads.
+//! stay in memory until the engine reports that they are on disk. A bounded cache then keeps some, to save reads.
 //! A purge also adds to the shard's [`PurgeRecord`], which a snapshot replaces in one batch with the heads.
 //! No command may read another table, because an interrupted snapshot transfer leaves newer rows there.
 //!
@@ -51,7 +51,7 @@ pub struct ShardStateMachine {
     applied: u64,
     persisted: u64,
     heads: BTreeMap<ActorKey, KnownHead>,
-    /// The entries that set heads, oldest first, to find heads that can be dropped.
+    /// The log index and the actor of each head change, oldest first. The queue finds heads that can be dropped.
     set: VecDeque<(u64, ActorKey)>,
     /// Whether a step must match the current head.
     compares: bool,
@@ -237,7 +237,8 @@ impl ShardStateMachine {
         }
         let (horizon, deleted, remainder) =
             current.map_or((None, 0, None), |head| (head.horizon, head.deleted, head.remainder));
-        // A first step that deletes its actor leaves nothing to cut. The head notes it only for a purge.
+        // A first step that deletes its actor leaves nothing to cut. The head records such a deletion only if the
+        // shard's format level allows purges.
         let deletes = step.deletes && (number > 0 || self.level >= PURGE_LEVEL);
         let deleted = match deleted {
             _ if deletes => step.number,
@@ -274,7 +275,7 @@ impl ShardStateMachine {
         Some(cut.steps.len() as u64)
     }
 
-    /// Removes the tombstone of an actor. Returns false if the actor has another history than the expected one.
+    /// Removes the tombstone of an actor. Returns false if the actor's history is not the expected one.
     fn purge(&mut self, purge: &PurgeCommand, changes: &mut Vec<Change>) -> bool {
         let known = self.heads.get_mut(&purge.actor).expect("heads are loaded before commands are applied");
         let Some(head) = known.head.filter(|head| head.id == purge.head && head.is_tombstone()) else {
@@ -310,7 +311,7 @@ impl ShardStateMachine {
         self.acknowledged.insert(pair, up_to);
     }
 
-    /// Forgets a pair's last acknowledgement if it covers messages that only this step sends. Otherwise replicas
+    /// Forgets a pair's last acknowledgement if it already covers a message that this step sends. Otherwise replicas
     /// that remember it would ignore the next acknowledgement, while other replicas would delete the rows.
     fn forget_acknowledged(&mut self, step: &StepCommand) {
         for sent in &step.outbox {

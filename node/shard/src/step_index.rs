@@ -1,16 +1,16 @@
 //! The index of an actor's history: a small row for each step that was not cut.
 //!
-//! **Problem.** To cut the oldest steps, a node must find them, and the objects that no newer step has. From the
-//! newest step, a chain leads only back, from pack to pack, and the packs are spread over the whole table. So
-//! each cut would read the whole history.
+//! **Problem.** To cut the oldest steps, a node must find them, and the objects that no newer step has. Each step
+//! links only to its predecessor, and the packs are spread over the whole table. So without an index, each cut
+//! would read the whole history, pack by pack from the newest step.
 //!
 //! **Design.** The row of a step has its time, its id, and the ids of the objects in its pack that later
 //! steps may refer to. The rows of an actor are one range, ordered by number. They are written when the step
 //! is applied, never earlier, so every replica has the same rows. They have a checksum, because a cut deletes
 //! the objects that they name.
 //!
-//! **Deliberately absent.** An index for each of two actors with the same token. Tokens are hashes of 64 bits, so this
-//! almost never happens. The histories of such actors are not cut.
+//! **Deliberately absent.** Separate indexes for two actors with the same token. Tokens are 64-bit hashes, so such a
+//! collision almost never happens. The histories of such actors are not cut.
 
 use std::sync::Arc;
 

@@ -17,8 +17,8 @@
 //! ```
 //!
 //! The leader answers one request with a stream of chunks up to the end of the window. Each chunk continues where
-//! the previous one ended. If the transfer restarts with a newer snapshot, the replica lists the heads that it has
-//! already received among its own heads.
+//! the previous one ended. If the transfer restarts with a newer snapshot, the replica's requests also list the
+//! heads that it has already received.
 //!
 //! Packs are identified by their hashes, so the replica can write them at once, and keeps them if the transfer is
 //! interrupted. All heads change in one batch, together with the replica's position in the log. The steps between
@@ -32,7 +32,8 @@
 //!
 //! If the replica still has steps of an actor that were [cut](crate::Horizon) meanwhile, it gets the actor's
 //! whole history again with its loose objects, and deletes its other rows of the actor at the end. The same
-//! happens if the actor was [purged](crate::PurgeRecord) and has begun again. `leftovers` deletes those that have not.
+//! happens if the actor was [purged](crate::PurgeRecord) and has begun a new history. The module `leftovers` deletes
+//! the objects of purged actors without a new history.
 //!
 //! **Deliberately absent.** Trust in the leader's data: the replica checks every pack, key and row before it
 //! stores them.

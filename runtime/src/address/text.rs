@@ -1,6 +1,6 @@
 //! The text of an actor's address, and the names that an address may have.
 //!
-//! The library for guests compiles this file, too, with an address that has no position on the ring.
+//! The library for WebAssembly guests also compiles this file. Its own address type has no token.
 
 use std::fmt;
 use std::str::FromStr;
@@ -57,7 +57,7 @@ impl fmt::Debug for ActorAddress {
     }
 }
 
-/// Why a text is not an actor's address.
+/// An error in the text of an actor's address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// Not of the form `type/id`.

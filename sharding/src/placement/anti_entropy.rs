@@ -23,7 +23,7 @@ pub(super) struct AntiEntropy {
     tables_sent: BTreeMap<NodeId, Instant>,
 }
 
-/// The peers with which this node can compare its shard table.
+/// The input for a comparison of shard tables: the peers to choose from, and this node's hash.
 pub(super) struct Comparison {
     /// The peers that are alive in the view.
     pub(super) peers: Vec<NodeId>,
@@ -50,7 +50,7 @@ impl AntiEntropy {
     }
 
     /// Compares tables with one or two peers, if the next comparison is due. The first call only schedules
-    /// one.
+    /// the first comparison.
     pub(super) fn compare_if_due(
         &mut self,
         now: Instant,
@@ -70,9 +70,9 @@ impl AntiEntropy {
         let kept: Vec<NodeId> = peers.iter().copied().filter(|peer| holders.contains(peer)).collect();
         let rng = &mut self.rng;
         let mut draw = |among: &[NodeId]| among.get(rng.below(among.len().max(1) as u64) as usize).copied();
-        // This node compares its table with that of a random holder of shards. But a false report may have
-        // put wrong holders into the table. So this node also chooses a random peer among all peers, and
-        // compares with this peer, too, if it holds no shard.
+        // This node compares tables with a random peer that holds shards. But a false report may have put
+        // wrong holders into the table. So this node also draws a second peer from all peers, and compares
+        // tables with that peer if the peer holds no shard.
         let holder = draw(&kept);
         let other = if kept.len() < peers.len() { draw(peers) } else { None };
         let other = other.filter(|to| !holders.contains(to));

@@ -29,8 +29,8 @@ pub(super) struct Downtimes {
     replace_after: Duration,
     /// Maximum number of departed nodes that are remembered.
     left_max: usize,
-    /// Since when each node is down. Contains dead candidates. Also contains voters that are missing from the
-    /// view, if this node leads their shard.
+    /// The time at which each node went down. The map contains dead candidates. It also contains voters that are
+    /// missing from the view, if this node leads their shard.
     since: BTreeMap<NodeId, Instant>,
     /// When each departed node left.
     left: BTreeMap<NodeId, Instant>,
@@ -47,7 +47,7 @@ impl Downtimes {
         before: &BTreeMap<NodeId, Candidate>,
         after: &BTreeMap<NodeId, Candidate>,
     ) {
-        // A member that has failed has not left. If it disappears, the view has only forgotten it.
+        // A failed member that disappears from the view was only forgotten. It does not count as having left.
         let left =
             before.values().filter(|last| (last.alive || last.stops) && !after.contains_key(&last.node));
         self.left.extend(left.map(|last| (last.node, now)));

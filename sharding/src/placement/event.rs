@@ -18,8 +18,8 @@ pub struct Candidate {
     pub zone: String,
     /// Whether the node is considered alive. A suspected member counts as alive.
     pub alive: bool,
-    /// Whether the node stops or has stopped on purpose, and keeps its data. `weight` is the weight that it had
-    /// before.
+    /// Whether the node is stopping or has stopped on purpose, and keeps its data. `weight` is then the node's
+    /// weight from before the stop.
     pub stops: bool,
 }
 
@@ -72,8 +72,8 @@ pub enum Event {
         /// The node that the shard needs.
         node: NodeId,
     },
-    /// This node must give all its shards away. If it [`stops`](Candidate::stops), it gives only the leadership of
-    /// those shards away that can do without it.
+    /// This node must give all its shards away. If the node only [`stops`](Candidate::stops), it hands over its
+    /// leaderships, but stays a voter of each shard that has a majority without the stopping nodes.
     Drain,
     /// The drain is cancelled: this node stays.
     Undrain,
@@ -142,11 +142,11 @@ pub struct Move {
     pub leader: Option<NodeId>,
     /// The node that should lead the shard.
     pub successor: NodeId,
-    /// Why the move is not complete yet.
+    /// What the shard still lacks to complete the move.
     pub missing: Missing,
 }
 
-/// Why a move of a shard is not complete yet.
+/// What a shard still lacks to complete its move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
     /// A leader: the shard cannot move until its voters have elected one.

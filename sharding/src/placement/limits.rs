@@ -17,8 +17,8 @@ limits! {
         /// A pending move is requested again after this time: the replica may have abandoned it when a transfer
         /// failed.
         repeat_after: Duration = Duration::from_secs(1), small ["50ms"];
-        /// If a node knows at most this many living peers, it notifies the deposed leader whenever it learns
-        /// of a new one. In a larger cluster, it does so only for doubtful reports, to save messages.
+        /// If a node knows at most this many living peers, it notifies the deposed leader whenever it learns of a
+        /// new leader. In a larger cluster, it saves messages and does so only if the new term is implausibly high.
         asked_by_all: usize = 16, small ["0"];
         /// Maximum number of newly appeared peers to which this node immediately sends the hash of its shard
         /// table. After a partition heals, three on each side suffice: the other nodes receive newer tables
@@ -34,8 +34,8 @@ limits! {
         /// How long a shard keeps a node as an additional voter after the node's build was last needed. A node that is
         /// removed too early needs another copy of the shard, so the time covers most rolling updates.
         needed_for: Duration = Duration::from_secs(600), small ["5s"];
-        /// Maximum number of additional voters that this node remembers, over all shards. At the limit, no
-        /// shard gets a further one until another is no longer needed. Until then, work that needs a certain
+        /// Maximum number of additional voters that this node remembers, over all shards. At the limit, no shard
+        /// gets an additional voter until an existing one is no longer needed. Until then, work that needs a certain
         /// build waits.
         needed: usize = 16 * 1024, small ["1"];
     }

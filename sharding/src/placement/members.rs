@@ -25,9 +25,9 @@ pub(super) enum NodeState {
 /// How a shard treats the nodes that stop on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stops {
-    /// They stay voters during their grace period, so a restart copies no data.
+    /// The stopping nodes stay voters during their grace period, so a restart copies no data.
     Awaited,
-    /// They are removed like nodes that drain.
+    /// The stopping nodes are removed like nodes that drain.
     Drained,
 }
 
@@ -96,8 +96,8 @@ impl Members {
         self.candidates.values().any(|candidate| candidate.stops)
     }
 
-    /// How a shard with these voters treats the nodes that stop. It can wait for them only if the other voters
-    /// are a majority.
+    /// How a shard with these voters treats the nodes that stop. The shard can wait for their return only if the
+    /// other voters are a majority.
     pub(super) fn stops_among(&self, voters: &[NodeId]) -> Stops {
         let staying = voters.iter().filter(|voter| self.takes_shards(voter)).count();
         let needs_one = staying <= voters.len() / 2 && voters.iter().any(|voter| self.stops(voter));
@@ -159,7 +159,7 @@ impl Members {
         self.drain != Drain::No
     }
 
-    /// Returns whether this begins the drain.
+    /// Starts this node's drain. Returns false if the node is already draining or drained.
     pub(super) fn handle_drain(&mut self) -> bool {
         let begins = !self.is_draining();
         if begins {
@@ -168,7 +168,7 @@ impl Members {
         begins
     }
 
-    /// Returns whether this ends the drain.
+    /// Cancels this node's drain. Returns whether there was a drain.
     pub(super) fn handle_undrain(&mut self) -> bool {
         std::mem::replace(&mut self.drain, Drain::No) != Drain::No
     }

@@ -96,7 +96,8 @@ impl Moves {
         };
     }
 
-    /// Begins a review if one is due. Returns whether it is.
+    /// Begins a review, a comparison of the shard table with the desired placement, if one is due. Returns whether
+    /// a review was due.
     pub(super) fn begin_review(&mut self, now: Instant) -> bool {
         let due = match self.review {
             Review::Now => true,
@@ -114,7 +115,7 @@ impl Moves {
         self.debounce = Some(Debounce::restart(self.debounce, now, self.settle));
     }
 
-    /// Forgets the moves of all shards except these.
+    /// Forgets the moves of all shards that are not in `led`.
     pub(super) fn keep_only(&mut self, led: &[Shard]) {
         self.pending.retain(|shard, _| led.iter().any(|own| own.id == *shard));
     }

@@ -42,7 +42,7 @@ impl Needs {
         self.until.range((shard, first)..=(shard, last)).map(|((_, node), _)| *node)
     }
 
-    /// When the first need ends, if the shard does not report it again. `None` if there is none.
+    /// When the first entry expires, unless its shard reports the need again. `None` if there are no entries.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.until.values().min().copied()
     }

@@ -25,8 +25,8 @@ use crate::table::{Descriptor, Shard, ShardTable, UpdateResult, Version};
 /// contradicts the report: the leader may have been deposed without knowing it yet.
 const DISPUTE_TIME: Duration = Duration::from_millis(1500);
 
-/// The maximum number of terms by which a real new leader can be ahead of a deposed leader that does not know
-/// of it yet. If a report's term is further ahead, the report is false, or a leader had to raise its term
+/// The maximum number of terms by which a real new leader can be ahead of a deposed leader that still believes
+/// that it leads. If a report's term is further ahead, the report is false, or a leader had to raise its term
 /// above that of a false report.
 const PLAUSIBLE_MAX: u64 = 1024;
 
@@ -213,7 +213,7 @@ impl Reports {
         updated
     }
 
-    /// Sends the report of a new leader to the previous leader. If the report is false, the previous leader
+    /// Sends a report that names a new leader to the previous leader. If the report is false, the previous leader
     /// contradicts it with a broadcast.
     fn notify_deposed(
         &self,

@@ -11,13 +11,13 @@ use super::options::Options;
 use crate::proposal::propose_replicas;
 use crate::table::{REPLICAS_MAX, Shard, ShardTable};
 
-/// The ring's proposal, and the nodes that shards need in addition.
+/// The ring's proposal, and the additional voters that shards need for the builds that these voters run.
 #[derive(Debug)]
 pub(super) struct Targets {
     replication: usize,
     limits: PlacementLimits,
     needs: Needs,
-    /// `None` until it is computed for the current members.
+    /// The ring's proposal. `None` until it is computed for the current members.
     proposal: Option<Proposal>,
 }
 
@@ -26,7 +26,8 @@ pub(super) struct Targets {
 struct Proposal {
     at: Instant,
     voters: BTreeMap<ShardId, Vec<NodeId>>,
-    /// The proposal for the shards that cannot wait for stopping nodes. `None` if no node stops.
+    /// The proposal without the stopping nodes, for shards that have no majority without them. `None` if no
+    /// node stops.
     without_stopping: Option<BTreeMap<ShardId, Vec<NodeId>>>,
 }
 
@@ -68,19 +69,18 @@ impl Targets {
         });
     }
 
-    /// Records that a shard needs a node from now on. Returns whether this is new.
+    /// Records that a shard needs a node as an additional voter. Returns whether the need was newly recorded.
     pub(super) fn handle_needed(&mut self, now: Instant, shard: ShardId, node: NodeId) -> bool {
         self.needs.add(now, &self.limits, shard, node)
     }
 
-    /// Forgets which nodes were needed for work that no longer needs them. Returns when the next need of a
-    /// shard ends.
+    /// Forgets the expired needs of shards for additional voters. Returns when the next need expires.
     pub(super) fn expire_needs(&mut self, now: Instant) -> Option<Instant> {
         self.needs.expire(now);
         self.needs.next_due()
     }
 
-    /// Forgets that shards need nodes that stop or drain, because these nodes may return with another build.
+    /// Forgets the needs for nodes that stop or drain, because these nodes may return with another build.
     pub(super) fn retain_needed(&mut self, takes_shards: impl Fn(&NodeId) -> bool) {
         self.needs.retain(takes_shards);
     }
@@ -100,7 +100,7 @@ impl Targets {
         }
         let mut voters = self.voters(shard, order, leads, state);
         let votes = |node: &NodeId| shard.replicas.contains(node);
-        // A stopping node that stays a voter is about to be dead.
+        // A stopping node that stays a voter will soon be down, so it does not count as alive.
         let alive = |node: &NodeId| members.is_alive(node) && state(node) != NodeState::GracePeriod;
         // Without a living majority among the new voters, the change could not be completed, and the shard
         // would lose its leader. So the current voters stay.
@@ -150,14 +150,14 @@ impl Targets {
         let staying = shard.replicas.iter().filter(|node| stays(state(node))).count();
         let fewest = staying.min(self.replication);
         for (state, node) in others {
-            // If a proposed node is unavailable, a node that has the data keeps it.
+            // If a proposed node is unavailable, a current voter stays in its place.
             let needed = wanted.len() < order.len() || (wanted.len() < fewest && stays(state));
             if needed && state != NodeState::Left && !wanted.contains(&node) {
                 wanted.push(node);
             }
         }
-        // Only the node that leads the shard adds the voters that the shard needs for their builds. Another
-        // node would wait for a voter that the leader does not know of.
+        // A shard may need additional voters for the builds that they run. Only the leader's node adds them
+        // to the target. Any other node would wait for a voter that the leader does not know of.
         for node in self.needs.of(shard.id).filter(|node| leads && state(node) == NodeState::Alive) {
             if !wanted.contains(&node) && wanted.len() < REPLICAS_MAX {
                 wanted.push(node);

@@ -200,8 +200,8 @@ fn only_leaders_get_targets() {
     let mut fixture = Fixture::new(1);
     let mut table = ShardTable::initial(SHARDS).unwrap();
     table.update(described(0, 1, 1, 2, &[1, 2]));
-    // After a restart, the table may name node 1 as a leader. Node 1 leads only once its replica reports
-    // that.
+    // After a restart, the table may name node 1 as a leader. But node 1 leads only after its own replica
+    // has reported the leadership.
     table.update(described(1, 1, 1, 1, &[1, 2]));
     fixture.handle(Event::Table(table));
     fixture.handle(view(&[1, 2, 3]));
@@ -379,7 +379,7 @@ fn a_drain_gives_all_shards_away_and_ends_when_the_node_holds_none() {
     assert_eq!(fixture.handle(Event::Drain), []);
 }
 
-/// The node `me`, which leads only the shards that the ring proposes for it. All shards are on the nodes 1, 2 and 3.
+/// The node `me`, which leads only the shards that the ring proposes for it. Nodes 1, 2 and 3 hold every shard.
 fn settled(me: u8) -> Fixture {
     let mut fixture = Fixture::new(me);
     fixture.handle(Event::Table(ShardTable::initial(SHARDS).unwrap()));

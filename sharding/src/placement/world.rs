@@ -159,8 +159,8 @@ impl World {
         }
     }
 
-    /// The candidates in a node's view. A stopped node is dead if it is a voter. Otherwise it has left, and
-    /// is missing.
+    /// The candidates in a node's view. A stopped node that is a voter appears as dead. Any other stopped
+    /// node has left the cluster, and does not appear.
     fn view_of(&self, viewer: usize) -> Vec<Candidate> {
         let candidate = |number: usize| {
             let process = self.nodes[number].as_ref();
@@ -301,7 +301,7 @@ impl SimulatedWorld for World {
     }
 
     fn finish_step(&mut self) {
-        // An election takes time, so everything that arrives at the same time comes first.
+        // An election takes time, so all events that are due now are handled before the elections.
         while let Some(arrival) = self.timeline.next_event() {
             self.handle_event(arrival);
         }

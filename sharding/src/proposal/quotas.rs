@@ -71,10 +71,10 @@ struct Part {
     remainder: u128,
 }
 
-/// Divides `total` by weight and fixes each part that violates a bound at that bound. This is repeated for
-/// the remaining claims until no bound is violated. Each repetition only fixes parts that are too small, or
-/// only parts that are too great, whichever violations have the greater sum: fixing them can remove the other
-/// violations.
+/// Divides `total` by weight, and clamps each part that violates a bound. Repeats this for the remaining
+/// claims until no bound is violated. Each pass clamps either the parts that are too small or the parts that
+/// are too large, whichever group violates its bounds by the greater sum. Clamping that group can remove the
+/// violations of the other group.
 fn divide(total: u64, claims: &[Claim]) -> Vec<Part> {
     let mut fixed: Vec<Option<u64>> = vec![None; claims.len()];
     loop {

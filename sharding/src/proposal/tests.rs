@@ -54,8 +54,8 @@ fn moves(from: &Proposal, to: &Proposal) -> (usize, usize) {
 
 #[test]
 fn proposals_are_pinned() {
-    // If this changed, nodes of two releases would propose different placements, and shards would move back
-    // and forth.
+    // This proposal must never change. Otherwise nodes of two releases would propose different placements,
+    // and shards would move back and forth.
     let members = (1..=5).map(|byte| RingMember { node: NodeId([byte; 32]), weight: 1, zone: String::new() });
     let proposal = propose_replicas(shards(8), members, 3);
     let drawn = |voters: &Vec<NodeId>| [voters[0].0[0], voters[1].0[0], voters[2].0[0]];
@@ -153,7 +153,7 @@ proptest! {
             voters.iter().for_each(|node| *counts.get_mut(zone_of[node]).unwrap() += 1);
             let most = *counts.values().max().unwrap();
             for (zone, count) in counts {
-                // A zone holds at most one replica less than another zone, unless it has no more nodes.
+                // A zone holds at most one replica fewer than any other zone, unless all its nodes hold a replica.
                 prop_assert!(count + 1 >= most || count == sizes(zone), "{zone} keeps {count} of {most}");
             }
         }

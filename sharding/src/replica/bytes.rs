@@ -34,7 +34,7 @@ impl Writer {
 #[derive(Debug)]
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
-/// Why bytes are not valid: they end too early or too late, or contain an invalid value. In an error message,
+/// A decoding error: the input is too short, is too long, or contains an invalid value. In an error message,
 /// this text follows the name of the message or record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FormatError(pub(super) &'static str);

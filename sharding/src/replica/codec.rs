@@ -1,11 +1,11 @@
-//! The form of commands in the log on disk.
+//! The encoding of commands in the log on disk.
 
 use std::fmt;
 
 use bytes::Bytes;
 use gritmesh_runtime::{Change, DiskError, Reads, ShardId};
 
-/// Converts commands to their form in the log on disk, and back.
+/// Encodes commands for the log on disk, and decodes them.
 ///
 /// Some parts of a command may be stored in other tables anyway. The codec leaves these parts out of the log,
 /// so that they are written only once.

@@ -34,7 +34,7 @@ pub(super) struct Consensus {
     config_entry: (u64, u64),
     /// The voters that granted their vote to this replica in the current election.
     granted: Granted,
-    /// The index up to which all members have the log, as the leader last reported.
+    /// The highest log index that all members have, according to the leader's last report.
     min_matched: u64,
 }
 
@@ -49,7 +49,7 @@ impl Consensus {
             max_inflight_msgs: setup.limits.inflight,
             check_quorum: true,
             pre_vote: true,
-            // The next entries or heartbeat contain the commit index, so it needs no message of its own.
+            // The next append or heartbeat carries the commit index, so no separate message is needed.
             skip_bcast_commit: true,
             // The `raft` library requires room for at least one message.
             max_uncommitted_size: setup.limits.uncommitted_bytes.max(setup.limits.message_bytes) as u64,
@@ -174,7 +174,8 @@ impl Consensus {
             && log.persisted == log.last_index()
     }
 
-    /// Whether the log lacks the state of this snapshot.
+    /// Whether this replica needs the snapshot: the snapshot's last entry is beyond the commit index, and not
+    /// in the log.
     pub(super) fn needs(&self, meta: &SnapshotMeta) -> bool {
         let log = &self.raw.raft.raft_log;
         meta.index > log.committed && !log.match_term(meta.index, meta.term)
@@ -235,9 +236,9 @@ impl Consensus {
         }
     }
 
-    /// Truncates the log up to an entry. Entries that followers may need are kept, within the limits. Returns
+    /// Truncates the log up to `index`. Keeps entries that followers may need, within the limits. Returns
     /// the indexes of the first and the last removed entry, or `None` if there were too few to truncate.
-    /// `is_fetched` tells whether a follower fetches a snapshot or the entries after it.
+    /// `is_fetched` is true while a follower fetches a snapshot or the entries after it.
     pub(super) fn truncate_log(&mut self, index: u64, is_fetched: bool) -> Option<(u64, u64)> {
         let limits = self.setup.limits;
         let index = index.min(self.applied.0);
@@ -259,8 +260,8 @@ impl Consensus {
         let _ignored = self.call(|raw| raw.step(message.into_raft(by_transfer)));
     }
 
-    /// Reports that all batches up to this number are durable. `installed` is the index of a snapshot in
-    /// them.
+    /// Reports that all batches up to `number` are durable. If one of these batches contains a snapshot,
+    /// `installed` is the snapshot's index.
     pub(super) fn handle_persisted(&mut self, number: u64, installed: Option<u64>) {
         self.call(|raw| {
             raw.on_persist_ready(number);

@@ -31,8 +31,8 @@ impl Replica {
             return Ok(());
         }
         if message.header.to != self.id() {
-            // The message is for a former or later replica on this node. The answer tells a removed sender
-            // that it is no longer a member.
+            // The message is for a former or later replica on this node. If the sender was removed from the
+            // shard, it gets an answer that says so.
             answer_former_member(&self.consensus, &mut self.outbox, from, &message);
             return self.removal.handle_message_to_successor(&self.consensus, &message.header);
         }
@@ -232,7 +232,7 @@ impl Replica {
         }
         let commit = commit_with_change(&self.consensus, &ready);
         self.consensus.write_entries(ready.take_entries(), progress);
-        // The commit index follows the entries, so that it never points behind the end of the log.
+        // The commit index is written after the entries, so that it never points past the end of the log.
         progress.changes.extend(commit);
         self.outbox.write_hard(self.consensus.setup().shard, &ready, progress);
         let committed = ready.take_committed_entries();
@@ -380,7 +380,7 @@ impl Replica {
     }
 
     /// Transfers leadership to another voter. The lease ends immediately, whether or not the transfer
-    /// succeeds. If the voter needs more than an election timeout to catch up, or to be elected, this replica leads on.
+    /// succeeds. The transfer is abandoned if the voter needs more than an election timeout to catch up or to win.
     ///
     /// # Errors
     /// If this replica does not lead, or the replica on the other node cannot lead.

@@ -86,7 +86,7 @@ impl Installation {
         self.writing.is_some()
     }
 
-    /// Whether a snapshot is on its way into the log or to the disk.
+    /// Whether a fetched snapshot is being restored by the `raft` library, or written to the disk.
     pub(super) fn is_under_way(&self) -> bool {
         self.restoring.is_some() || self.writing.is_some()
     }

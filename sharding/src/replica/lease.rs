@@ -8,10 +8,10 @@
 //! member. It numbers the rounds, and remembers when it sent each one. As soon as a majority has answered a
 //! round, the leader holds the lease for one election timeout, less clock drift, *from the time the round was
 //! sent*, which is before any of the promises was made. A restarted replica has forgotten its promises, so it
-//! does not vote for one election timeout. A leadership transfer overrides the promises. So the leader gives
+//! does not vote for one election timeout. A leadership transfer overrides the promises, so the leader gives
 //! up its lease before the transfer, and earlier rounds no longer count. If the transfer fails, the leader
-//! starts new rounds and may hold a lease again. So a follower that has seen a newer round ignores the
-//! transfer and keeps its promise.
+//! starts new rounds and may hold a lease again. To protect that lease, a follower that has seen a newer round
+//! ignores the transfer and keeps its promise.
 //!
 //! **Deliberately absent.** The `raft` library's own lease. It is not safe, because it counts ticks instead
 //! of time.
@@ -120,7 +120,7 @@ impl Lease {
         }
     }
 
-    /// The number of answers that came when half of the lease that rests on them was already over.
+    /// The number of answers that arrived more than half an election timeout after their heartbeat.
     pub(super) const fn late_answers(&self) -> u64 {
         self.late_answers
     }

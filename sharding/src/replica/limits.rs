@@ -31,8 +31,8 @@ limits! {
         /// A log is truncated by at least this many entries at a time, because each truncation writes a
         /// record.
         cut_entries: u64 = 64, small ["1", "5"];
-        /// A learner that lacks at most this many entries may become a voter. That many entries can be in
-        /// flight under load.
+        /// A learner that lacks at most this many entries may become a voter. Under load, a healthy learner lags
+        /// that far because of the entries in flight.
         caught_up_entries: u64 = 256, small ["30"];
         /// Maximum number of messages that wait for the disk. Above this limit new messages are dropped,
         /// which Raft tolerates like a loss on the network. Even the small values for tests leave room for

@@ -41,8 +41,8 @@ impl Members {
         self.config.epoch.max(self.reported_epoch)
     }
 
-    /// The epoch for the header of a message. A follower concludes from its leader's epoch that it is a member in this
-    /// epoch, and ignores older reports of its removal. So a leader sends only an epoch that it has applied.
+    /// The epoch for the header of a message. A leader sends only an epoch that it has applied. The reason: a follower
+    /// assumes that it is a member in its leader's epoch, and ignores older reports of its removal.
     pub(super) fn epoch_to_send(&self, leads: bool) -> Epoch {
         if leads { self.config.epoch } else { self.epoch() }
     }
@@ -102,8 +102,8 @@ impl Members {
     }
 
     /// Nodes that hold the shard according to the shard table, but are not in the configuration. Empty while
-    /// this replica knows no configuration: it may just have been added, and a member that does not know this
-    /// yet would wrongly report its removal.
+    /// this replica knows no configuration. Such a replica may just have been added, and a member that has not
+    /// learned of the addition would wrongly report the replica as removed.
     pub(super) fn unknown_holders(&self) -> impl Iterator<Item = NodeId> {
         let is_unknown = |node: &NodeId| self.epoch() > Epoch(0) && self.config.on(*node).is_none();
         self.holders.iter().copied().filter(is_unknown)

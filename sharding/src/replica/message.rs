@@ -165,7 +165,7 @@ pub enum MessageError {
     Contradiction {
         /// The node that has sent the message.
         node: NodeId,
-        /// What in the message cannot be true.
+        /// A description of the contradiction.
         what: &'static str,
     },
 }

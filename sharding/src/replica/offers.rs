@@ -75,13 +75,13 @@ impl Offers {
             self.catching_up.clear();
             return consensus.log_mut().offer(None);
         }
-        // Before the `raft` library repeats an offer, it waits for an answer of the follower. A follower that does not
-        // answer in time is down.
+        // The `raft` library repeats an offer only after the follower has answered. A follower that does not answer
+        // in time is considered down, and its offer is forgotten.
         self.since.retain(|replica, since| {
             offered.contains(replica) || now - *since < patience && is_behind_log(*replica, consensus)
         });
-        // The same snapshot is offered until no follower needs it: with another one, a slow follower would
-        // have to start again.
+        // The same snapshot is offered until no follower needs it. A newer snapshot would force a slow follower
+        // to restart its transfer.
         if offered.is_empty() && self.wanted.is_empty() && !is_any_member_behind_log(consensus) {
             return consensus.log_mut().offer(None);
         }
@@ -99,8 +99,8 @@ impl Offers {
         self.wanted.contains(&replica) || self.is_fetching(replica, consensus)
     }
 
-    /// Whether any follower still needs the entries after an offered snapshot. It needs them until it has caught up,
-    /// because they have piled up during its transfer.
+    /// Whether any follower still needs the entries after an offered snapshot. These entries pile up during the
+    /// snapshot transfer, so the follower needs them until it has caught up.
     pub(super) fn is_any_catching_up(&mut self, consensus: &Consensus) -> bool {
         let enough = consensus.applied().0.saturating_sub(consensus.setup().limits.caught_up_entries);
         let lags = |replica: &ReplicaId| {

@@ -20,7 +20,7 @@ pub(super) const NUMBER_MAX: u64 = 1 << 56;
 
 /// The safety margin of a lease, as a divisor: a lease is one hundredth shorter than the promises that it is
 /// based on. So two clocks may differ by one percent in speed, which is twenty times the error of a bad
-/// quartz.
+/// quartz clock.
 pub(super) const LEASE_DRIFT_PART: u32 = 100;
 
 /// The settings that do not change during a replica's life.
@@ -28,7 +28,7 @@ pub(super) const LEASE_DRIFT_PART: u32 = 100;
 pub struct ReplicaSetup {
     /// The shard to which the replica belongs.
     pub shard: ShardId,
-    /// The node on which the replica is.
+    /// The node that holds the replica.
     pub me: NodeId,
     /// The intervals of heartbeats and elections.
     pub options: ReplicaOptions,

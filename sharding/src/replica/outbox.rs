@@ -68,8 +68,8 @@ impl Outbox {
     pub(super) fn write_hard(&mut self, shard: ShardId, ready: &Ready, progress: &mut Progress) {
         let Some(hard) = ready.hs() else { return };
         if (hard.term, hard.vote) == self.voted {
-            // Only the commit index has changed. After a restart the applied index replaces it, so only
-            // `commit_with_change` stores it.
+            // Only the commit index has changed, and it is not written here: after a restart, the applied index takes
+            // its place. `commit_with_change` writes it when that is not enough.
             return;
         }
         self.voted = (hard.term, hard.vote);
@@ -122,11 +122,12 @@ impl Outbox {
     }
 }
 
-/// The change that writes the commit index, if the new entries contain a change of the configuration.
+/// The write of the commit index, if the new entries contain a configuration change.
 ///
-/// A replica that catches up may get several changes at once, and crash before it has applied them. Without the
-/// commit index, it would start an election among voters that are several changes old. Their majority need not
-/// overlap with that of the current voters. With the commit index, it first applies all changes but the last one.
+/// A replica that catches up may get several configuration changes at once, and crash before it has applied them.
+/// Without the commit index, it would start an election among voters that are several configurations old. Their
+/// majority need not overlap with a majority of the current voters. With the commit index, the replica first
+/// applies all configuration changes but the last one.
 pub(super) fn commit_with_change(consensus: &Consensus, ready: &Ready) -> Option<Change> {
     let raft = consensus.raft();
     // The record of the applied index is enough if all committed entries are applied.

@@ -56,7 +56,7 @@ pub struct Progress {
     /// Changes to write.
     pub changes: Vec<Change>,
     /// The record of the applied index. The caller writes it with the changes. If a batch combines several
-    /// progresses, only the newest record is needed.
+    /// `Progress` values, only the newest record is needed.
     pub applied: Option<Change>,
     /// Whether the batch must be synced immediately. Otherwise it may wait for the next batch.
     pub sync: bool,

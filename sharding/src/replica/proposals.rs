@@ -15,7 +15,7 @@ pub(super) struct Proposals {
 
 impl Proposals {
     /// Adds a command, unless too many bytes are uncommitted. Returns the index and the term that its entry
-    /// will have. To keep this promise, the leader must append all collected commands before it appends
+    /// will have. The index is only correct if the leader appends all collected commands before it appends
     /// anything else.
     pub(super) fn add(
         &mut self,

@@ -16,11 +16,11 @@
 //! the node learns it from the first message of a leader or a candidate. That id must be newer than the one
 //! in the tombstone of the node's previous replica. If the tombstone or the quarantine record is damaged, the
 //! node accepts the id only from a leader, because a candidate may have an old configuration. Without a readable
-//! tombstone, the leader's epoch must also be at least the newest one that the node knows. That is no proof:
+//! tombstone, the leader's epoch must also be at least the newest one that the node knows. This check can fail:
 //! a deposed leader can still mislead a node whose routing table is as old as that leader's configuration.
 //!
-//! If a sole voter gave this promise, no other replica could continue the shard. So it gives the promise only
-//! after a leader or a candidate has contacted it, which proves that there are other voters.
+//! If a sole voter promised never to vote again, no other replica could continue the shard. So a sole voter gives
+//! this promise only after a leader or a candidate has contacted it, which proves that there are other voters.
 //!
 //! **Deliberately absent.** Repair of the records.
 
@@ -112,9 +112,9 @@ impl QuarantinedReplica {
         Ok(Some(Self { shard, me, replica, previous, config, promise, trusts_candidates, caller: None }))
     }
 
-    /// The state of a node that has no replica of the shard and cannot read the tombstone of its last one.
-    /// The replica that the next leader's message names may be that last one, so it is treated as damaged.
-    /// Only a later replica may join.
+    /// The state of a node that has no replica of the shard and cannot read the tombstone of its last replica.
+    /// The next message of a leader may be addressed to that destroyed replica. So the node treats the addressed
+    /// replica as damaged, and only a later replica may join.
     pub fn unknown(shard: ShardId, me: NodeId) -> Self {
         Self {
             shard,
@@ -210,9 +210,9 @@ impl QuarantinedReplica {
         receivers.into_iter().map(|(node, to, epoch)| (node, report(to, epoch))).collect()
     }
 
-    /// The epoch that added `replica`, if `other` was added earlier. `newest` is the epoch of the message
-    /// that names `replica`. If a deposed leader sent it, `other` may have been added after `newest`, and is
-    /// not found.
+    /// The epoch that added `replica`, if `other` was added earlier. The search goes back from `newest`, the
+    /// epoch of the message that names `replica`. If a deposed leader sent that message, `other` may have been
+    /// added after `newest`, and then the search does not find it.
     fn added_later(&self, replica: ReplicaId, other: ReplicaId, newest: Epoch) -> Option<Epoch> {
         let oldest = newest.0.saturating_sub(EPOCHS_BACK_MAX);
         let mut added = (oldest..=newest.0).rev().map(|epoch| (Epoch(epoch), self.added_by(Epoch(epoch))));
@@ -283,8 +283,8 @@ mod tests {
         );
     }
 
-    /// If the node took the previous replica's id for that of the damaged one, the damaged replica would
-    /// count as a later one, and would join again without its records.
+    /// The node must not mistake the previous replica's id for the id of the damaged replica. Otherwise the
+    /// damaged replica would count as a later one, and would join again without its records.
     #[test]
     fn a_late_message_to_the_previous_replica_does_not_reveal_an_unreadable_id() {
         let mut quarantined = QuarantinedReplica::unknown(SHARD, NodeId([1; 32]));

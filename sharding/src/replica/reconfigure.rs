@@ -39,8 +39,8 @@ pub(super) fn next_step(consensus: &Consensus, wanted: &BTreeSet<NodeId>) -> Nex
     Next::Step(ReconfigureStep::EnterJoint { promote, remove })
 }
 
-/// The removal of a quarantined member. This step comes first, because the member's node cannot be added
-/// again before it.
+/// The removal of a quarantined member. This step comes first, because the member's node can be added
+/// again only after the removal.
 fn next_removal(consensus: &Consensus) -> Option<ReconfigureStep> {
     let quarantined =
         consensus.members().quarantined().iter().find_map(|replica| consensus.config().member(*replica))?;

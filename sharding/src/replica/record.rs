@@ -332,7 +332,7 @@ impl Stored {
     }
 }
 
-/// Checks the positions of a replica against each other, against its id and against its log.
+/// Checks that a replica's applied index, truncation point, id and log are consistent with each other.
 pub(super) fn check_positions(disk: &dyn Reads, shard: ShardId) -> Result<(), RestoreError> {
     let records = Records { disk, shard };
     let (base, applied) = (records.position(Field::Base)?, records.position(Field::Applied)?);

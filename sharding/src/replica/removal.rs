@@ -49,9 +49,9 @@ impl Removal {
         self.last_contact = now;
     }
 
-    /// The tombstone for this replica. The tombstone of a replica without any data contains no id, so that
-    /// the same replica can still join. Such a replica does not know the epoch in which it was added, so it may have
-    /// believed a member that does not know it yet.
+    /// The tombstone for this replica. If the replica has no data, the tombstone contains no id, so that the same
+    /// replica can still join. Such a replica does not know the epoch in which it was added. It may therefore have
+    /// accepted a false report of its removal from a member that had not learned of the addition yet.
     pub(super) fn tombstone(&self, consensus: &Consensus) -> Tombstone {
         let (replica, epoch) = match has_no_data(consensus) {
             true => (ReplicaId(0), Epoch(0)),
@@ -60,8 +60,8 @@ impl Removal {
         Tombstone { replica, epoch, applied: self.entry.unwrap_or_else(|| consensus.applied()) }
     }
 
-    /// Handles a message to another replica on this node. If a leader with a newer epoch sent it, the node
-    /// was removed and added again, so this replica was removed.
+    /// Handles a message that is addressed to another replica id on this node. If a leader with a newer epoch
+    /// sent it, the node was removed and added again, so this replica was removed.
     pub(super) fn handle_message_to_successor(
         &mut self,
         consensus: &Consensus,

@@ -34,7 +34,7 @@ pub struct ReplicaStatus {
     pub followers: Vec<FollowerStatus>,
     /// The node to which leadership is being transferred.
     pub transferring: Option<NodeId>,
-    /// The index of the offered snapshot. The node must keep the snapshot until this changes.
+    /// The index of the offered snapshot. The node must keep the snapshot until this field changes.
     pub offered: Option<u64>,
     /// Whether the replica hibernates, and so sends no heartbeats.
     pub hibernating: bool,
@@ -76,7 +76,7 @@ impl ReplicaStatus {
 /// A follower as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerStatus {
-    /// The node on which the follower is.
+    /// The node that holds the follower.
     pub node: NodeId,
     /// The index up to which the follower has the log.
     pub matched: u64,

@@ -44,7 +44,7 @@ fn no_seed_violates_a_rule() {
     );
 }
 
-/// The voter was once elected by removed voters, because a crash had made it forget the commit index.
+/// Regression test: removed voters elected a voter that had forgotten its commit index in a crash.
 #[test]
 fn a_voter_with_an_outdated_configuration_is_not_elected() {
     for seed in 0..100 {
@@ -418,28 +418,28 @@ fn a_replica_also_asks_the_nodes_of_the_shard_table() {
     assert!(gone.is_some(), "{}", world.describe());
 }
 
-/// With this seed the simulation itself once had a bug: a node let a new replica join before the old one was
-/// deleted from its disk.
+/// Regression test for a bug in the simulation: with this seed, a node let a new replica join before the old
+/// one was deleted from its disk.
 #[test]
 fn a_node_that_is_added_again_immediately_answers_only_for_its_new_replica() {
     assert_eq!(play(11_501_700_501_472_331_860), Ok(()));
 }
 
-/// With this seed the check of new voters once had a bug: it took the first entry of a new leader for the promotion,
-/// which lay 800 entries before it.
+/// Regression test for a bug in the check of new voters: with this seed, the check mistook a new leader's first
+/// entry for the promotion, which was 800 entries earlier.
 #[test]
 fn a_promotion_is_committed_by_the_next_leader() {
     assert_eq!(play(16_205_260_212_244_443_733), Ok(()));
 }
 
-/// With this seed the simulation itself once had a bug: it began a transfer while the leader was still stalled.
+/// Regression test for a bug in the simulation: with this seed, it began a transfer while the leader was stalled.
 #[test]
 fn the_last_transfer_waits_for_the_end_of_a_stall() {
     assert_eq!(play(12_076_890_906_924_037_746), Ok(()));
 }
 
-/// A replica that learns of its removal from another one also learns which entry proves it. So it can pass
-/// this entry on to a candidate, even if the other replica has lost its records since.
+/// When another replica reports a removal, the removed replica also learns which entry proves it. The removed
+/// replica can pass this entry on to a candidate, even if the reporting replica has lost its records since.
 #[test]
 fn a_removed_replica_names_the_entry_that_removed_it() {
     for seed in [6_612_002_765_330_608_803, 5_337_344_853_677_395_560] {

@@ -1,4 +1,4 @@
-//! What remains of a destroyed replica.
+//! The tombstone: the record that a destroyed replica leaves on its node.
 
 use gritmesh_runtime::Epoch;
 

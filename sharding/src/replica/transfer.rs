@@ -1,10 +1,10 @@
 //! The time that the target of a leadership transfer has for its election.
 //!
-//! The `raft` library gives up a transfer one election timeout after its start. A target that catches up late is
-//! told to take over just before that. The leader would then accept commands again, and lose them to the target's
-//! election. So the transfer lasts for a whole election timeout after that message.
+//! The `raft` library gives up a transfer one election timeout after its start. If the target catches up late, the
+//! leader sends `TimeoutNow` just before that deadline. The leader would then accept commands again, and lose them
+//! when the target is elected. So this module extends the transfer to a whole election timeout after `TimeoutNow`.
 //!
-//! A transfer still ends. The log does not grow during it, so the target catches up only once.
+//! The extension cannot repeat forever: the log does not grow during a transfer, so the target catches up only once.
 
 use gritmesh_runtime::Instant;
 use raft::prelude::MessageType;

@@ -54,8 +54,8 @@ fn moved(a: &Ring, b: &Ring, node: NodeId) -> (f64, bool) {
 
 #[test]
 fn positions_are_pinned() {
-    // If this changed, nodes of two releases would propose different leaders, and shards would move back and
-    // forth.
+    // The positions must never change. Otherwise nodes of two releases would propose different leaders, and
+    // shards would move back and forth.
     let stream = member_stream(&RingMember { node: NodeId([7; 32]), weight: 1, zone: String::new() });
     let drawn: Vec<u64> = positions(stream, 3).collect();
     assert_eq!(drawn, PINNED_POSITIONS);

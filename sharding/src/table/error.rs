@@ -1,10 +1,10 @@
-//! Why bytes or shards do not form a valid table.
+//! The errors of the shard table.
 
 use gritmesh_runtime::{Epoch, ShardId};
 
 use super::limits::{REPLICAS_MAX, SHARDS_MAX};
 
-/// Why bytes or shards are not a valid table, or why a descriptor does not fit the table. The table stays
+/// An invalid table, an invalid encoding, or a descriptor that does not fit the table. The table stays
 /// unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
@@ -68,7 +68,7 @@ pub enum TableError {
     /// Two tables divide the tokens differently.
     #[error("the tables have different ranges")]
     OtherRanges,
-    /// There are too many bytes.
+    /// The encoding is longer than the limit.
     #[error("{bytes} bytes are too many; at most {limit} are read")]
     TooLarge {
         /// The length of the encoded table.

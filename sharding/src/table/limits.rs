@@ -1,4 +1,4 @@
-//! The limits of the shard table, each with its reason, and the number of shards in a new one.
+//! The limits of the shard table, each with its reason, and the number of shards in a new cluster.
 
 use gritmesh_runtime::Epoch;
 
@@ -19,9 +19,9 @@ pub const EPOCH_MAX: Epoch = Epoch(1 << 48);
 /// terms stay far below this limit and a correction can always use a greater one.
 pub const TERM_MAX: u64 = 1 << 62;
 
-/// Maximum amount by which one report of a peer can raise a term in the table. A greater difference is
-/// reduced to this one. It is large enough for honest reports: a shard that elects a leader every second
-/// needs a century for that many terms. And it is small enough for false ones: a billion reports are needed
+/// Maximum amount by which one report of a peer can raise a term in the table. A greater jump is capped at
+/// this amount. The limit is large enough for honest reports: a shard that elects a leader every second
+/// needs a century for that many terms. And it is small enough for false reports: a billion of them are needed
 /// to reach [`TERM_MAX`].
 pub const TERM_JUMP_MAX: u64 = 1 << 32;
 

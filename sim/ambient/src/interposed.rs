@@ -1,4 +1,4 @@
-//! Defines functions of the C library again, so that the program calls these versions.
+//! Overrides functions of the C library, so that the program calls the versions in this file.
 #![expect(unsafe_code, reason = "functions of the C library are unsafe to define, to find and to call")]
 
 use std::ffi::{CStr, c_int, c_uint, c_void};

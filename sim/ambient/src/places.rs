@@ -2,7 +2,7 @@
 
 use crate::uses::{Noted, Use};
 
-/// Prefixes of the names of functions whose system calls do not affect the result of a handler: loggers read
+/// Name prefixes of functions whose system calls do not affect the result of a handler: loggers read
 /// the time of day, allocators purge memory, and the panic handler prints a report.
 const HARMLESS: [&str; 9] = [
     "tracing_subscriber::",

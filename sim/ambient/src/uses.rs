@@ -1,4 +1,4 @@
-//! Calls of handlers to non-deterministic functions.
+//! The calls that handlers make to non-deterministic functions.
 
 use std::ffi::c_void;
 use std::fmt;

@@ -44,7 +44,7 @@ struct BugEntry {
     /// A text that occurs exactly once in the file. The part between « and » is one expression or whole
     /// statements, and only this part is replaced.
     old: String,
-    /// The replacement of the delimited part. It may be empty if that part is statements.
+    /// The replacement of the delimited part. It may be empty if that part consists of statements.
     new: String,
     #[serde(default)]
     excused: Option<String>,

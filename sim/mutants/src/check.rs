@@ -1,7 +1,7 @@
-//! One unit test or one seed of the simulator, and the bugs that it can find.
+//! A check is one unit test or one seed of the simulator. This module records which bugs a check can find.
 //!
-//! A check cannot find a bug in code that it never runs. So each check first runs without a bug, and the copy reports
-//! the switches that it reads. A trial then skips all checks that do not reach its bug.
+//! A check cannot find a bug in code that it never runs. So each check first runs with no bug active, and reports
+//! which bugs' switches it reads. The trial of a bug then skips all checks that do not reach that bug.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ impl Subject {
     pub(crate) fn unit_tests(copy: &SourceCopy, program: &Tests) -> Result<Vec<Self>> {
         let mut command = copy.program(&program.path, NO_BUG, RUN_TIME_MAX);
         // The skipped tests check compiler messages. They build a crate for each case, and cannot find a bug
-        // of a machine.
+        // in a protocol machine.
         command.args(["--list", "--skip", "misuse::"]);
         let listed = run(command, RUN_TIME_MAX)?.filter(|listed| listed.success);
         let listed = listed.with_context(|| format!("{} does not list its tests", program.path.display()))?;
@@ -45,7 +45,7 @@ impl Subject {
         Ok(names.map(|name| Self::UnitTest { program: program.clone(), name: name.to_owned() }).collect())
     }
 
-    /// Returns `None` if the program exceeds its limits.
+    /// Runs the seed or the unit test with `bug` active. Returns `None` if the program exceeds its limits.
     fn run(&self, copy: &SourceCopy, bug: usize, limit: Duration) -> Result<Option<Output>> {
         let (path, folder, arguments): (PathBuf, PathBuf, &[&str]) = match self {
             Self::Seed(seed) => (
@@ -73,20 +73,20 @@ impl Subject {
     }
 }
 
-/// A subject that passes without a bug.
+/// A seed or a unit test that passes with no bug active.
 #[derive(Debug)]
 pub(crate) struct Check {
     subject: Subject,
-    /// The numbers of the bugs whose switches it reads.
+    /// The numbers of the bugs whose switches the check reads.
     reached: BTreeSet<usize>,
     took: Duration,
 }
 
 impl Check {
-    /// Runs a subject without a bug.
+    /// Runs a seed or a unit test with no bug active.
     ///
     /// # Errors
-    /// If it fails. Then its results for bugs would be meaningless.
+    /// If the run fails. A failure with a bug active would then prove nothing.
     pub(crate) fn measure(copy: &SourceCopy, subject: &Subject) -> Result<Self> {
         let begun = Instant::now();
         let output = subject.run(copy, NO_BUG, RUN_TIME_MAX)?;
@@ -122,7 +122,7 @@ fn reached_in(text: &str) -> BTreeSet<usize> {
     text.lines().filter_map(|line| line.rsplit_once(REACHED)?.1.parse().ok()).collect()
 }
 
-/// The invariant in a line of this form: `finding  12.3s n1 reached_is_served: …`
+/// Extracts the name of the invariant from a line of this form: `finding  12.3s n1 reached_is_served: …`
 fn invariant_in(text: &str) -> &str {
     let finding = text.lines().find(|line| line.starts_with("finding "));
     let invariant = finding.and_then(|line| line.split_whitespace().find_map(|word| word.strip_suffix(':')));

@@ -134,7 +134,7 @@ impl SourceCopy {
         command.env(CHOSEN, bug.to_string()).env_remove("RUST_BACKTRACE");
         // A property test must reach the same code with a bug as without one.
         command.env("PROPTEST_RNG_SEED", "1");
-        // Nobody reads the input that made a property test fail.
+        // Shrinking and saving are off, because nobody reads the input that made a property test fail.
         command.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
         command
     }
@@ -145,7 +145,7 @@ impl SourceCopy {
         command.args(arguments).current_dir(self.source()).env("CARGO_TARGET_DIR", self.target());
         command.env("RUSTFLAGS", "-A warnings");
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", OPT_LEVEL).env("CARGO_PROFILE_DEV_DEBUG", "0");
-        // Unlike `off` in the profile, `false` inlines across the parts of a crate.
+        // The profile sets `off`. The value `false` still inlines across the codegen units of a crate.
         command.env("CARGO_PROFILE_DEV_LTO", "false");
         // An incremental build pays off only if the copy is built again, which seldom happens.
         command.env("CARGO_INCREMENTAL", "0");

@@ -50,7 +50,7 @@ pub(crate) fn run(mut command: Command, limit: Duration) -> Result<Option<Output
     };
     let out = read(Box::new(child.stdout.take().expect("piped")), sender.clone());
     let errors = read(Box::new(child.stderr.take().expect("piped")), sender);
-    // The channel closes when the program has closed both pipes, so when it has ended by itself.
+    // The channel closes when the program has closed both pipes, which means that it has ended by itself.
     let is_late = receiver.recv_timeout(limit) == Err(RecvTimeoutError::Timeout);
     if is_late {
         child.kill()?;
@@ -67,7 +67,7 @@ pub(crate) fn run(mut command: Command, limit: Duration) -> Result<Option<Output
 /// Calls `work` for each item, on one thread per core. Returns the results in the order of the items.
 ///
 /// # Errors
-/// An error of `work`. No further call begins after it.
+/// If a call of `work` fails. No further call begins after the failure.
 pub(crate) fn on_all_cores<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> Result<R> + Sync,

@@ -108,7 +108,7 @@ impl CompilerMessage {
 }
 
 /// Removes the generated changes that caused compiler errors. Returns `None` if there are no errors, an empty
-/// text if it removed a change, and the text of the first error if it could remove none.
+/// string if a change was removed, and the text of the first error if no change could be removed.
 fn drop_invalid(copy: &SourceCopy, bugs: &mut Vec<Bug>, reports: &[CargoMessage]) -> Option<String> {
     let messages = reports.iter().filter_map(|report| report.message.as_ref());
     let errors: Vec<&CompilerMessage> = messages.filter(|message| message.is_error()).collect();

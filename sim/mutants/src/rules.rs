@@ -1,4 +1,4 @@
-//! Generates small changes of a file by rules, similar to typing errors.
+//! Generates mutations of a file from rules: small changes that resemble typos.
 //!
 //! **Problem.** Hand-written bugs are only in places that their author thought of.
 //!
@@ -24,7 +24,7 @@ use crate::edit::Edit;
 /// Maximum length of the old text and of the new text in the name of a change, in characters.
 const SHOWN: usize = 60;
 
-/// The values that a changed function returns instead of its result, by the beginning of its return type.
+/// The values that a changed function returns instead of its result, keyed by a prefix of its return type.
 const RETURNED: [(&str, &[&str]); 9] = [
     ("bool", &["true", "false"]),
     ("Option<", &["None"]),
@@ -57,7 +57,7 @@ struct Finder<'a> {
     /// The function that is being visited. `None` outside of functions and in `const` functions, which cannot
     /// read a switch.
     function: Option<String>,
-    /// How many changes have had each name so far. From the second one on, the number is appended to the name.
+    /// How often each name of a change has been used so far. A repeated name gets this count as a suffix.
     names: BTreeMap<String, usize>,
     found: Vec<Bug>,
 }

@@ -1,4 +1,4 @@
-//! Draws a sample of all generated changes of the machines.
+//! Draws a sample from all changes that the rules generate for the code of the protocol machines.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -28,16 +28,16 @@ pub(crate) enum Found {
     Simulator { invariant: String, seed: u64 },
     /// A unit test, with its name.
     UnitTest(String),
-    /// No test, although this many seeds and unit tests have run the changed code.
+    /// No test found the bug, although this many seeds and unit tests ran the changed code.
     NoTest { seeds: usize, unit_tests: usize },
 }
 
 /// The programs that look for bugs.
 pub(crate) struct TestRunner {
     copy: SourceCopy,
-    /// In ascending order.
+    /// The checks that run the simulator, in ascending order of their seeds.
     seeds: Vec<Check>,
-    /// The quickest first.
+    /// The checks that run a unit test, the quickest first.
     unit_tests: Vec<Check>,
 }
 

@@ -26,7 +26,7 @@ fn new_incarnations_are_empty(sessions: &Sessions, found: Found<'_>) {
         let Some(at) = visit.by else { continue };
         for earlier in &visit.earlier {
             let Some(before) = sessions.visits.get(*earlier as usize) else { continue };
-            // A last visit deletes the session, so no other visit may find it, whenever the two took place.
+            // A visit with `is_last` deletes the session, so no other visit may see it, regardless of their timing.
             if before.is_last || deletions.iter().any(|deletion| is_between(deletion, before, visit)) {
                 let session = &visit.session;
                 let detail = format!("visit {number} finds visit {earlier}, although {session} was deleted");
@@ -70,7 +70,8 @@ mod tests {
         Visit { session: "e0".to_owned(), from: at(from), by: Some(at(from + 1)), is_last, earlier }
     }
 
-    /// A history in which the desk has received each visit's message before its answer and the one after it, both once.
+    /// A history with these visits and deletions. For each visit, the desk actor has received exactly one message
+    /// from the session before the desk's answer, and exactly one after it.
     fn story(visits: Vec<Visit>, deletions: &[(u64, u64)]) -> Story {
         let deletion =
             |(from, by): &(u64, u64)| Deletion { session: "e0".to_owned(), from: at(*from), by: at(*by) };

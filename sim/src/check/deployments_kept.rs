@@ -2,8 +2,8 @@
 //! deleted; and no call is lost because its actor gets another build.
 //!
 //! The deployed actors are *carts*, which clients order from. The answer to an order names the build that ran it and
-//! all builds that have run the cart before. Operators may want an older build back, so the checker ignores an older
-//! build that any request could explain.
+//! all builds that have run the cart before. Operators may want an older build back, so the checker accepts a
+//! return to an older build if some request of an operator could have caused it.
 
 use gritmesh_core::BuildState;
 use gritmesh_runtime::Instant;
@@ -45,7 +45,8 @@ fn may_return(carts: &DeployedCarts, (newer, older): (u64, u64), by: Instant) ->
         BuildAction::Rollback => true,
         BuildAction::Promote { build } => build == older,
         BuildAction::Prune { .. } => false,
-        // The first activation of the older build came before that of the newer one, however long its load took.
+        // Only a repeated activation of the older build explains a return. Its first activation came before that of
+        // the newer build, however long the older build took to load.
         BuildAction::Activate { build, .. } if build == older => activation(older) != Some(at),
         BuildAction::Ramp { build, .. } if build == older => true,
         // If a third build gets a share of the actors, another build loses its own share.
@@ -59,7 +60,7 @@ fn may_return(carts: &DeployedCarts, (newer, older): (u64, u64), by: Instant) ->
     requests.any(|(at, request)| returns(at, request.action) && request.may_be_between(since, by))
 }
 
-/// No build is deleted while it is certainly the current one.
+/// Checks that no build is deleted while it is certainly the current build.
 fn needed_builds_stay(carts: &DeployedCarts, found: Found<'_>) {
     for prune in &carts.requests {
         let (BuildAction::Prune { build }, Some(RequestEnd::Accepted { by, .. })) = (prune.action, prune.end)
@@ -83,7 +84,8 @@ fn needed_builds_stay(carts: &DeployedCarts, found: Found<'_>) {
     }
 }
 
-/// While all nodes run, a build runs nothing before most of them have loaded it. Otherwise, calls would have to wait.
+/// Checks that a build runs no actor before a majority of the nodes has loaded it, if no fault is active.
+/// Otherwise, calls would have to wait.
 fn most_nodes_load_a_build_first(nodes: usize, carts: &DeployedCarts, found: Found<'_>) {
     let Some(build) = carts.undisturbed else { return };
     if let Some((at, loaded)) = carts.first_runs.get(&build)

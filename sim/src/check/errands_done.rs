@@ -1,7 +1,7 @@
-//! Every errand that a courier has begun ends as its kind promises.
+//! Every errand ends as its kind promises. An *errand* is a message or a reminder that a *courier* actor begins.
 //!
-//! All attempts of a message have one identifier, and their calls run once. A refused attempt changes nothing. A message
-//! becomes a dead letter only after the attempts that its method declares.
+//! All attempts of a message have one identifier, and the calls that they make run once. A refused attempt changes
+//! nothing. A message becomes a dead letter only after the number of attempts that its method declares.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
             wrong(format!("errand {number} was acknowledged or handled, but no courier has begun it"));
         }
     }
-    // If answers expire within a run, a retry may make its calls again.
+    // If the answers under idempotency keys expire during the run, a retry may run its calls again.
     let keeps_answers = final_state.at.as_nanos() < history.answers_kept.as_nanos() as u64;
     for (number, errand) in &reports.begun {
         let invocations = errands.invocations.get(number).map_or(&[][..], Vec::as_slice);
@@ -93,7 +93,8 @@ mod tests {
     use super::*;
     use crate::history::Errands;
 
-    /// A history with one errand. It has these invocations, and has taken effect and run each call so often.
+    /// A history with one errand. `attempts` has the number of attempts of each invocation. The errand has taken
+    /// effect `handled` times, and each of its calls has run `counted` times.
     fn story(errand: Errand, attempts: &[u32], (handled, counted): (u32, u32)) -> Story {
         let mut story = Story::new();
         story.final_state_of("k0");

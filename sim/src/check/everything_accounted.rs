@@ -1,4 +1,4 @@
-//! Every message that an actor has sent and every reminder that it has set has run once, waits, is a dead
+//! Every message and every reminder of an actor is accounted for: it has run once, is still waiting, is a dead
 //! letter, or was dropped by an operator. Nothing else has run.
 //!
 //! The check uses the actors of the type `notebook`. They send messages and set reminders that only the new

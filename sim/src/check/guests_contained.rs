@@ -1,5 +1,5 @@
-//! The sandbox holds: a handler ends when its points are used up, no handler gets the instance of a query or of a
-//! stopped handler, and the changes of a guest are kept or undone like those of any actor.
+//! The sandbox holds. A handler ends when its points are used up. No handler reuses the WebAssembly instance in which
+//! a query or a stopped handler has run. The changes of a guest are kept or undone like those of any actor.
 
 use gritmesh_runtime::{FailureCode, Instant};
 
@@ -27,7 +27,8 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
     }
 }
 
-/// Compares the entries in the answer to a call with the other calls to the same actor.
+/// Checks the number of entries in a call's answer against the other calls to the same actor. Returns a
+/// description of the contradiction, if there is one.
 fn wrong_count(
     calls: &[GuestCallRecord],
     number: usize,

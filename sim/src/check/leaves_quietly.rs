@@ -2,7 +2,7 @@
 //! ends as `Unknown`.
 //!
 //! After an unknown outcome, a client must find out whether its call ran. Nodes are replaced at every
-//! deployment, and a deployment must not cause this work. A call may still be refused, because the client can
+//! deployment, so a planned departure must not cause this work. A call may still be refused, because the client can
 //! simply retry it.
 
 use gritmesh_runtime::FailureCode;

@@ -202,7 +202,7 @@ fn candidates<'a>(
                 break;
             }
             Some(_) => answered.push((at, after)),
-            // An event that changes nothing and has an unknown outcome need not be placed now, or ever.
+            // An event with an unknown outcome is a candidate only if it changes the value.
             None if after != held && !effects.contains(&event.effect) => {
                 effects.push(event.effect);
                 unknown.push((at, after));

@@ -34,7 +34,7 @@ mod tests {
     use crate::history::{LargeObject, ObjectRead};
     use crate::world::NodeIndex;
 
-    /// A history with one object of the tenant `a`, which this tenant has read.
+    /// A history with one object of the tenant `a`. `tenant` has read the object, and got `answer`.
     fn story(tenant: &'static str, answer: ObjectAnswer) -> Story {
         let mut story = Story::new();
         story.history.large_objects.push(LargeObject {

@@ -31,7 +31,8 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
     }
 }
 
-/// Decodes a row of the table Reminder, if it is a complaint or the dead letter of one.
+/// Decodes a row of the table `Reminder`, if the row is a complaint or the dead letter of a complaint.
+/// Complaints are the load's messages from outside.
 pub(crate) fn complaint_in(row: &[u8]) -> Option<ReminderRow> {
     ReminderRow::decode(row.to_vec()).ok().filter(|row| row.method == COMPLAIN)
 }
@@ -48,7 +49,8 @@ mod tests {
     use crate::history::{Inventories, ReplicaRows};
     use crate::world::NodeIndex;
 
-    /// The cluster has accepted complaint 7. One complaint has run, and one is a dead letter.
+    /// A history in which the cluster has accepted complaint 7. Complaint `ran` has run, and complaint `letter`
+    /// is a dead letter.
     fn story(ran: u64, letter: u64) -> Story {
         let mut story = Story::new();
         let (complaints, receipts) = ([(7, "i1".to_owned())].into(), Some([ran].into()));

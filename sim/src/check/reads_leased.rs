@@ -1,8 +1,8 @@
 //! A durable actor answers a read at once only while its node holds the lease of its shard.
 //!
 //! Without a lease, only a round trip to other replicas shows that a state is the newest one, and that takes time. A
-//! read that does not wait for it is seldom stale, because that needs a new leader and a write at the same moment. This
-//! check does not depend on such luck.
+//! read that skips the round trip is seldom stale, because a stale read needs a new leader and a write at the same
+//! moment. This check finds the missing lease even if the read was not stale.
 
 use super::found::Found;
 use crate::history::{Action, History};
@@ -44,7 +44,7 @@ mod tests {
     use crate::history::{Lead, LeaseSpan};
     use crate::world::NodeIndex;
 
-    /// A lease lasts from 100 to 200 ms.
+    /// A history with one successful call. Node 0 holds the lease from 100 ms to 200 ms.
     fn story(action: Action, begin: u64, end: u64) -> Story {
         let (mut story, node) = (Story::new(), NodeIndex(0));
         story.history.leads.push(Lead { shard: 0, term: 1, node, at: at(90) });

@@ -47,7 +47,7 @@ fn compare(at: Instant, one: &ReplicaRows, other: &ReplicaRows, found: Found<'_>
     }
 }
 
-/// Bytes in readable form.
+/// Formats bytes as readable text.
 fn text(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }

@@ -1,5 +1,5 @@
 //! After all faults have ended, every piece of a large object is intact on all its holders again, and no stored object
-//! is damaged any longer, although nobody has read them.
+//! is still damaged. The repair must happen even if nobody reads the data.
 
 use super::found::Found;
 use crate::history::History;

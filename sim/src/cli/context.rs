@@ -10,9 +10,9 @@ pub(super) const USAGE: u8 = 2;
 pub struct CliContext<'a> {
     /// Commands for `sim replay --step`. Must not lock the standard input, because `--options -` reads it, too.
     pub input: &'a mut dyn BufRead,
-    /// Results.
+    /// The output for results.
     pub out: &'a mut dyn Write,
-    /// Progress, speed and errors. They may differ between two runs of one seed.
+    /// The output for progress, speed and errors. Its text may differ between two runs of one seed.
     pub log: &'a mut dyn Write,
     /// Real time since the process started.
     pub elapsed: &'a dyn Fn() -> Duration,

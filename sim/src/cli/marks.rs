@@ -1,8 +1,8 @@
 //! Counts how often rare events happened in a sweep.
 //!
 //! Runs find a bug in a rare situation, such as joint consensus, only if they reach that situation. Therefore
-//! a sweep shows in how many runs each rare event happened, and fails if one never happened in many runs. The
-//! rare events are the `Mark`s and `ObjectMark`s of the nodes and the `BuildMark`s of the load.
+//! a sweep shows in how many runs each rare event happened. A long sweep fails if some rare event never happened.
+//! The rare events are the `Mark`s and `ObjectMark`s of the nodes and the `BuildMark`s of the load.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -27,15 +27,15 @@ impl SimBuilder {
         self
     }
 
-    /// Lets the nodes store large objects, as real nodes always do. In a simulated cluster, they cost time that most
-    /// tests do not need. This has no effect together with [`Self::builds`].
+    /// Lets the nodes store large objects, as real nodes always do. This is off by default, because it slows the
+    /// simulation down and most tests do not need it. It has no effect together with [`Self::builds`].
     #[must_use]
     pub fn large_objects(self) -> Self {
         self.register::<Catalog>()
     }
 
-    /// Lets the nodes run code that is deployed while they run. The content of a bundle is the name of one of these
-    /// builds. Every node takes some time to load it. Call this after [`Self::node_options`].
+    /// Lets the nodes run code that is deployed while they run. A bundle contains only the name of one of `builds`.
+    /// Every node takes some time to load a bundle. Call this after [`Self::node_options`].
     #[must_use]
     pub fn deployable<'a>(mut self, builds: impl IntoIterator<Item = (&'a str, Registry)>) -> Self {
         let builds = builds.into_iter().map(|(name, types)| (name.to_owned(), types)).collect();

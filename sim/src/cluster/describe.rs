@@ -30,7 +30,7 @@ pub(crate) fn describe(sim: &Sim) -> String {
     text
 }
 
-/// What replicas wait for, from which nodes, and since when: leaders, snapshot transfers, unacknowledged messages.
+/// Lists what the replicas wait for (leaders, snapshot transfers, acknowledgements), from which nodes, and since when.
 pub(crate) fn causes(sim: &Sim) -> String {
     let mut causes = Vec::new();
     for (number, node) in sim.running() {

@@ -1,4 +1,4 @@
-//! The way of clients into a cluster: through the nodes that run.
+//! The gateway through which clients reach the running nodes of a cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,8 +16,8 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Replaces the nodes. If no node runs, the nodes that ran last stay, and calls through them fail, as they do for a
-    /// real client.
+    /// Replaces the list of running nodes, unless `nodes` is empty. In that case the old list stays, and calls through
+    /// its nodes fail, as they do for a real client.
     pub(super) fn update(&self, nodes: Vec<Arc<Node>>) {
         if !nodes.is_empty() {
             *self.nodes.lock() = nodes;

@@ -56,7 +56,7 @@ pub(super) struct Builds {
     pub(super) chosen: Rc<RefCell<BTreeMap<NodeIndex, usize>>>,
     /// The index of the last build. The first build has the index 0.
     pub(super) last: usize,
-    /// `None` if all nodes use the loader in the options of the cluster, which may have none.
+    /// Creates the loader of each node. If `None`, all nodes use the loader in the cluster's options, if there is one.
     pub(super) loader: Option<Rc<LoaderOf>>,
 }
 

@@ -14,20 +14,20 @@ use gritmesh_core::Mark;
 use gritmesh_runtime::{Rng, Seed};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of aims in a run at the first [`FIRST_MARKS`] marks.
+/// Maximum number of aims in a run that target one of the first [`FIRST_MARKS`] marks.
 const AIMS_MAX: u64 = 4;
 
-/// The number of marks from which the first random generator draws. The later marks were added afterwards. They have
-/// their own generator, so that the aims of older seeds stay the same.
+/// The first random generator draws from the marks below this index. The marks from this index on were added
+/// later. They use other generators, so that the aims of older seeds stay the same.
 const FIRST_MARKS: u8 = 32;
 
-/// Share of the runs with aims in which one more fault is aimed at a mark after the first [`FIRST_MARKS`].
+/// Among the runs with aims, the share that gets one more aim at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
 const LATER_SHARE: f64 = 0.5;
 
-/// The number of marks from which the first two random generators draw. Each further mark has a generator of its own.
+/// The first two random generators draw from the marks below this index. Each further mark has its own generator.
 const LATER_MARKS: u8 = 35;
 
-/// Share of the runs with aims in which a fault is aimed at such a further mark.
+/// For each mark from `LATER_MARKS` on: among the runs with aims, the share that gets an aim at this mark.
 const FURTHER_SHARE: f64 = 0.25;
 
 /// Longest duration of an aimed fault, in microseconds.
@@ -99,7 +99,7 @@ impl Aim {
         Mark::ALL.get(usize::from(self.mark)).copied()
     }
 
-    /// Whether the mark was added after the first ones. Aims at such marks have their own random generator.
+    /// Whether the aim's mark is beyond the first `FIRST_MARKS` marks. Such aims come from separate random generators.
     pub const fn is_later(&self) -> bool {
         self.mark >= FIRST_MARKS
     }

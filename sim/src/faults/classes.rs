@@ -171,7 +171,8 @@ impl Classes {
         classes.bursts = seed.child("bursts").rng().chance(0.35);
         classes.inventories = seed.child("inventories").rng().chance(0.4);
         classes.errands = seed.child("errands").rng().chance(0.35);
-        // Over slow links, answers may always come too late to found a cluster by host name.
+        // Over slow links, every answer may come too late, so that nodes cannot found a cluster by host name. A run
+        // therefore never has both classes.
         classes.slow_links &= !classes.names;
         classes
     }

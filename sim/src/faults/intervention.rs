@@ -41,7 +41,7 @@ pub enum Intervention {
     Crash(NodeIndex),
     /// Restarts a killed process.
     Restart(NodeIndex),
-    /// Restarts a process, if one runs.
+    /// Kills a process and restarts it. Does nothing if the node has no running process.
     Reboot(NodeIndex),
     /// Tells a process to shut down in an orderly way: it hands over its shards and announces its departure.
     /// Nodes with even numbers drain first, and the others keep their replicas. So runs have both kinds of departure.
@@ -78,7 +78,7 @@ pub enum Intervention {
         /// By how much the latency is multiplied.
         factor: u32,
     },
-    /// Makes a disk full, or ends that state.
+    /// Begins or ends a period in which a disk is full.
     FullDisk {
         /// The node whose disk is full.
         node: NodeIndex,
@@ -108,7 +108,7 @@ pub enum Intervention {
     Absent(NodeIndex),
     /// Starts a node on an empty disk, for the first time or after its disk was replaced.
     Join(NodeIndex),
-    /// Makes the host name that is the only seed address of all nodes resolve to these nodes from now on.
+    /// Makes the seed host name resolve to these nodes from now on. This name is the only seed address of all nodes.
     Name(Vec<NodeIndex>),
     /// Makes a node send false gossip about members and shards, or ends that.
     Lie {
@@ -120,7 +120,7 @@ pub enum Intervention {
 }
 
 impl Intervention {
-    /// Whether this intervention ends the fault that the other one began.
+    /// Whether this intervention ends the fault that `begun` started.
     pub(super) fn ends(&self, begun: &Self) -> bool {
         match (begun, self) {
             (Self::Partition(_), Self::Heal) => true,

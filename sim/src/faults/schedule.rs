@@ -159,7 +159,7 @@ fn draw_cut_pairs(draw: &mut Draw<'_>) {
 
 fn draw_resets(draw: &mut Draw<'_>) {
     for span in draw.spans(Duration::from_secs(1)) {
-        // The second reset may hit the connections that replace those of the first.
+        // The second reset may hit the new connections that the node opens after the first reset.
         let node = draw.node();
         draw.plan(span.start, Intervention::Reset(node));
         draw.plan(span.end, Intervention::Reset(node));
@@ -167,7 +167,7 @@ fn draw_resets(draw: &mut Draw<'_>) {
 }
 
 fn draw_crashes(draw: &mut Draw<'_>) {
-    // The nodes are divided into lanes. At any time, at most one node of each lane is down.
+    // The nodes are divided into groups (`lanes`). At any time, at most one node of each group is down.
     let lanes = 1 + draw.rng.below(u64::from(draw.nodes)) as u16;
     for lane in 0..lanes {
         let mine: Vec<NodeIndex> = (lane..draw.nodes).step_by(usize::from(lanes)).map(NodeIndex).collect();

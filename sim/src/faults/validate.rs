@@ -9,7 +9,7 @@ use crate::world::{NodeIndex, Partition};
 /// The greatest drift of a clock. Leases tolerate a difference of one percent between two clocks.
 const DRIFT_PPM_MAX: u32 = 5_000;
 
-/// The greatest delay of each task and timer. The delays last for the whole run; a stall stops a node for longer.
+/// The greatest delay of each task and timer. These delays apply during the whole run. Use a stall for a longer pause.
 const LATE_MICROS_MAX: u32 = 100_000;
 
 /// Why a plan cannot be carried out, or would test nothing.
@@ -39,7 +39,7 @@ pub enum PlanError {
         /// The end of the safety phase.
         end: Duration,
     },
-    /// A fault names a node twice, as on both sides of a partition.
+    /// A fault names a node twice, for example on both sides of a partition.
     #[error("the fault at {at:?}, \"{fault}\", names {node} twice")]
     Twice {
         /// Time of the fault since the start of the safety phase.
@@ -49,7 +49,7 @@ pub enum PlanError {
         /// The node that the fault names twice.
         node: NodeIndex,
     },
-    /// From some time on, no majority of the nodes runs and can communicate until the end of the faults.
+    /// From some time until the end of the faults, no majority of the nodes runs and can communicate.
     #[error(
         "from {since:?} to the end of the faults no majority of the {nodes} nodes works together: {away}; add \
          interventions that end these faults"
@@ -76,7 +76,7 @@ pub enum PlanError {
     Chance {
         /// The name of the option with the probability.
         name: &'static str,
-        /// The value that is no probability.
+        /// The value that is not between 0 and 1.
         value: f64,
     },
     /// A drift or a delay is so large that no node could keep its promises.
@@ -98,7 +98,7 @@ pub enum PlanError {
     /// An aimed fault names a rare event that does not exist.
     #[error("an aim has the mark {mark}, but marks have the numbers 0 to {last}")]
     NoSuchMark {
-        /// The number that stands for no rare event.
+        /// The invalid index of the rare event.
         mark: u8,
         /// The greatest valid number.
         last: usize,
@@ -109,7 +109,7 @@ impl Plan {
     /// Checks that a run with this number of nodes can carry out the plan, and that the plan tests something.
     ///
     /// # Errors
-    /// If the plan is invalid, or if no majority of nodes is available until the end.
+    /// If the plan is invalid, or ends with a period in which no majority of the nodes is available.
     pub fn check(&self, nodes: u16) -> Result<(), PlanError> {
         self.check_options()?;
         for planned in &self.schedule {
@@ -186,7 +186,7 @@ impl Plan {
             lost_since =
                 if outages.leave_majority(nodes) { None } else { lost_since.or_else(|| Some(planned.at())) };
         }
-        // A majority that is lost only at the end was there during the whole plan.
+        // If the majority is lost only at the very end of the plan, it was available during the whole plan.
         let end = Duration::from_micros(self.duration_micros);
         let Some(since) = lost_since.filter(|since| *since < end) else { return Ok(()) };
         Err(PlanError::NoMajority { since, nodes, away: outages.reasons().join(", ") })

@@ -11,9 +11,9 @@ pub enum BuildMark {
     FindsNewFields,
     /// The message of a dead letter has run again, and the letter is deleted.
     ReplaysLetter,
-    /// A call was refused because its key belongs to another call.
+    /// A call was refused because its idempotency key belongs to another call.
     RefusesKey,
-    /// A later activation has overtaken an earlier one, whose build took longer to load.
+    /// An operator activated a build, but a build that was activated later loaded faster and overtook it.
     OvertakesActivation,
     /// An actor runs on an older deployed build again, because an operator wants it.
     ReturnsToBuild,

@@ -89,7 +89,7 @@ impl Watcher for Claims {
                 let detail = format!("{} finds damage, although no bit has flipped{shard}", self.node);
                 self.report_violation(Violation::Damage, detail);
             }
-            // Clocks drift by less than one percent. An earlier removal is therefore a bug.
+            // Clocks drift by less than one percent, so removing answers before 99 % of their retention is a bug.
             Mark::ForgetsAnswers if now - Instant::ZERO < answers_kept * 99 / 100 => {
                 let detail = format!(
                     "{} removes answers before their retention of {answers_kept:?} has ended{shard}",

@@ -1,4 +1,4 @@
-//! Carts, which are actors whose builds are deployed while the cluster runs, as seen by operators and clients.
+//! What operators and clients saw of the carts. A cart is an actor whose builds are deployed while the cluster runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub struct DeployedCarts {
     pub undisturbed: Option<u64>,
     /// The orders of clients, by number.
     pub orders: Vec<CartOrder>,
-    /// How often each order ran, according to the carts. `None` if they did not answer in the end.
+    /// How often each order ran, according to the carts. `None` if the carts did not answer at the end of the run.
     pub ran: Option<BTreeMap<u64, u32>>,
 }
 

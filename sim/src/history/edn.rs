@@ -34,7 +34,8 @@ enum Kind {
     Invoke,
     /// The operation has succeeded with this answer.
     Ok(u64),
-    /// The value that a comparison found instead of the expected one, or the failure code of the call.
+    /// The operation has failed. Contains the value that a comparison found instead of the expected one, or the
+    /// failure code of the call.
     Fail(Option<u64>, Option<FailureCode>),
     Info(Option<FailureCode>),
 }

@@ -1,4 +1,5 @@
-//! The errands of couriers, as an observer outside the nodes sees them.
+//! The errands of couriers, as an observer outside the nodes sees them. A courier is an actor of the load, and
+//! an errand is a message or a reminder that a courier begins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,13 +10,13 @@ use serde::{Deserialize, Serialize};
 pub enum Errand {
     /// A message whose handler calls another actor, and then refuses its first attempt.
     Relay,
-    /// A message whose handler refuses, and whose error counts as an answer.
+    /// A message whose handler returns an error. The method accepts errors, so the message is not retried.
     Decline,
     /// A message that is refused until it becomes a dead letter.
     Fail,
-    /// A reminder whose handler sets it again for the same time.
+    /// A reminder whose handler sets the reminder again, with the same due time.
     Chime,
-    /// A recurring reminder that is cancelled or replaced while its first firing is retried beside it.
+    /// A recurring reminder that keeps firing while its first firing is retried, and is then cancelled or replaced.
     Beat,
     /// A message to an actor that an operator has paused.
     Wait,
@@ -31,24 +32,24 @@ pub struct Errands {
     /// For each errand, the identifiers of its handler's invocations, in the order of their first attempts. Each
     /// comes with its number of attempts.
     pub invocations: BTreeMap<u64, Vec<(Vec<u8>, u32)>>,
-    /// The invocations that are always refused, each by its errand and its place in `invocations`.
+    /// The invocations that are always refused, each as the number of its errand and its index in `invocations`.
     pub refused: BTreeSet<(u64, usize)>,
     /// The errands for which an operator has asked for a pause.
     pub pauses: BTreeSet<u64>,
-    /// The errands whose pause is confirmed, and whose end nobody has asked for yet.
+    /// The errands whose actor is confirmed as paused, and for which no operator has requested a resume yet.
     pub paused: BTreeSet<u64>,
     /// What the couriers report in the end. `None` if some did not report.
     pub reports: Option<ErrandReports>,
 }
 
-/// The state of one courier, or of all together.
+/// The state that one courier reports, or the combined state of all couriers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ErrandReports {
     /// The errands that have begun.
     pub begun: BTreeMap<u64, Errand>,
     /// How often the handler of each errand has succeeded.
     pub handled: BTreeMap<u64, u32>,
-    /// How often each call of a handler has run, by the number of its errand and a number within the errand.
+    /// How often each call that a handler makes has run, by the number of its errand and its number within the errand.
     pub counted: BTreeMap<(u64, u32), u32>,
 }
 
@@ -58,8 +59,8 @@ impl Errand {
 }
 
 impl Errands {
-    /// Counts an attempt of an invocation. Returns the place of the invocation among those of its errand, from zero,
-    /// and its number of attempts.
+    /// Counts an attempt of an invocation. Returns the index of the invocation among those of its errand, and the
+    /// invocation's number of attempts.
     pub(crate) fn attempt(&mut self, number: u64, invocation: &[u8]) -> (usize, u32) {
         let known = self.invocations.entry(number).or_default();
         let place = known.iter().position(|(id, _)| id == invocation).unwrap_or_else(|| {

@@ -72,8 +72,8 @@ pub struct NotebookState {
     /// The operations that the new build has run, in a field that only this build knows. `None` if the old build
     /// reports the state.
     pub notes: Option<BTreeSet<u64>>,
-    /// For each page, the last operation of the new build: in a field that both builds know, and in one that only
-    /// the new build knows.
+    /// For each page, the last operation of the new build, twice: from a field that both builds know, and from a
+    /// field that only the new build knows.
     pub pages: BTreeMap<u64, (u64, u64)>,
     /// The messages and reminders that the notebook has left for the new build, each with the operation that
     /// caused it.
@@ -82,7 +82,7 @@ pub struct NotebookState {
     pub arrived: BTreeMap<(Deferred, u64), u32>,
 }
 
-/// The reminders of an alarm, an actor that sets them.
+/// The state of an alarm, an actor that sets reminders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlarmState {
     /// The wall-clock time of the node on which the alarm reports its state, in milliseconds since 1970.

@@ -11,7 +11,7 @@ pub struct GuestCallRecord {
     pub method: GuestMethod,
     /// When the client made the call.
     pub from: Instant,
-    /// When and how the call ended. `None` if it has not, because the node of the client was killed.
+    /// When and how the call ended. `None` if the call never ended, because the client's node was killed.
     pub end: Option<(Instant, Result<GuestAnswer, FailureCode>)>,
 }
 
@@ -20,9 +20,9 @@ pub struct GuestCallRecord {
 pub enum GuestMethod {
     /// Adds an entry.
     Add,
-    /// Counts the entries, and stains the instance.
+    /// Counts the entries, and *stains* the WebAssembly instance: it sets a flag that no later call may see.
     Look,
-    /// Adds an entry, stains the instance, and then needs more points than it has.
+    /// Adds an entry, sets the same flag as `Look`, and then runs out of points.
     Spin,
 }
 

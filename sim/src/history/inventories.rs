@@ -12,6 +12,7 @@ pub struct Inventories {
     pub complaints: BTreeMap<u64, String>,
     /// Whether the faults have ended. Until then, inventories refuse every complaint.
     pub accept_complaints: bool,
-    /// The calls and messages that the inventories with complaints have run. `None` if some did not report.
+    /// The calls and messages that were run by the inventories that got complaints. `None` if one of these
+    /// inventories did not report.
     pub receipts: Option<BTreeSet<u64>>,
 }

@@ -17,10 +17,10 @@ pub struct LargeObject {
     pub kept_since: Option<Instant>,
     /// Whether a client has tried to remove the pin, the ref or the attachment of the object.
     pub is_released: bool,
-    /// Whether each piece was on two disks when the client learned that the object is stored. A young shard has only
-    /// one replica.
+    /// Whether every shard had several replicas when the upload began, so that each piece is on two disks. A new
+    /// shard has only one replica.
     pub has_copies: bool,
-    /// What nodes sent: during the faults, only complete contents; at the end, all answers.
+    /// The recorded reads: during the faults only those that returned a complete content, at the end all reads.
     pub reads: Vec<ObjectRead>,
 }
 
@@ -42,7 +42,7 @@ pub struct ObjectRead {
 pub enum ObjectAnswer {
     /// The content that was stored.
     Right,
-    /// Another content, of this number of bytes.
+    /// Wrong content, with its length in bytes.
     Wrong(usize),
     /// The read has failed with this error.
     Failed(String),

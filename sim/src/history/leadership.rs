@@ -13,7 +13,7 @@ pub struct LeaseSpan {
     pub node: NodeIndex,
     /// The start in world time.
     pub from: Instant,
-    /// The end in world time. A renewal makes it later, and the end of the process may make it earlier.
+    /// The end in world time. A renewal extends the lease, and the death of the process may cut the lease short.
     pub until: Instant,
 }
 

@@ -112,8 +112,8 @@ pub enum Action {
 
 /// What happens in the middle of an actor's handler.
 ///
-/// The serialised names are older than the variants. With other names, messages would have other sizes, and the runs
-/// of all seeds would change.
+/// The variants are serialised under their former names. Other names would change the sizes of messages, and
+/// thereby the runs of all seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Behaviour {
     /// Nothing.
@@ -185,8 +185,8 @@ impl Operation {
         number + 1
     }
 
-    /// Whether the actor's state shows that this operation ran. The answer decides this for comparisons,
-    /// which may have written nothing.
+    /// Whether the actor's state shows that this operation ran. A compare-and-set leaves a trace only if its
+    /// answer, `value`, is the expected value.
     pub fn leaves_a_trace(&self, value: u64) -> bool {
         match self.action {
             Action::Read | Action::Fetch | Action::Total | Action::Contains { .. } => false,

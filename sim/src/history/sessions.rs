@@ -1,5 +1,5 @@
-//! Sessions, which are actors that are deleted again and again, as seen by their clients and by the *desk*, an actor
-//! that counts their messages.
+//! The history of sessions, which are actors that are deleted again and again. It has the observations of their
+//! clients and of the *desk*, an actor that counts the sessions' messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,14 +45,14 @@ pub struct Deletion {
 /// How many messages of each visit have reached the desk.
 #[derive(Clone, Debug, Default)]
 pub struct DeskState {
-    /// For each visit, the number of messages that have arrived from the session before the desk's answer.
+    /// For each visit, how often the session's first message has arrived. The desk answers this message.
     pub heard: BTreeMap<u64, u32>,
-    /// For each visit, the number of messages that have arrived from the session after the desk's answer.
+    /// For each visit, how often the session's confirmation of the desk's answer has arrived.
     pub confirmed: BTreeMap<u64, u32>,
 }
 
 impl Sessions {
-    /// All confirmed deletions: those by operators, and the last visits.
+    /// All confirmed deletions: by operators, and by visits that delete their session.
     pub(crate) fn all_deletions(&self) -> impl Iterator<Item = Deletion> {
         let last = self.visits.iter().filter(|visit| visit.is_last);
         let by_visits = last.filter_map(|visit| {

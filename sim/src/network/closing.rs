@@ -1,4 +1,4 @@
-//! Closes connections: first one end, then the other when it learns of it.
+//! Closes connections. One end closes first, and the other end closes when the notice arrives.
 
 use gritmesh_runtime::LossReason;
 
@@ -10,7 +10,7 @@ use crate::world::queue::Event;
 use crate::world::state::State;
 
 impl State {
-    /// Closes one end. If it was open, its process receives a loss report.
+    /// Closes one end. If the end was open, its process is notified that the connection is lost.
     pub(super) fn close_end(&mut self, id: ConnectionId, side: Side, reason: LossReason) {
         let Some(connection) = self.network.connections.get_mut(&id) else { return };
         let end = &mut connection.ends[side];

@@ -17,8 +17,8 @@ const RETRANSMIT_FIRST: Duration = Duration::from_millis(200);
 /// Longest simulated interval between two retransmissions.
 const RETRANSMIT_MAX: Duration = Duration::from_secs(3);
 
-/// Longest latency of a slow link. With a longer one, data in flight would delay all later data of its connection
-/// long after the link is fast again.
+/// Longest latency of a slow link. With a longer latency, data in flight would delay all later data of its
+/// connection long after the link is fast again.
 const SLOW_MAX: Duration = Duration::from_secs(3);
 
 /// One direction between two computers, as sender and receiver.
@@ -35,7 +35,7 @@ pub(crate) struct Links {
     blocked: BTreeMap<Link, Instant>,
     /// Links of individually cut pairs, independent of partitions.
     cut: BTreeMap<Link, Instant>,
-    /// Slow links, with the factor.
+    /// Slow links, each with the factor by which it is slower.
     slowed: BTreeMap<Link, u32>,
 }
 
@@ -130,8 +130,8 @@ impl Links {
         RETRANSMIT_FIRST * (1 << doublings)
     }
 
-    /// Draws the time from the end of a blockade to the next retransmission. After a longer blockade, the
-    /// sender's backoff is longer.
+    /// Draws the time from the unblocking of a link to the next retransmission. The longer the link was blocked,
+    /// the longer the sender's backoff.
     pub(crate) fn draw_recovery(&mut self, blocked: Duration) -> Duration {
         let most = blocked.min(RETRANSMIT_MAX).as_nanos() as u64;
         Duration::from_nanos(self.rng.below(most + 1))

@@ -18,13 +18,13 @@ pub(crate) enum ListenerAnswer {
     Unanswered { detail: &'static str },
     /// The listener has the same identity as the dialler.
     SameIdentity,
-    /// The listener refuses the connection, because the nodes do not fit together.
+    /// The listener refuses the connection, because the nodes are incompatible.
     Refused { by: NodeId, refusal: Refusal },
     /// The listener accepts and proves that it knows the secret.
     Accepted { listener: Process, hello: Box<Hello>, proof: [u8; 32], nonce: u64 },
 }
 
-/// An envelope outside of its stream.
+/// A duplicated or delayed envelope, which travels outside of its connection's ordered stream.
 #[derive(Debug)]
 pub(crate) struct Stray {
     pub(super) sender: Process,

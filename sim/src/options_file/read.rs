@@ -20,7 +20,7 @@ pub(crate) const ENGINES: RangeInclusive<u64> = 1..=64;
 pub(crate) const SHARDS: RangeInclusive<u64> = 1..=4096;
 /// Valid lengths of the safety phase, in virtual seconds: at most a day.
 pub(crate) const SECONDS: RangeInclusive<u64> = 1..=86_400;
-/// Valid loads, in percent of the usual one. With more than ten times the usual load, calls would mostly wait
+/// Valid loads, in percent of the usual load. With more than ten times the usual load, calls would mostly wait
 /// for each other.
 pub(crate) const LOAD_PERCENT: RangeInclusive<u64> = 1..=1000;
 
@@ -28,10 +28,11 @@ pub(crate) const LOAD_PERCENT: RangeInclusive<u64> = 1..=1000;
 pub(super) const FIRST_LINE: &str =
     "# A run of the simulator. The seed determines every value that is missing here.";
 
-/// The last line of such a file. Every key is optional, so only this line shows that the file is complete.
+/// The last line of a file that the simulator has written. Every key is optional, so only this line shows that
+/// the file is complete.
 pub(super) const LAST_LINE: &str = "# End of the run.";
 
-/// Why options are invalid.
+/// An error in the options of a run.
 #[derive(Debug, thiserror::Error)]
 pub enum OptionsFileError {
     /// The text is not valid TOML, has an unknown key, or has a value of the wrong type.
@@ -48,10 +49,10 @@ pub enum OptionsFileError {
     /// Neither the file nor the command line gives a seed, from which the run follows.
     #[error("there is no `seed`: write one into the file, or give --seed")]
     NoSeed,
-    /// A file that the simulator has written lacks its end.
+    /// A file that the simulator has written is truncated: its last line is missing.
     #[error("the file is cut short; if you have removed its end on purpose, add the line \"{LAST_LINE}\"")]
     CutShort,
-    /// The file plans a fault that would not happen, although the file does not switch its class off.
+    /// The file plans a fault of a class that the seed has switched off, and does not switch that class on.
     #[error(
         "the seed has switched off the class of the fault \"{0}\": set that class to true under [classes]"
     )]

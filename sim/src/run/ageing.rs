@@ -1,8 +1,8 @@
-//! In runs whose large objects expire soon, they get old at the end. Then the catalogs must still keep every object that
-//! a pin, a ref or an actor has, and must count only the objects that are left.
+//! Lets large objects age at the end of a run, if the run has a short expiry time. The catalogs must then still keep
+//! every object that has a pin, a ref or an attachment, and must count only the remaining objects.
 //!
-//! In half of these runs the galleries are paused meanwhile, so that they cannot confirm their objects. In all other runs
-//! with large objects, the galleries are deleted in the end, and must release their objects.
+//! *Galleries* are the actors with attachments. Half of these runs pause them meanwhile, so that they cannot confirm
+//! their objects. All other runs with large objects delete the galleries at the end, which must release their objects.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::cluster::Sim;
 use crate::history::Violation;
 use crate::workload::{GALLERY_TYPE, Gallery};
 
-/// No run waits for objects that are kept for longer.
+/// A run waits for the expiry of objects only if nodes keep unneeded objects for at most this long.
 const KEPT_MAX: Duration = Duration::from_secs(60);
 
-/// Number of new objects. Each kind of keeper gets at least two.
+/// Number of new objects: enough that pins, refs and actors each keep at least two.
 const NEW_OBJECTS: usize = 8;
 
 /// The time that a client has to store or release an object.
@@ -27,14 +27,14 @@ const USED_WITHIN: Duration = Duration::from_secs(1);
 /// The time that the nodes have for a round through their pieces.
 const ROUND_TIME: Duration = Duration::from_secs(15);
 
-/// The time in which a catalog gets the message that releases the objects of a deleted actor.
+/// Time limit for a catalog to get the message that releases the objects of a deleted actor.
 const RELEASED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Maximum number of objects in a catalog.
 const OBJECTS_MAX: usize = 1_000;
 
 impl Phases<'_> {
-    /// Stores and releases some objects, lets them get old if they expire soon, and deletes the galleries.
+    /// Stores and releases some objects, lets them age if they expire soon, and deletes the galleries.
     pub(super) fn age_objects(&mut self, seed: &Seed) {
         let (known, kept, applies) = {
             let history = self.history.lock();
@@ -63,7 +63,7 @@ impl Phases<'_> {
         }
     }
 
-    /// Lets the objects get old, and checks the catalogs. Returns whether the galleries are paused.
+    /// Lets the objects age, and checks the catalogs. Returns whether the galleries are paused.
     fn wait_for_expiry(&mut self, kept: Duration, rng: &mut Rng) -> bool {
         let Some(node) = self.sim.node(0).cloned() else { return false };
         let is_paused = rng.chance(0.5);
@@ -73,14 +73,15 @@ impl Phases<'_> {
         }
         drop(node);
         self.sim.advance(kept);
-        // A restart begins a round on all nodes. Otherwise the next one may be an hour away.
+        // A restart makes all nodes begin a round through their pieces. Otherwise the next round may be an hour away.
         self.sim.restart(rng.below(u64::from(self.sim.len())) as u16);
         self.sim.advance(ROUND_TIME);
         load::tenants_of(0).into_iter().for_each(|tenant| self.check_catalog(tenant));
         is_paused
     }
 
-    /// Deletes the gallery of a tenant, through its handler or as an operator. Then no object may be attached any more.
+    /// Deletes the gallery of a tenant, through its handler or as an operator. Then checks that none of the
+    /// new objects is still attached.
     fn delete_gallery(&mut self, tenant: &'static str, by_itself: bool) {
         let Some(node) = self.sim.node(0).cloned() else { return };
         let gallery = node.tenant(tenant).actor::<Gallery>(load::GALLERY);
@@ -94,7 +95,8 @@ impl Phases<'_> {
         self.sim.advance(RELEASED_WITHIN);
         let Ok(Some((entries, _))) = self.sim.block_on(read_catalog(&node, tenant)) else { return };
         let mut history = self.history.lock();
-        // An attempt that a fault has interrupted may leave an attachment that no actor has, until a round removes it.
+        // Only objects stored after the faults are checked. An attempt that a fault has interrupted may leave an
+        // orphaned attachment, until a round removes it.
         let is_new =
             |id: &str| history.large_objects.iter().rev().take(NEW_OBJECTS).any(|it| it.id.to_string() == id);
         if let Some((id, _)) = entries.iter().find(|(id, entry)| entry.attachments > 0 && is_new(id)) {

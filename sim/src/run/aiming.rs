@@ -16,8 +16,8 @@ use crate::world::{NodeIndex, TraceWriter};
 #[derive(Debug)]
 pub(super) struct Aiming {
     rng: Rng,
-    /// Separate randomness for faults at marks that were added later. So all other faults stay the same for older
-    /// seeds.
+    /// A separate random generator for faults at marks that were added to the simulator later. With it, new marks
+    /// do not change the other faults of existing seeds.
     later: Rng,
     /// The aimed faults, each with the number of times that it may still occur. Empty after the faults have
     /// ended.
@@ -91,7 +91,7 @@ impl Aiming {
         if aim.is_later() { &mut self.later } else { &mut self.rng }
     }
 
-    /// Returns the interventions that begin the fault, each with the one that ends it.
+    /// Returns pairs of interventions: the first of each pair begins the fault, and the second ends it.
     fn interventions(&mut self, node: NodeIndex, aim: Aim) -> Vec<(Intervention, Intervention)> {
         let others: Vec<NodeIndex> = (0..self.nodes).map(NodeIndex).filter(|other| *other != node).collect();
         let cut = |one: NodeIndex, other: NodeIndex, one_way: bool| {

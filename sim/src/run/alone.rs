@@ -1,7 +1,7 @@
 //! Tests single machines in small simulations of their own, in addition to the whole cluster.
 //!
 //! **Problem.** A cluster takes half a second of real time to simulate thirty seconds, and most of that time no
-//! protocol is near an edge case. A vote that leaves a millisecond too early does harm once in a thousand such runs.
+//! protocol is near an edge case. A vote that is sent a millisecond too early does harm once in a thousand such runs.
 //!
 //! **Design.** The tests of the machines contain small simulations, called *worlds*, with much harsher
 //! conditions: members change all the time, and faults occur exactly at the critical moments. One such

@@ -9,16 +9,17 @@ use gritmesh_runtime::{Instant, Rng, Seed};
 
 use super::load::BurstTarget;
 
-/// Share of the clients' calls with which a burst begins, and its longest duration in milliseconds.
+/// Probability that a client's call starts a burst, and the longest duration of that burst in milliseconds.
 const AT_RANDOM: (f64, u64) = (0.005, 800);
 
-/// Share of the faults with which a burst begins, and its longest duration in milliseconds. It can outlast an election.
+/// Probability that a fault starts a burst, and the longest duration of that burst in milliseconds. Such a burst
+/// can outlast an election.
 const AT_FAULTS: (f64, u64) = (0.5, 3_000);
 
 /// The bursts of a run.
 pub(super) struct Bursts {
     rng: Rng,
-    /// The actor of the last burst, and its end.
+    /// The actor that the last burst calls, and the time at which that burst ends.
     last: Option<(BurstTarget, Instant)>,
 }
 

@@ -19,24 +19,24 @@ use crate::world::NodeIndex;
 /// Share of the clients' calls that are followed by an order or by a request of an operator.
 const USED_SHARE: f64 = 0.5;
 
-/// How long faults that have ended still have effects.
+/// How long the effects of a fault can last after its end.
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 /// Time limit for the cluster to become ready before the last deployment.
 const WHOLE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Time limit for one request of an operator. An activation waits for the nodes for at most a minute.
+/// Time limit for one request of an operator. A request to activate a build waits at most a minute for the nodes.
 const ENDS_WITHIN: Duration = Duration::from_secs(70);
 
 /// Maximum number of requests to activate a build without faults. With small limits, a request does not wait until the
 /// nodes have loaded the build.
 const ACTIVATIONS_MAX: u32 = 20;
 
-/// Maximum number of attempts of another request without faults. If bits have flipped, each of them but the last may
-/// fail and repair one object.
+/// Maximum number of attempts to pause, resume or read carts without faults. If bits have flipped, each attempt
+/// but the last may fail and repair one object.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// Time between two requests.
+/// Time before a request is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// How long clients order while a build is deployed without faults. A node loads a build in less time.
@@ -45,7 +45,7 @@ const ORDERS_FOR: Duration = Duration::from_secs(5);
 /// Time between two orders while a build is deployed without faults.
 const ORDER_EVERY: Duration = Duration::from_millis(20);
 
-/// How long the answers to these orders may take after the last order, with all its attempts.
+/// Time limit for all answers after the last order, including the retries of orders.
 const ORDERED_WITHIN: Duration = Duration::from_secs(20);
 
 impl Phases<'_> {
@@ -62,7 +62,8 @@ impl Phases<'_> {
         self.extras.carts = Some(rng);
     }
 
-    /// Ends the failures to load builds. A node tries again only after a restart.
+    /// Lets all nodes load all builds from now on. Restarts the nodes that failed to load a build, because a node
+    /// tries again only after a restart.
     pub(super) fn let_all_load(&mut self) {
         let lacking = match &mut self.history.lock().carts {
             Some(carts) => {
@@ -82,7 +83,7 @@ impl Phases<'_> {
         }
         self.sim.advance(AFTERMATH);
         let [first, second] = load::LAST_BUILDS;
-        // The carts may still be paused since the faults.
+        // A pause that began during the faults may still be active.
         if !self.must_deploy(first) || !self.must_set_paused(None) {
             return;
         }
@@ -159,7 +160,7 @@ impl Phases<'_> {
         self.sim.run_until(ORDERED_WITHIN, is_over);
     }
 
-    /// Pauses all carts for a reason, or resumes them. Returns whether that succeeded.
+    /// Pauses all carts, or resumes them if `reason` is `None`. Returns whether the request succeeded.
     fn must_set_paused(&mut self, reason: Option<&str>) -> bool {
         let mut wrong = String::new();
         for _ in 0..ATTEMPTS_MAX {

@@ -23,15 +23,15 @@ use crate::world::NodeIndex;
 /// Time limit for the scrubbers to find all rotten data, and for the nodes to repair it.
 const SCRUBBED_WITHIN: Duration = Duration::from_secs(180);
 
-/// Number of restarts until all pieces of large objects must be restored. Nodes offer their pieces when another node
-/// returns, and otherwise only once an hour. With small limits, a node accepts only a few pieces each time.
+/// Maximum number of restarts before all pieces of large objects must be restored. Nodes offer their pieces when
+/// another node returns, and otherwise only once an hour. With small limits, a node accepts only a few each time.
 const RESTARTS: u16 = 12;
 
 /// Time between a restart and the first search for missing pieces. In this time, nodes may delete the pieces of expired
 /// uploads, but no others.
 const FIRST_LOOK: Duration = Duration::from_secs(20);
 
-/// Time limit for the pieces that the nodes offer after one restart.
+/// Time limit for copying the pieces that the nodes offer after one restart.
 const OFFERED_WITHIN: Duration = Duration::from_secs(40);
 
 /// Interval between checks of the disks.
@@ -40,8 +40,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(4);
 impl Phases<'_> {
     /// Waits until all copies are restored, if the run has rotting data or large objects.
     pub(super) fn restore_copies(&mut self, plan: &Plan) {
-        // The nodes do not restart before all rotten data is repaired. A restart reads whole logs, and could find the
-        // damage instead of the scrubber.
+        // The run restarts no node until all rotten data is repaired. A restart reads whole logs, so it could find the
+        // damage before the scrubber does.
         let rots = plan.classes.rotting_disks;
         let rotten = if rots { self.wait_while(SCRUBBED_WITHIN, damaged_object) } else { None };
         let lacking = rotten.or_else(|| self.restore_pieces(plan.classes));
@@ -64,7 +64,7 @@ impl Phases<'_> {
         lacking
     }
 
-    /// Lets time pass while `wrong` finds something. Returns what it still finds after `limit`.
+    /// Lets time pass while `wrong` reports a problem. Returns the problem if it still exists after `limit`.
     fn wait_while(&mut self, limit: Duration, wrong: impl Fn(&Sim) -> Option<String>) -> Option<String> {
         let until = self.sim.now() + limit;
         loop {

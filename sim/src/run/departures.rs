@@ -19,7 +19,7 @@ const ROLLING_SHARE: f64 = 0.3;
 /// Share of the departures of a single node in which the node drains before it stops.
 const DRAIN_SHARE: f64 = 0.5;
 
-/// How long faults that have ended still have effects, because delayed data is retransmitted.
+/// How long the effects of a fault can last after its end, because delayed data is retransmitted.
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 /// Time limit for the cluster to become ready, before and after the departure.
@@ -71,8 +71,8 @@ impl Phases<'_> {
 
     fn leave_and_return(&mut self, leaver: NodeIndex, drains: bool) {
         let (from, mut calls) = (self.sim.now(), Vec::new());
-        // In a larger cluster, replicas may still be moving for other reasons. With small limits, the other nodes may
-        // learn of the stop too late.
+        // Only some runs check that the node keeps its replicas. With more than three nodes, replicas may still be
+        // moving for other reasons. With small limits, the other nodes may learn of the stop too late.
         let keeps_replicas = !drains
             && self.sim.len() == 3
             && !self.history.lock().limits_are_small
@@ -96,8 +96,8 @@ impl Phases<'_> {
         self.sim.run_until(2 * TIMEOUT, |_| calls.iter().all(ended));
     }
 
-    /// Checks that every shard has a majority without the node that has just left, and that the node is still a voter
-    /// if it should be.
+    /// Checks that every shard has a majority without the node that has just left. With `keeps_replicas`, also checks
+    /// that the node is still a voter of every shard.
     fn check_voters(&self, leaver: NodeIndex, keeps_replicas: bool) {
         let id = self.sim.world().node_id(leaver);
         let replicas: Vec<_> = self.sim.running().flat_map(|(_, node)| node.replicas()).collect();

@@ -46,8 +46,8 @@ impl Disks {
         Self { actors, steps: BTreeMap::new(), complete: BTreeMap::new() }
     }
 
-    /// Walks from every head on every disk back to a known step, and records the new steps. This happens before every
-    /// call, so disks without new heads are skipped.
+    /// Walks from every head on every disk back to a known step, and records the new steps. This check runs before
+    /// every client call, so it saves time by skipping disks without new heads.
     pub(super) fn check(&mut self, sim: &Sim, history: &mut History) {
         let now = sim.now();
         for node in (0..sim.len()).map(NodeIndex) {
@@ -149,7 +149,7 @@ pub(super) fn pending_work(replicas: &[ReplicaRows]) -> Option<String> {
         let is_from_outside = |key: &[u8]| {
             ActorKey::split(&key.to_vec().into()).is_ok_and(|(_, name)| name.first() == Some(&0))
         };
-        // A refused complaint waits for as long as its shard has no room for another dead letter.
+        // Complaints do not count: a refused complaint waits as long as its shard has no room for another dead letter.
         let waits = reminders.find(|(key, row)| {
             is_from_outside(key) && !is_letter_from_outside(key, row) && complaint_in(row).is_none()
         });

@@ -41,7 +41,7 @@ impl Phases<'_> {
         let Some(pauses) = self.history.lock().errands.as_ref().map(|errands| errands.pauses.clone()) else {
             return;
         };
-        // A request for a pause may still be on its way.
+        // The run waits first, because a request to pause a courier may still be in flight.
         self.sim.advance(LAST_CALLS);
         for number in pauses {
             with_errands(self.history, |errands| errands.paused.remove(&number));

@@ -20,7 +20,7 @@ use crate::world::NodeIndex;
 /// Share of the clients' calls that are followed by a call to an inventory.
 const USED_SHARE: f64 = 0.1;
 
-/// Share of these calls that are complaints.
+/// Share of the calls to inventories that are complaints: messages that an inventory refuses until the faults end.
 const COMPLAINTS: f64 = 0.15;
 
 /// Clients begin to call a new inventory at this interval, in seconds, so that each build creates some.

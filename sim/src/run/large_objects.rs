@@ -19,25 +19,26 @@ use crate::world::NodeIndex;
 /// Share of the clients' calls that are followed by the use of a large object.
 const USED_SHARE: f64 = 0.05;
 
-/// Time limit for all objects to be readable. It is long, because a piece may still be only on a node that no
-/// longer has to hold it. With small limits, other nodes do not ask this node, and it sends only one piece in
+/// Time limit for all objects to be readable. The limit is long, because the only copy of a piece may be on a
+/// former holder. With small limits, other nodes do not ask a former holder, and it sends only one piece in
 /// each round.
 const READ_LIMIT: Duration = Duration::from_secs(300);
 
 /// Time between two attempts to read an object.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
-/// The number of the object that is stored after all faults. It has several pieces, and no client reaches this number.
+/// The number of the object that is stored after all faults. The object has several pieces. The numbers of the
+/// clients' objects stay below this number.
 const LAST_OBJECT: usize = 3_000_000;
 
-/// Maximum number of attempts to store that object. With small limits, some may be refused.
+/// Maximum number of attempts to store `LAST_OBJECT`. With small limits, nodes may refuse some attempts.
 const UPLOADS_MAX: u16 = 5;
 
-/// Number of ranges of that object that are read.
+/// Number of byte ranges that are read from `LAST_OBJECT`.
 const RANGES: u32 = 3;
 
 impl Phases<'_> {
-    /// Checks that an upload succeeds without faults, if the run has large objects. Then reads parts of it.
+    /// Checks that an upload succeeds without faults, if the run has large objects. Then reads parts of the object.
     pub(super) fn must_upload(&mut self, seed: &Seed) {
         if !self.history.lock().has_large_objects || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
             return;
@@ -77,7 +78,7 @@ impl Phases<'_> {
     /// hits a piece that a client reads before the scrubber does.
     fn read_rotten_piece(&mut self, seed: &Seed) {
         let (mut rng, [tenant, _]) = (seed.child("rot").rng(), load::tenants_of(LAST_OBJECT));
-        // Other objects have the first piece, too.
+        // The bit flips in the second piece, because other objects share the first piece.
         let id = load::pieces_of(LAST_OBJECT)[1];
         let key = load::piece_key(&Piece { id, tenant: tenant.into() });
         let has_piece = |node: &NodeIndex| {

@@ -2,7 +2,7 @@
 //!
 //! During the faults, a call is repeated within seconds, while its answer is still in memory. After minutes, the actor
 //! has left memory and its shard hibernates, so the answer comes from the disk. The checker `acknowledged_kept` compares
-//! it with the first one, and finds calls that have run again.
+//! this answer with the first answer, and finds calls that have run again.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use super::phases::Phases;
 /// Share of the runs in which calls are repeated after minutes.
 const SHARE: f64 = 0.1;
 
-/// How long the shards may need to serve again after all nodes were killed and restarted, which is the phase
-/// before this one.
+/// Time for the shards to serve again after the previous phase, which may have killed and restarted all
+/// nodes.
 const SERVES_AGAIN: Duration = Duration::from_secs(10);
 
 /// Shortest and longest time until the repetition, in seconds.
 const WAIT_SECONDS: (u64, u64) = (60, 180);
 
-/// Calls are repeated only if nodes keep answers for at least this long, because the first call may be some minutes
-/// older than the wait.
+/// Calls are repeated only if nodes keep answers for at least this long. The time is much longer than the wait,
+/// because the first call may have been made some minutes before the wait began.
 const ANSWERS_KEPT: Duration = Duration::from_secs(3600);
 
 /// Number of repeated calls.

@@ -70,8 +70,8 @@ impl FromStr for ChosenLimit {
 }
 
 impl ChosenLimit {
-    /// Checks a limit that a user has chosen. Its value must lie between those that seeds draw and the one of
-    /// production. Nodes rely on that: with a window or a period of zero, they would never make progress.
+    /// Checks a limit that a user has chosen. Its value must lie in the range of the values that seeds draw and the
+    /// production value. Nodes rely on this range: with a window or a period of zero, they would never make progress.
     pub(crate) fn check(&self) -> Result<(), LimitError> {
         limits_with(std::slice::from_ref(self))?;
         let mut tested = Vec::new();
@@ -105,10 +105,10 @@ pub enum LimitChoice {
     Chosen(Vec<ChosenLimit>),
 }
 
-/// Why the chosen limits are invalid.
+/// An error in the limits that a user has chosen.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
-    /// The text is not a name with a value.
+    /// The text does not consist of a name and a value.
     #[error("{text} is not of the form NAME=VALUE, as delivery.window=1")]
     Form {
         /// The text from the command line.
@@ -119,7 +119,7 @@ pub enum LimitError {
     Unknown {
         /// The name that no limit has.
         name: String,
-        /// All names.
+        /// The names of all limits.
         known: Vec<String>,
     },
     /// The value is not valid for the limit.
@@ -132,7 +132,7 @@ pub enum LimitError {
         /// The value of the limit in production, as an example of the form.
         production: String,
     },
-    /// The nodes are not made for such a small or large value.
+    /// The value is outside of the range that nodes support.
     #[error("{limit} is out of range: choose a value from {least} to {most}")]
     Range {
         /// The limit with its value.

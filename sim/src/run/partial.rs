@@ -1,5 +1,5 @@
-//! A partial partition while no other fault is active: one pair of nodes is cut, and every actor is called through
-//! both.
+//! A partial partition while no other fault is active: the link between two nodes is cut, and every actor is called
+//! through both nodes.
 
 use std::time::Duration;
 

@@ -103,8 +103,8 @@ pub(super) fn endangers_majority(sim: &Sim, fault: &Intervention, voters: &Voter
     }
 }
 
-/// Whether the log of some replica has a change of its voters that is not applied yet. It may remove one of three
-/// voters, and the other two would not survive the loss of a disk.
+/// Whether the log of some replica has a change of voters that is not applied yet. The change may remove one of
+/// three voters, and a shard with two voters would not survive the loss of a disk.
 fn are_voters_changing(sim: &Sim, mut shards: impl Iterator<Item = u32>) -> bool {
     shards.any(|shard| {
         (0..sim.len()).any(|node| {

@@ -1,5 +1,5 @@
-//! Checks that the work that is in flight when the faults end completes: every message arrives, and every
-//! reminder fires.
+//! Checks that pending work completes after the faults have ended: every message arrives, and every reminder
+//! fires.
 //!
 //! Later phases restart nodes and move shards. Each new leader then reads the pending work from its disk, and
 //! delivers what the old leader had forgotten. Only a check before these phases finds such a bug.
@@ -59,7 +59,8 @@ impl Phases<'_> {
 fn under_way(replicas: &[ReplicaRows], tables: &[Table]) -> BTreeSet<Row> {
     let of_table = |replica: &ReplicaRows, table: Table| -> Vec<Row> {
         let rows = replica.tables.get(&table).into_iter().flat_map(BTreeMap::iter);
-        // A refused complaint stays, as a dead letter or until there is room for one.
+        // Complaints do not count: a refused complaint stays as a dead letter, or waits until there is
+        // room for its letter.
         let rows = rows.filter(|(_, row)| table != Table::Reminder || complaint_in(row).is_none());
         rows.map(|(key, value)| (replica.shard, table, key.to_vec(), value.to_vec())).collect()
     };

@@ -41,8 +41,9 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 /// long may have to rejoin first.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-/// Small limits make a snapshot slow, for example two chunks of 1,000 bytes for each round trip. So the recovery
-/// of such a run gets this many extensions of this length, each one only if chunks have arrived in the one before.
+/// The maximum number of extensions of the recovery's time limit, and the length of each. Small limits make a
+/// snapshot slow, for example two chunks of 1,000 bytes for each round trip. The limit is extended again only if
+/// chunks have arrived during the previous extension.
 const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (12, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.
@@ -109,7 +110,8 @@ impl<'a> Phases<'a> {
         let begin = self.sim.now();
         self.aiming.lock().arm(begin);
         let end = begin + Duration::from_micros(plan.duration_micros);
-        // If one of three nodes leaves during the update of another, the third has the only copy. Its disk may be bad.
+        // With at most three nodes, no node may leave if the run has both updates and damaged data. If one node left
+        // during the update of another, the only remaining copy could be on a bad disk.
         let may_leave = self.sim.len() > 3 || !plan.classes.updates || !plan.classes.damages_data();
         let is_allowed = |fault: &Intervention| may_leave || !matches!(fault, Intervention::Leave(_));
         let mut faults = plan.schedule.iter().filter(|planned| is_allowed(&planned.intervention)).peekable();

@@ -221,7 +221,8 @@ impl Phases<'_> {
         None
     }
 
-    /// Makes a request that must succeed, because no fault is active. It may first fail to repair damaged objects.
+    /// Makes a request that must succeed, because no fault is active. Retries the request, because each of the first
+    /// attempts may fail and repair a damaged object.
     pub(super) fn insist<T>(
         &mut self,
         wrong: &str,
@@ -229,7 +230,7 @@ impl Phases<'_> {
     ) -> Option<T> {
         let mut why = String::from("n0 does not run");
         for _ in 0..REPAIRS_MAX {
-            // A write that failed in the last instant of the faults may still restart the node.
+            // The node may be down: a write that failed at the very end of the faults can still make it restart.
             if let Some(node) = self.sim.node(0).cloned() {
                 match self.sim.block_on(request(&node)) {
                     Ok(Ok(answer)) => return Some(answer),

@@ -166,7 +166,7 @@ fn replay_command(options: &RunOptions) -> String {
     )
 }
 
-/// A text as one argument for a shell.
+/// Quotes a text as one argument for a shell.
 fn quoted(text: &str) -> String {
     let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "-_./".contains(letter));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }

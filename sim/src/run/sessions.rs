@@ -47,7 +47,7 @@ impl Phases<'_> {
         self.extras.sessions = Some(rng);
     }
 
-    /// Waits until no disk has anything of a deleted session that nothing needs.
+    /// Waits until the nodes have purged all unneeded data of deleted sessions from their disks.
     pub(super) fn purge_sessions(&mut self) {
         if self.extras.sessions.is_none() || self.history.lock().bits_flip {
             return;
@@ -90,7 +90,7 @@ impl Phases<'_> {
     }
 }
 
-/// Describes what the replicas have of deleted sessions and do not need.
+/// Describes the unneeded data of deleted sessions that replicas still store.
 fn remains(sim: &Sim) -> Vec<String> {
     let (voters, ranges, mut found) = (partitions::voters(sim), disks::ranges(sim), Vec::new());
     for session in load::sessions() {
@@ -106,11 +106,12 @@ fn remains(sim: &Sim) -> Vec<String> {
 
 fn remains_on(disk: &dyn Reads, shard: ShardId, session: &ActorAddress) -> Option<&'static str> {
     let Some(head) = head(disk, session).ok()? else {
-        // The packs of steps that were never committed may stay. The index and the loose objects follow them.
+        // The packs of steps that were never committed may stay. So the scan covers only the index and the loose
+        // objects, whose keys come after those of the packs.
         let (from, to) = (keys::indexed_step(session.token(), 0), keys::objects_end(session.token()));
         return (!disk.scan(Table::Object, &from..&to, 1).ok()?.is_empty()).then_some("objects");
     };
-    // A shard keeps the first level if its founder has crashed at once.
+    // A shard stays at the first format level, which has no purges, if its founder crashed right after the founding.
     let purges = stored_level(disk, shard).ok()? >= PURGE_LEVEL;
     (purges && is_purgeable(disk, &ActorKey::of(session), &head).ok()?).then_some("the tombstone")
 }

@@ -25,7 +25,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Longest time until all nodes have dropped the suspicion that a stall caused.
 const AFTER: Duration = Duration::from_secs(3);
 
-/// How long faults that have ended still have effects.
+/// How long the effects of a fault can last after its end.
 const AFTERMATH: Duration = Duration::from_secs(5);
 
 /// Time limit for the cluster to become ready before the stalls.

@@ -25,8 +25,8 @@ impl Phases<'_> {
         self.extras.notebooks = rng;
     }
 
-    /// Gives the new build to the nodes that still have the old one. Only the new build can run all waiting
-    /// messages and reminders, but a shortened plan may have ended with the old one.
+    /// Gives the new build to the nodes that still have the old build, as they may after a shortened plan. Only the
+    /// new build can run all waiting messages and reminders.
     pub(super) fn finish_updates(&mut self) {
         for node in 0..self.sim.len() {
             if self.sim.chosen_build(node) != NEW_BUILD {

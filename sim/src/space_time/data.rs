@@ -93,7 +93,7 @@ pub(super) fn of(subject: &Subject<'_>, lines: &[Line], until: Instant) -> Data 
     }
 }
 
-/// The time from which the page shows everything: that of the earliest of the last [`ITEMS_MAX`] arrows and events.
+/// The time from which the page shows everything. Only the last [`ITEMS_MAX`] arrows and events fit on a page.
 fn first_shown(messages: &[Message], events: &[Event]) -> u64 {
     let ends = messages.iter().filter_map(|message| message.0.max(message.1));
     let mut times: Vec<u64> = ends.chain(events.iter().map(|event| event.0)).collect();

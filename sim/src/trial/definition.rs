@@ -25,8 +25,8 @@ pub struct Trial {
     pub large_objects: bool,
     /// Creates the actor types and resources of a cluster.
     pub registry: fn() -> Registry,
-    /// Creates the types and resources of the next build. If there is one, every run updates all nodes to it during the
-    /// faults. Most runs also roll back once.
+    /// Creates the types and resources of the next build. If it is set, every run updates all nodes to that build
+    /// during the faults. Most runs also roll back once.
     pub update: Option<fn() -> Registry>,
     /// The function with the test, which gets a new cluster.
     pub test: fn(&mut Sim),

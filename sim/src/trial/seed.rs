@@ -36,7 +36,7 @@ pub(super) struct Ended {
     pub(super) uses: Vec<String>,
 }
 
-/// Why a run failed.
+/// The description of a failed run.
 #[derive(Default)]
 pub(super) struct Failure {
     /// The message of the panic, the faults, and the preceding events.

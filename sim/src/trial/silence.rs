@@ -1,7 +1,7 @@
-//! Keeps the panics of some threads quiet, and records where they come from.
+//! Suppresses the panic messages of some threads, and records the source locations of the panics.
 //!
 //! A search for a smaller run fails hundreds of times. So many messages would hide the result, and a backtrace takes
-//! longer than a run. The place of the panic tells whether two runs fail in the same way.
+//! longer than a run. The location of the panic tells whether two runs fail in the same way.
 
 use std::collections::BTreeMap;
 use std::panic::{set_hook, take_hook};

@@ -28,8 +28,8 @@ use crate::shrink::{ShrinkProgress, smallest_failing};
 /// The environment variable with the longest duration of the search, in seconds.
 pub(super) const LIMIT_VARIABLE: &str = "GRITMESH_SHRINK_SECONDS";
 
-/// The search performs several runs at once. This is how long it waits, in real time, until one of them ends.
-/// A run usually takes less than a second.
+/// How long the search waits, in real time, for one of its parallel runs to end. A run usually takes less than
+/// a second.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// How much longer than the first run a smaller one may take, in virtual time. After the last fault, a condition of the

@@ -138,9 +138,10 @@ impl Alarm {
         let own = ctx.address().id().to_owned();
         let other = ctx.actor::<FaultyActor>("f0");
         let call = other.tally(own, number).deadline(TALLY_TIMEOUT);
-        // An error would complete the firing. A panic makes the runtime retry it.
+        // The handler panics so that the runtime retries the firing. Returning an error would complete the firing.
         let Ok(tally) = call.await else { panic_quietly("the other actor does not answer") };
-        // A firing that is retried for longer than answers are kept may run its call again.
+        // Additional calls are allowed once nodes may have deleted answers, because a retried firing may then
+        // run its call again.
         if tally != rings
             && let Some(observer) = ctx.resource::<Observer>()
             && (tally < rings || !observer.may_have_forgotten_answers())

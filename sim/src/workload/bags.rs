@@ -1,5 +1,5 @@
-//! Changes that treat two maps of an actor as whole values: they are replaced, swapped and moved. A plain model says what
-//! they must contain.
+//! Changes that replace, swap and move two maps of an actor as whole values. A plain model holds the expected
+//! content of the maps.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The number of keys, and of different values. Both are few, so a key often gets the value that it already has.
 const FEW: u64 = 3;
 
-/// The length of the second value. It is too long for a node of the map, which then refers to a blob.
+/// The length of the second value. This value does not fit into a tree node of the map, so it is stored as a blob.
 const LONG: usize = 1_500;
 
 /// A map of an actor.

@@ -26,7 +26,7 @@ pub(crate) const CART: &str = "cart";
 pub(crate) const GUEST: &str = "wprobe";
 const GUEST_MODULE: &[u8] = include_bytes!("../../../wasm/fixtures/probe.wasm");
 
-/// The points of one run of a guest. They suffice for each part of its method `spin`, but not for two of them.
+/// The points for one run of a guest. They suffice for one of the three parts of the method `spin`, but not for two.
 const GUEST_POINTS: u64 = 100_000;
 
 /// Share of the builds that a node cannot load during the faults, as if its disk were full.

@@ -17,13 +17,13 @@ use crate::history::{Errand, ErrandReports, Violation};
 /// The number of couriers that begin errands.
 pub(crate) const COURIERS: u64 = 3;
 
-/// The id of the courier that counts the calls of the others. It calls nobody, so no calls wait for each other.
+/// The id of the *clerk*, the courier that counts the calls of the others. It makes no calls, so calls cannot deadlock.
 pub(crate) const CLERK: &str = "clerk";
 
 /// The method that refuses every message.
 pub(crate) const FAIL: &str = "fail";
 
-/// The number of attempts that this method declares.
+/// The number of attempts that the retry policy of the method `fail` allows.
 pub(crate) const FAIL_ATTEMPTS: u32 = 3;
 
 /// How often the reminder of [`Errand::Chime`] or [`Errand::Beat`] succeeds.
@@ -32,7 +32,7 @@ pub(crate) const FIRINGS: u32 = 3;
 /// The number of calls that the handler of [`Errand::Relay`] makes.
 pub(crate) const RELAY_CALLS: u32 = 2;
 
-/// The delay of a chime, and the period of a beat.
+/// The delay of the reminder of `Errand::Chime`, and the period of the reminder of `Errand::Beat`.
 const SOON: Duration = Duration::from_millis(400);
 
 /// Timeout of a call to the clerk. All other callers of the courier wait meanwhile.
@@ -43,7 +43,7 @@ pub(crate) fn sender_of(number: u64) -> String {
     format!("k{}", number % COURIERS)
 }
 
-/// The id of the courier that is paused for an errand. It has no other errand.
+/// The id of the courier that is paused for an errand. This courier takes part in no other errand.
 pub(crate) fn paused_for(number: u64) -> String {
     format!("paused{number}")
 }
@@ -109,7 +109,7 @@ impl Courier {
         self.visit(number, ctx).await;
     }
 
-    /// Must not run while the actor is paused.
+    /// Reports a violation if it runs while the actor is paused.
     async fn visit(&mut self, number: u64, ctx: &mut Context<'_>) {
         if ctx.resource::<Observer>().is_some_and(|observer| observer.is_paused_for(number)) {
             report(number, "runs although its actor is paused", ctx);
@@ -120,7 +120,7 @@ impl Courier {
     async fn chime(&mut self, number: u64, due_unix_ms: u64, ctx: &mut Context<'_>) -> Result<(), Refusal> {
         attempt(number, ctx);
         let chimes = self.handle(number);
-        // Each chime is another invocation, so the clerk must not take its call for a repetition.
+        // Each firing is a new invocation, so the clerk must not treat its call as a duplicate.
         count_at_clerk(number, chimes - 1, ctx).await?;
         if chimes < FIRINGS { set_chime(number, due_unix_ms, ctx) } else { Ok(()) }
     }
@@ -135,7 +135,7 @@ impl Courier {
         } else if beats > 1 && !is_retried {
             report(number, "has lost the retry of a firing that is always refused", ctx);
         }
-        // The first firing is refused, and so is each retry with its identifier.
+        // The handler refuses the first firing, and every retry of that firing.
         let refuses =
             ctx.resource::<Observer>().is_some_and(|it| it.refuses_firing((number, place), !is_retried));
         match beats {

@@ -2,7 +2,7 @@
 
 use gritmesh_actor::{CallError, ReminderError, StateError};
 
-/// Why a durable actor of the load refuses.
+/// The error with which a durable actor of the load refuses a call or message.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, thiserror::Error)]
 pub(crate) enum Refusal {
     /// The operation asked for a refusal.

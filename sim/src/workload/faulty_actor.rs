@@ -26,8 +26,8 @@ const LATER: Duration = Duration::from_millis(300);
 
 /// Succeeds, refuses or panics as requested.
 ///
-/// The name in the cluster is older than that of the type. With another name, its actors would be in other shards, and
-/// the runs of all seeds would change.
+/// The type is registered under its former name. With another name, its actors would be in other shards, and the
+/// runs of all seeds would change.
 #[actor(name = "fickle", crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct FaultyActor {

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 /// The name of the actor type.
 pub(crate) const GALLERY_TYPE: &str = "gallery";
 
-/// Keeps the objects that clients have stored. The last digit of an object's id decides whether the object has a name,
-/// is in a plain field, or is in a collection.
+/// Keeps the objects that clients have stored. The last digit of an object's id decides whether the gallery attaches
+/// the object under a name, or keeps it as a large blob in a plain field or in a collection.
 #[actor(idle_after = "1s", crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Gallery {
@@ -58,7 +58,7 @@ fn place(id: &str) -> u8 {
     id.bytes().next_back().unwrap_or_default() % 3
 }
 
-/// The turn fails anyway if the state cannot be read.
+/// Converts an error of the state. The result hardly matters: the turn fails anyway if the state cannot be read.
 fn of_state(error: StateError) -> AttachmentError {
     AttachmentError::Failed { code: FailureCode::UnfitState, detail: error.to_string() }
 }

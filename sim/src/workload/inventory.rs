@@ -1,5 +1,5 @@
-//! A durable inventory, whose whole state is in collections. One of them has an entry from the start, and the new build
-//! has renamed it. Both builds can change a state that the other one has written.
+//! A durable inventory, whose whole state is in collections. One collection has an entry from the start, and has
+//! another name in the new build. Each build can change a state that the other build has written.
 //!
 //! An inventory counts its receipts, so each handler can tell whether a collection has lost anything.
 
@@ -15,10 +15,10 @@ pub(crate) const INVENTORY: &str = "inventory";
 /// The method that refuses every message until the faults have ended.
 pub(crate) const COMPLAIN: &str = "complain";
 
-/// The key of the number of receipts.
+/// The key under which an inventory stores the number of its receipts.
 const COUNT: u8 = 0;
 
-/// Maximum number of receipts that an inventory reports. It has fewer.
+/// Maximum number of receipts that an inventory reports. No inventory reaches this number.
 const ALL: usize = 100_000;
 
 /// The counts of a new inventory.

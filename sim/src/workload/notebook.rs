@@ -23,7 +23,7 @@ const PROTEST: &str = "protest";
 /// The method that runs when a reminder fires.
 pub(crate) const RECALL: &str = "recall";
 
-/// The number of the operation that sent a message, if [`PROTEST`] refused the message with this text.
+/// Extracts the number of the sending operation from the text of a refusal by [`PROTEST`]. `None` for other texts.
 pub(crate) fn protest_of(refusal: &str) -> Option<u64> {
     refusal.strip_prefix(PROTEST)?.strip_prefix(": ")?.parse().ok()
 }
@@ -230,7 +230,7 @@ pub(crate) mod new {
     }
 
     impl Notebook {
-        /// Records an operation, in fields that both builds know and in those of the new one.
+        /// Records an operation, in the fields that both builds know and in the fields that only the new build knows.
         fn write(&mut self, number: u64, ctx: &Context<'_>) -> Result<(), StateError> {
             if std::mem::take(&mut self.entries.is_last_by_old) && !self.entries.by_new.is_empty() {
                 reach(ctx, BuildMark::FindsNewFields);

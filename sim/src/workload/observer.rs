@@ -23,7 +23,7 @@ impl Observer {
         self.history.lock().seen_before.insert(number)
     }
 
-    /// Counts a refusal of this transfer. Returns whether it is the first or the second on all nodes together.
+    /// Counts a refusal of this transfer. Returns whether all nodes together have counted at most two refusals.
     pub(super) fn is_first_or_second(&self, number: u64) -> bool {
         let refusals = &mut self.history.lock().refusals;
         let refusals = refusals.entry(number).or_default();
@@ -41,7 +41,7 @@ impl Observer {
         self.history.lock().errands.get_or_insert_default().attempt(number, invocation)
     }
 
-    /// Whether a firing of an errand is refused, now or since an earlier attempt.
+    /// Whether the handler must refuse this firing of an errand. `from_now_on` marks the firing as always refused.
     pub(super) fn refuses_firing(&self, firing: (u64, usize), from_now_on: bool) -> bool {
         let mut history = self.history.lock();
         let refused = &mut history.errands.get_or_insert_default().refused;

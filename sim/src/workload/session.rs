@@ -18,11 +18,11 @@ use crate::history::Violation;
 /// The id of the only desk.
 pub(crate) const DESK: &str = "d";
 
-/// The ids of *brief* sessions begin with this letter. Each answer of the desk deletes them. They get few visits, and none
-/// with an idempotency key, so nodes often purge them between two visits.
+/// The ids of *brief* sessions begin with this letter. A brief session deletes itself at each answer of the desk. It
+/// gets few visits, and none with an idempotency key, so nodes often purge it between two visits.
 pub(crate) const BRIEF: char = 'f';
 
-/// The desk's answer to every n-th visit deletes any session.
+/// At every n-th visit, the desk's answer deletes the session even if it is not a brief session.
 const DELETES_EVERY: u64 = 7;
 
 /// The delay of the reminder that each visit sets.
@@ -38,7 +38,7 @@ pub(crate) struct Session {
 
 #[handlers(crate = gritmesh_actor)]
 impl Session {
-    /// Records a visit. Returns the earlier visits. The last visit deletes the session.
+    /// Records a visit, and returns the earlier visits. With `is_last`, the visit deletes the session.
     async fn visit(
         &mut self,
         number: u64,
@@ -55,7 +55,7 @@ impl Session {
         Ok(earlier)
     }
 
-    /// Handles the reminder of a visit. A deletion cancels it.
+    /// Handles the reminder of a visit. Reports a violation if a deletion has failed to cancel the reminder.
     async fn look_back(&mut self, number: u64, ctx: &mut Context<'_>) {
         if !self.visits.contains(&number)
             && let Some(observer) = ctx.resource::<Observer>()

@@ -16,7 +16,7 @@ const KEYS: u64 = 40;
 /// Greatest length of a value. Some values are too long for a node of the map, which then refers to a blob.
 const BYTES_MAX: u64 = 6_000;
 
-/// Maximum number of elements read at once. A shelf has fewer.
+/// Maximum number of elements read at once. No shelf reaches this number.
 const ALL: usize = 100_000;
 
 /// Every n-th change clears the map, the list and the blob.

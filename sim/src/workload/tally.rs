@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::answer::{Answer, Ran, count};
 
-/// Holds a counter and a few elements. Each change returns the state before it.
+/// Holds a counter and a small set. Each change returns the previous state.
 #[actor(idle_after = "1s", crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Tally {

@@ -254,7 +254,7 @@ impl State {
     pub(super) fn start_process(&mut self, node: NodeIndex) {
         let now = self.now;
         let host = &mut self.hosts[usize::from(node.0)];
-        // The first process has life 1. Life 0 never runs.
+        // `life` numbers the processes of a node from 1, so no process has the number 0.
         host.life += 1;
         host.running = true;
         host.clock.start_process(now, &mut self.clock_rng);

@@ -74,8 +74,8 @@ impl HostClock {
     /// The time that this clock measures while world time advances by `nanos`. Rounds down, so that
     /// [`world`](Self::world), which rounds up, is the exact inverse.
     fn scaled(&self, nanos: u64) -> u64 {
-        // Nodes read their clocks all the time, and a division of 128 bits is slow. For the first weeks, 64 bits are
-        // enough for the drift.
+        // Nodes read their clocks all the time, and a 128-bit division is slow. During the first weeks of virtual
+        // time, the drift can be computed in 64 bits.
         let drift = i64::try_from(nanos).ok().and_then(|nanos| nanos.checked_mul(self.drift_ppm));
         match drift {
             Some(millionths) => nanos.saturating_add_signed(millionths.div_euclid(MILLION as i64)),
@@ -115,7 +115,7 @@ mod tests {
         #[test]
         fn both_ways_to_scale_agree(seed: u64, nanos: u64, weeks in 0u64..10) {
             let clock = HostClock::new(5_000, &mut Seed::from_number(seed).rng());
-            // The second time is often short enough for 64 bits.
+            // The second value is often small enough for the 64-bit computation.
             for nanos in [nanos, nanos % (1 + weeks * 604_800_000_000_000)] {
                 prop_assert_eq!(clock.scaled(nanos), clock.scaled_exactly(nanos));
             }

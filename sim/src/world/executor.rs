@@ -28,7 +28,7 @@ pub(crate) const POLLS_AT_ONE_INSTANT_MAX: u32 = 4096;
 /// value.
 const FORCED_ADVANCE: Duration = Duration::from_micros(1);
 
-/// Consecutive forced advances after which spinning becomes a finding; about a second of virtual time.
+/// Number of consecutive forced advances after which spinning tasks become a finding: about a second of virtual time.
 const FORCED_ADVANCES_UNTIL_SPIN: u32 = 1000;
 
 /// How often a task may pass [`poll_proceed`](gritmesh_runtime::Spawn::poll_proceed) in one poll, as in tokio.

@@ -67,7 +67,7 @@ impl Spawn for Handle {
     }
 }
 
-/// A sleep by the clock of one process.
+/// A sleep whose end is measured by the clock of one process.
 struct Sleep {
     handle: Handle,
     due: Instant,

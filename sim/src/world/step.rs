@@ -12,7 +12,7 @@ use gritmesh_runtime::Instant;
 use super::World;
 use super::state::Action;
 
-/// Why [`World::block_on`] failed.
+/// An error of [`World::block_on`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
     /// The deadline has passed.
@@ -104,8 +104,8 @@ impl World {
             }
             let mut state = self.shared.lock();
             if flag.0.load(Ordering::Relaxed) {
-                // The future may have yielded because the last task has used up the budget, and no task will draw a
-                // new one.
+                // The future may have yielded because the last task has used up the budget for `poll_proceed`.
+                // No task is left to renew the budget, so this code renews it.
                 state.executor.budget = state.executor.budget.max(1);
                 continue;
             }

@@ -30,7 +30,7 @@ fn a_handler_looks_at_the_clock(sim: &mut Sim) {
     let _ = sim.block_on(async { watchmaker.look().await });
 }
 
-/// This test fails if it calls the handler, so it does that only if the variable `BLOCK` is set.
+/// Calls the blocking handler, and thereby fails, only if the environment variable `BLOCK` is set.
 #[gritmesh_sim::test(actors(Watchmaker), seeds = 1, seconds = 1)]
 fn a_handler_blocks_its_thread(sim: &mut Sim) {
     if std::env::var_os("BLOCK").is_some() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gritmesh_sim::Sim;
 
-/// This test fails when a node is down, so it looks at the nodes only if the variable `FAIL` is set.
+/// Fails when a node is down, but only if the environment variable `FAIL` is set.
 #[gritmesh_sim::test(seeds = 20, seconds = 10, faults(crashes, jitter, retransmit))]
 fn every_node_runs(sim: &mut Sim) {
     if std::env::var_os("FAIL").is_some() {
@@ -17,7 +17,7 @@ fn every_node_runs(sim: &mut Sim) {
     sim.advance(Duration::from_secs(10));
 }
 
-/// Runs this test alone. Returns its report.
+/// Runs the test `every_node_runs` in a child process. Returns its report.
 fn failure(variables: &[(&str, &str)]) -> String {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "smaller::every_node_runs"]).env("FAIL", "1").envs(variables.iter().copied());

@@ -123,7 +123,7 @@ fn an_update_loses_no_seat(sim: &mut Sim) {
     }
 }
 
-/// Without the field's old name, the next build begins with an empty hall.
+/// A next build that renames a field without declaring its old name, and therefore begins with an empty hall.
 mod forgetful {
     use super::*;
 

@@ -25,7 +25,7 @@ struct Album {
 
 #[handlers(crate = gritmesh_actor)]
 impl Album {
-    /// Stores a picture. The step is made only some seconds later.
+    /// Stores a picture, and then sleeps for `seconds`, which delays the step.
     async fn paint(
         &mut self,
         name: String,
@@ -135,7 +135,7 @@ fn start_of<A: Actor>(seed: u64, mut options: NodeOptions) -> Cluster {
     (limits.kept, limits.upload_time) = (KEPT, KEPT / 2);
     (limits.round_every, limits.settled_after) = (Duration::from_secs(10), Duration::from_secs(5));
     let mut cluster = Cluster(Sim::new(seed).register::<A>().large_objects().node_options(options).start());
-    // While a shard moves to its final place, the step of a handler that takes several seconds may be refused.
+    // The shards first move to their final nodes. During a move, the step of a slow handler may be refused.
     cluster.0.advance(Duration::from_secs(120));
     cluster
 }
@@ -190,7 +190,7 @@ fn a_blob_stays_while_any_part_of_the_state_contains_it() {
     cluster.settles(2 * PIECES);
     assert_eq!(cluster.0.block_on(async { book.shows(8, 1).await }).unwrap(), Ok(true));
 
-    // The picture on the cover is replaced, and the other one disappears with its last page.
+    // The picture on the cover is replaced. The other picture disappears when the last page with it is torn out.
     assert_eq!(cluster.0.block_on(async { book.draw(3).await }).unwrap(), Ok(400_000));
     assert_eq!(cluster.0.block_on(async { book.tear_out(8).await }).unwrap(), Ok(true));
     cluster.settles(PIECES);

@@ -450,7 +450,7 @@ fn the_higher_version_leads_while_both_builds_are_needed() {
     assert_eq!(answer.map(drop), Ok(()), "the old build has its turn after a minute");
 }
 
-/// Defines a build in which a mailbox takes letters with these further parameters.
+/// Defines a build in which the method `take` of a mailbox has these additional parameters.
 macro_rules! mailbox {
     ($module:ident, $($parameters:tt)*) => {
         mod $module {

@@ -1,4 +1,4 @@
-//! A replica that has missed much is filled at a limited rate, and its leader shows the progress.
+//! A replica that lags far behind gets its snapshot at a limited rate, and its leader reports the progress.
 
 use std::sync::Arc;
 use std::time::Duration;

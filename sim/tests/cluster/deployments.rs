@@ -169,7 +169,8 @@ fn every_node_runs_a_new_build_and_returns_to_the_old_one() {
     let two = deploy(&mut sim, "two").unwrap();
     assert_eq!((two.state, builds_of(&mut sim, "ann")), (BuildState::Current, vec![2, 2, 2]));
 
-    // A build is current as soon as most nodes have it. A rollback through another node must first load it there.
+    // A build is current as soon as most nodes have it. The test waits for the remaining nodes, because a node
+    // must load the build before it can perform a rollback.
     sim.advance(Duration::from_secs(2));
     let client = sim.client();
     let roll_back = DeploymentRequest::Rollback { name: "shop".to_owned(), force: false };
@@ -199,7 +200,7 @@ fn a_rollback_of_a_ramp_or_to_a_pruned_build_is_refused_if_states_would_be_unrea
         let refused = roll_back(false).unwrap_err();
         assert!(refused.detail.contains("cannot read"), "{ramp:?}: {refused}");
         assert_eq!(roll_back(true).map(|build| build.version), Ok("one".to_owned()));
-        // No call has reached the actors since then, so nothing is stuck.
+        // No call has reached the actors since the rollback, so nothing is stuck.
         sim.advance(Duration::from_secs(100));
         let needs = why_not_pruned(&mut sim, &newer).unwrap();
         assert!(needs[0].contains("cannot read the state of cart/"), "{ramp:?}: {needs:?}");
@@ -237,7 +238,7 @@ fn a_reminder_that_is_not_due_yet_keeps_the_only_build_with_its_method() {
     call(&mut sim, DynamicCall { method: "hold".to_owned(), ..run("ann") });
     deploy(&mut sim, "one").unwrap();
     sim.advance(Duration::from_secs(100));
-    // The build is also the last one with coupons.
+    // The old build is also needed for another reason: no other build has the actor type for coupons.
     let needs = why_not_pruned(&mut sim, &old).unwrap();
     assert!(
         needs.iter().any(|need| need.starts_with("reminder `hold` of cart/ann will call `release`")),
@@ -333,7 +334,7 @@ fn a_cluster_that_was_down_continues_with_its_builds() {
     assert_eq!(builds_of(&mut sim, "ann"), [1, 1, 1]);
 }
 
-/// Waits for an outcome. The node behind a request may crash, and then never answers.
+/// Waits a limited time for the outcome of a request. The node that handles it may crash, and then never answers.
 async fn in_time<T>(client: &Client, request: impl Future<Output = T>) -> Option<T> {
     match select(pin!(request), pin!(client.sleep(Duration::from_secs(5)))).await {
         Either::Left((outcome, _)) => Some(outcome),
@@ -341,7 +342,7 @@ async fn in_time<T>(client: &Client, request: impl Future<Output = T>) -> Option
     }
 }
 
-/// Activates a build, and repeats the request until it is the current one. Returns its id.
+/// Activates a build, and repeats the request until the build is current. Returns the build's id.
 async fn insist(client: &Client, content: &str, before: Option<&str>) -> String {
     loop {
         let activated = in_time(client, activate(client, content, before)).await;

@@ -199,8 +199,8 @@ fn any_message_that_waits_can_be_skipped() {
     assert_eq!(filed_by_b(&mut sim, &node), ["3"]);
 }
 
-/// If the sender's shard gets another leader, it sends all messages in the outbox again. Some of them may be letters
-/// already.
+/// If the sender's shard gets another leader, the new leader sends all messages in the outbox again. Some of them
+/// may already be dead letters.
 #[test]
 fn a_skipped_message_that_arrives_again_does_not_block_the_next_one() {
     let mut options = NodeOptions::default();

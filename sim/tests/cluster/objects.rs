@@ -108,7 +108,7 @@ fn a_node_that_was_down_gets_the_pieces_that_it_missed() {
     assert!(cluster.read(2, second).unwrap() == content(2));
 }
 
-/// The operator replaces all disks, each one as soon as the cluster says that it may.
+/// The operator replaces all disks one after another, each as soon as the cluster reports complete redundancy.
 #[test]
 fn complete_redundancy_means_that_the_next_disk_may_be_lost() {
     for (seed, nodes) in [(21, 3), (22, 4)] {
@@ -276,7 +276,7 @@ fn a_round_hardly_pauses_and_asks_about_each_upload_once() {
     cluster.settles(3 * PIECES);
     let before = total(&cluster.0, RECEIVED);
     cluster.settles(0);
-    // Two nodes ask the catalog on the third one. Each question consists of two calls.
+    // Two nodes query the catalog on the third node. Each lookup takes two calls.
     let calls = total(&cluster.0, RECEIVED) - before;
     assert!(calls < 48, "{calls} calls about three uploads, which have 24 pieces");
 }

@@ -34,7 +34,8 @@ impl Office {
     }
 }
 
-/// Reports to the office, and deletes itself. A repeated message loads it, and it is not purged while it is in memory.
+/// Reports to the office, and deletes itself. The idle time is short, because a repeated message loads the job, and
+/// nodes do not purge an actor that is in memory.
 #[actor(idle_after = "1s", crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
 struct Job {}
@@ -59,7 +60,7 @@ fn leader(sim: &Sim, actor: &str) -> u16 {
     sim.node(0).unwrap().locate(&address(actor)).unwrap().name[1..].parse().unwrap()
 }
 
-/// The id of a job whose shard has another leader than that of the office.
+/// The id of a job whose shard is led by a different node than the office's shard.
 fn distant_job(sim: &Sim) -> String {
     let is_distant = |id: &String| leader(sim, &format!("job/{id}")) != leader(sim, "office/o");
     (0..).map(|number| format!("j{number}")).find(is_distant).unwrap()

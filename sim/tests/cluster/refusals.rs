@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Default)]
 struct Bank {
     is_open: AtomicBool,
-    /// The invocation of each request to renew.
+    /// The invocation id of each run of the handler `renew`.
     requests: Mutex<Vec<Vec<u8>>>,
 }
 

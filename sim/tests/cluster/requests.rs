@@ -61,8 +61,8 @@ fn who_waits_for_a_drain_stops_waiting_when_an_operator_cancels_it() {
     assert!(!report.draining && report.replicas > 0, "{report:?}");
 }
 
-/// Each node still sees other nodes that do not drain when it gets the command. So all nodes accept it, and
-/// must agree later on which ones stay.
+/// When a node gets the command, it still sees other nodes that do not drain. So all nodes accept the command, and
+/// must agree later on which nodes stay.
 #[test]
 fn of_nodes_that_are_told_to_drain_at_the_same_moment_some_stay() {
     for seed in 20..26 {

@@ -27,7 +27,7 @@ fn epochs(sim: &Sim) -> Vec<u64> {
     sim.node(0).unwrap().shard_statuses().iter().map(|shard| shard.epoch).collect()
 }
 
-/// Makes a step of actors of all shards through the first node. Each of them must have made `before` steps.
+/// Increments counters in all shards through the first node. Checks that each counter had the value `before`.
 fn count(sim: &mut Sim, before: u64) {
     for id in 0..30 {
         let tally = sim.node(0).unwrap().actor::<Tally>(&id.to_string());

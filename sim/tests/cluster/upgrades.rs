@@ -72,7 +72,7 @@ impl Cluster {
         self.readiness(node).notes.iter().any(|note| note.contains("not finalized"))
     }
 
-    /// Repeats the command until all shards are finalized. Shards that are just moving refuse it.
+    /// Repeats the command until all shards are finalized. A shard refuses the command while it moves.
     fn finalizes_all(&mut self, node: u16, dry_run: bool) -> bool {
         (0..20).any(|_| {
             self.sim.advance(Duration::from_millis(500));

@@ -188,7 +188,7 @@ fn a_copied_identity_is_refused() {
     let seen = cluster.take(1);
     assert!(matches!(&seen[..], [Seen::DialFailed { error, .. }] if error.contains("identity")), "{seen:?}");
     assert_eq!(cluster.take(2), [], "nodes with equal keys do not introduce themselves");
-    // A third node that is connected to one of the two nodes refuses the other.
+    // A third node that is connected to one of the two nodes with equal keys refuses the second of them.
     cluster.dial(0, 1);
     cluster.advance(50);
     cluster.dial(2, 0);

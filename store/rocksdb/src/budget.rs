@@ -6,7 +6,7 @@ const CACHE_BYTES: usize = 64 << 20;
 /// Size of all memtables together.
 const MEMTABLE_BYTES: usize = 64 << 20;
 
-/// Free bytes of the file system that new work must leave. Half of this reserve is for work in progress, such as log
+/// Bytes of the file system that new work must leave free. Half of this reserve is for work in progress, such as log
 /// entries from leaders on other nodes. The rest is enough to flush all memtables once.
 pub(crate) const RESERVE_BYTES: u64 = 128 << 20;
 

@@ -55,7 +55,7 @@ impl Written {
 /// A sorted file of the database. It never changes, so its size is also the number of bytes that were written for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortedFile {
-    /// The name. No other file of the database ever gets it.
+    /// The name of the file. The database never reuses a name.
     pub name: String,
     /// The table whose rows the file has.
     pub table: Table,
@@ -103,7 +103,7 @@ impl RocksDisk {
         }
     }
 
-    /// The sorted files of all tables. Separate files with large values are not among them.
+    /// The sorted files (SST files) of all tables. RocksDB's blob files, which hold large values, are not included.
     ///
     /// # Errors
     /// If the disk is closed, or the database cannot list its files.
@@ -153,7 +153,7 @@ impl Disk for RocksDisk {
     }
 
     /// Adds up the blocks of all sorted files that have keys of the range. Rows in memtables do not count. Pieces are in
-    /// files of their own. Each range gets a part of these files that corresponds to its part of the keys.
+    /// RocksDB's blob files. A range of pieces gets a share of these files, in proportion to its share of the keys.
     fn range_bytes(&self, table: Table, range: Range<&[u8]>) -> Result<u64, DiskError> {
         let database = self.database()?;
         if range.start >= range.end {

@@ -1,7 +1,7 @@
 //! Bulk loader for snapshot transfers: writes sorted files that the database ingests.
 //!
 //! **Problem.** If the records of a snapshot went through the write-ahead log, every byte would be written
-//! twice and copied five times. The commits of all other shards would wait for them.
+//! twice and copied five times. The commits of all other shards would wait for these writes.
 //!
 //! **Design.** A separate thread sorts the records, writes and syncs one file for each table, and lets the
 //! database ingest it. Each byte is written once, uses no memtable, and needs no later compaction if the

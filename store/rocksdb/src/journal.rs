@@ -4,9 +4,10 @@
 //! load, no memtable fills up for minutes. The log then reaches its limit, which may be several times the size of all
 //! data. Deleted rows also keep their space for that time, because only flushes lead to compactions.
 //!
-//! **Design.** All tables are flushed when the log has reached a part of the size of all other files. Every few
-//! flushes, a compaction writes at most these files again. So the additional writes stay in proportion to the log,
-//! however slowly it grows. Under a heavy load the memtables fill up by themselves, and nothing is flushed early.
+//! **Design.** All tables are flushed when the log has reached a fixed fraction of the size of the data. Every few
+//! flushes cause a compaction, which at worst rewrites all data. So the additional writes stay in proportion to the
+//! bytes written to the log, however slowly the log grows. Under a heavy load the memtables fill up by themselves,
+//! and nothing is flushed early.
 
 use gritmesh_runtime::Table;
 use rocksdb::statistics::Ticker;
@@ -18,19 +19,19 @@ use crate::space::Space;
 /// A log below this size is not worth a flush.
 const BYTES_MIN: u64 = 4 << 20;
 
-/// The log may have the size of the data, divided by this number.
+/// The log may grow to the size of the data divided by this number.
 const PART_OF_DATA: u64 = 4;
 
-/// The growth of the log between two checks from which a load is heavy. It is twice the largest memtable.
+/// The load counts as heavy if the log grows by this many bytes between two checks: twice the largest memtable.
 const HEAVY_BYTES: u64 = 32 << 20;
 
-/// The number of files in level 0 from which the compactions of a table lag. Further flushes would slow down all writes.
+/// With this many files in level 0, the compactions of a table lag behind. Further flushes would slow down all writes.
 const LAGGING_FILES: u64 = 8;
 
 /// Checks the size of the log from time to time.
 pub(crate) struct Journal {
     space: Space,
-    /// The options of the database, which have its counters.
+    /// The options of the database. RocksDB stores its statistics counters in them.
     options: rocksdb::Options,
     /// The number of bytes that had been written to the log at the last check.
     written_bytes: u64,
@@ -51,7 +52,7 @@ impl Journal {
         let is_lagging =
             || of_tables(database, "rocksdb.num-files-at-level0").any(|files| files >= LAGGING_FILES);
         let is_due = is_too_large(self.space.journal_bytes(), data_bytes.iter().sum(), new_bytes);
-        // A flush needs space before it frees any. If it found none, the database would refuse all writes.
+        // A flush needs space before it frees any. If a flush ran out of space, the database would refuse all writes.
         if !is_due || is_lagging() || !self.space.has_room() {
             return;
         }

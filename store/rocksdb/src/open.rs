@@ -27,8 +27,8 @@ pub(crate) struct Opened {
 
 pub(crate) fn open(directory: &Path, wanted: &Options) -> Result<Opened, OpenError> {
     let (path, exists) = directory::prepare(directory)?;
-    // A new node needs its full reserve. An existing node starts with less, so that it can be queried and
-    // repaired.
+    // A new node needs its full reserve of free space. An existing node may start with less, so that it can be
+    // queried and repaired.
     let kind = if exists { WriteKind::Change } else { WriteKind::Bulk };
     let needed = kind.leaves(wanted.reserve_bytes);
     if free_bytes(directory) < needed {

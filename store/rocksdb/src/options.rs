@@ -42,25 +42,25 @@ const ARENA_BLOCK_BYTES: usize = 4 << 20;
 /// Memtable size of tables with small records.
 const MEMTABLE_BYTES_SMALL: usize = 4 << 20;
 
-/// Minimum size of the values that are kept in files of their own. Smaller values stay next to their keys, which a
-/// scan reads faster.
+/// Minimum size of the values that are kept in RocksDB's blob files. Smaller values stay next to their keys, where
+/// a scan reads them faster.
 const BLOB_BYTES_MIN: u64 = 1024;
 
-/// The fraction of the files with separate values whose values may be copied at once, beginning with the oldest file.
+/// The fraction of the blob files whose values RocksDB's garbage collection may copy at once, oldest file first.
 /// Copying frees the space of deleted values, but first needs free space for the copies.
 const COPIED_PART: f64 = 0.1;
 
-/// A number of consecutive keys of pieces, and the number of deletions among them that triggers a compaction. A file
-/// in which half of the keys are deletions triggers one, too. Only a compaction finds out which values are no longer
-/// needed.
+/// The size of a sliding window over the keys of pieces, and the number of deletions in the window that triggers a
+/// compaction. A file in which half of the keys are deletions also triggers a compaction. Only a compaction finds
+/// out which values are no longer needed.
 const PIECE_DELETES: (usize, usize) = (1024, 512);
 
 /// The age at which a file is compacted even if nothing else triggers a compaction, so that deleted records
 /// do not take space forever. The time is long, because these compactions write most of a table again.
 const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
 
-/// A number of consecutive log records, and the number of deletions among them that triggers a compaction.
-/// Without a compaction, each read would skip the same deleted entries again.
+/// The size of a sliding window over the log records, and the number of deletions in the window that triggers a
+/// compaction. Without a compaction, each read would skip the same deleted entries again.
 const LOG_DELETES: (usize, usize) = (4096, 2048);
 
 pub(crate) fn database(options: &Options) -> rocksdb::Options {
@@ -97,8 +97,8 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     blocks.set_block_cache(cache);
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // The index and the filter of a large file have about a megabyte. That is more than a shard of the cache holds, so
-    // each lookup would read them again. A lookup needs only one small partition of each.
+    // The index and the filter of a large file take about a megabyte. A shard of the block cache holds less, so each
+    // lookup would read them again. Therefore both are partitioned, and a lookup reads one small partition of each.
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
     blocks.set_pin_top_level_index_and_filter(true);
@@ -124,7 +124,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
         }
         Table::Piece => {
-            // The values never change, and are much larger than their keys. So they are kept in files of their own,
+            // The values never change, and are much larger than their keys. So they are kept in RocksDB's blob files,
             // and compactions of the keys do not copy them.
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
             memtable = MEMTABLE_BYTES_BIG;
@@ -132,8 +132,8 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             options.set_min_blob_size(BLOB_BYTES_MIN);
             let (window, deletes) = PIECE_DELETES;
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
-            // `reclaimer` enables the copying of values when it is worth its cost. The database then does it at
-            // once, whatever the oldest files contain.
+            // The module `reclaimer` enables the garbage collection of blob files when it is worth its cost. The
+            // database then starts at once, however little garbage the oldest files contain.
             options.set_enable_blob_gc(false);
             options.set_blob_gc_age_cutoff(COPIED_PART);
             options.set_blob_gc_force_threshold(0.0);

@@ -1,13 +1,13 @@
 //! Frees the space of deleted pieces. The same thread keeps the [write-ahead log](crate::journal) small.
 //!
-//! **Problem.** Pieces are in files of their own. When all pieces of a file are deleted, the file goes. Otherwise the
-//! remaining pieces must be copied first. RocksDB can do that during compactions, but it then copies the pieces of old
-//! files whether any were deleted or not. The keys of pieces are hashes, so each compaction concerns nearly all of them:
-//! an upload of 64 MiB would copy a fixed part of everything that is stored.
+//! **Problem.** Pieces are in RocksDB's blob files. RocksDB removes such a file when all its pieces are deleted. To
+//! remove it earlier, RocksDB must copy the remaining pieces. It can copy during compactions, but then copies the
+//! pieces of old files whether any were deleted or not. The keys of pieces are hashes, so each compaction covers
+//! nearly all keys: an upload of 64 MiB would copy a fixed fraction of everything that is stored.
 //!
-//! **Design.** A thread measures how much of these files belongs to deleted pieces. It lets the database copy pieces only
-//! while this part is large. Then the database compacts even without any new writes, and copies the oldest files, a small
-//! part of all files at a time. So this needs little free space.
+//! **Design.** A thread measures the share of deleted pieces in the blob files. It lets the database copy pieces only
+//! while this share is large. The database then compacts even without new writes. It copies only a small fraction
+//! of the files at a time, oldest first, so the copies need little free space.
 
 use std::io;
 use std::sync::Arc;
@@ -21,14 +21,15 @@ use rocksdb::DB;
 use crate::journal::Journal;
 use crate::snapshot::{SEPARATE_BYTES, family};
 
-/// How often the thread measures the files. Under a light load, the write-ahead log has the changes of about this time.
+/// How often the thread measures the files. Under a light load, the write-ahead log holds the changes of about one
+/// such interval.
 const MEASURED_EVERY: Duration = Duration::from_secs(10);
 
 /// The percentages of deleted pieces in the files at which copying begins and ends. To free a byte, the database
 /// copies about four others.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
-/// The property of a table that has the size of the deleted values in its separate files.
+/// The RocksDB property with the size of the deleted values in a table's blob files.
 const GARBAGE_BYTES: &str = "rocksdb.live-blob-file-garbage-size";
 
 /// The thread that lets the database free the space of deleted pieces, when they take a large part of the

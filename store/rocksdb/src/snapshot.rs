@@ -9,7 +9,7 @@ use rocksdb::{ColumnFamily, DB, DBAccess, DBRawIteratorWithThreadMode, ReadOptio
 
 use crate::failure::translate;
 
-/// The property of a table that has the size of its separate files with large values.
+/// The RocksDB property with the size of a table's blob files, which hold its large values.
 pub(crate) const SEPARATE_BYTES: &str = "rocksdb.live-blob-file-size";
 
 const OPENED: &str = "every table was opened with the database";

@@ -22,8 +22,8 @@ use crate::synced::SyncedNumber;
 /// slow. Further batches fail with `Overloaded`.
 const BATCHES_WAITING_MAX: usize = 1024;
 
-/// Limit of queued bytes, so that a slow disk does not exhaust the memory. An empty queue accepts a larger
-/// batch.
+/// Limit of queued bytes, so that a slow disk does not exhaust the memory. An empty queue accepts a batch even
+/// if it exceeds this limit.
 const BYTES_WAITING_MAX: usize = 64 << 20;
 
 /// Maximum number of bytes in one write. Compared with the cost of writing so many bytes, the cost of the
@@ -33,7 +33,7 @@ const BYTES_PER_WRITE: usize = 8 << 20;
 /// One thread writes while the other calls completions.
 const THREADS: usize = 2;
 
-/// Bytes that the database adds to a change: its kind, its table, two lengths and the head of a record.
+/// Bytes that the database adds to a change: its kind, its table, two lengths and the header of a record.
 const OVERHEAD_BYTES: usize = 32;
 
 /// An entry in the queue: a batch, or only the completion of a refused batch.

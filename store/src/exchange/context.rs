@@ -1,4 +1,4 @@
-//! The connection between an operation and the exchange that runs it.
+//! The interface between an operation and the exchange that runs it.
 
 use gritmesh_runtime::{Instant, NodeId};
 

@@ -15,13 +15,13 @@ pub enum Event {
         /// The operation, with the nodes that it may ask.
         operation: Operation,
     },
-    /// A node has answered a question of the operation with this number.
+    /// A node has answered a request of an operation.
     Answered {
         /// The node that has answered.
         from: NodeId,
-        /// The number of the operation that has asked.
+        /// The number of the operation that sent the request.
         number: u64,
-        /// The node's answer to the question that the operation has asked it.
+        /// The node's answer to the request.
         answer: Answer,
     },
     /// The connection to a node is lost. Its answers will not arrive.
@@ -33,13 +33,13 @@ pub enum Event {
 /// Effects of an [`Exchange`](super::Exchange).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Ask a node, possibly this one.
+    /// Send a request to a node, which may be the local node.
     Ask {
         /// The node to ask.
         to: NodeId,
         /// The number of the operation that needs the answer.
         number: u64,
-        /// The question to send.
+        /// The request to send.
         question: Question,
     },
     /// The operation with this number has ended.

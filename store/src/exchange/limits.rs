@@ -7,10 +7,10 @@ use gritmesh_runtime::limits;
 limits! {
     /// Limits of the exchange of pieces.
     pub struct ExchangeLimits in "exchange" {
-        /// The maximum number of pieces that a node sends to their holders at once. Each is in memory once, and once
-        /// more in the queue to each holder. Further pieces wait.
+        /// The maximum number of pieces that a node sends to their holders at once. Further pieces wait. Memory
+        /// holds one copy of each piece that is being sent, plus one copy in the queue to each holder.
         writes: usize = 128, small ["1", "3"];
-        /// The maximum time until a majority of the holders has a piece. It is longer than a restart takes.
+        /// The timeout for storing a piece on a majority of its holders. It is longer than a restart takes.
         write_time: Duration = Duration::from_secs(20), small ["5s"];
         /// The maximum time that a holder may take to write a piece. It is several times the time that a busy disk
         /// needs.

@@ -1,4 +1,4 @@
-//! Offers pieces to some nodes, and collects their answers, which say which pieces they have.
+//! Offers pieces to some nodes, and collects which of these pieces each node has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

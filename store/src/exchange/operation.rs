@@ -38,7 +38,7 @@ pub enum Operation {
     },
 }
 
-/// The end of an [`Operation`].
+/// The result of an [`Operation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Enough nodes have the piece on disk.

@@ -79,8 +79,8 @@ impl FromStr for UploadId {
 #[error("the id of an upload has 32 hexadecimal digits")]
 pub struct ParseUploadIdError;
 
-/// The reason why a node keeps a piece: an upload has stored it or has found it there. Without a claim, the piece is
-/// deleted.
+/// The record that an upload needs a piece: the upload has stored the piece on a node, or has found it there.
+/// A node deletes a piece that has no claim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Claim {
     /// The piece that the upload needs.

@@ -1,11 +1,11 @@
-//! What nodes ask each other about pieces.
+//! The requests and answers that nodes exchange about pieces.
 
 use std::sync::Arc;
 
 use super::piece::{Claim, Piece};
 use crate::id::ObjectId;
 
-/// A question that one node asks another node.
+/// A request from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Store a piece for a claim.
@@ -56,6 +56,7 @@ pub enum Holding {
     Has,
     /// The node lacks the piece, and the asking node should send it.
     Lacks,
-    /// The node lacks the piece. Another node sends it, or the disk is full.
+    /// The node lacks the piece, but the asking node should not send it. For example, another node is already
+    /// sending the piece, or the disk is full.
     Expects,
 }

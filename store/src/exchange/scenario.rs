@@ -1,7 +1,7 @@
 //! A simulated world from one seed: one exchange, and holders that fail in every way.
 //!
-//! **Problem.** A cluster rarely has a lost connection, a full disk and a late answer within one operation. Its
-//! callers also try again, which hides a wrong error or a missing timer.
+//! **Problem.** A cluster rarely has a lost connection, a full disk and a late answer within one operation. In a
+//! cluster, callers also retry failed operations, which hides a wrong error or a missing timer.
 //!
 //! **Design.** Many operations run at once under small limits. All times are whole milliseconds, so answers
 //! often arrive exactly at a deadline. A run has two phases:
@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The [`Contract`] checks the effects and the deadline after every event. The outcomes of the calm phase are also
-//! compared with the disks, so that an error which the contract shares with the exchange is found, too.
+//! compared with the disks. This comparison finds bugs that the contract and the exchange have in common.
 
 mod contract;
 mod holders;
@@ -117,7 +117,7 @@ impl World {
                 }
             }
         }
-        // The texts include every field, also one that is added later.
+        // The `Debug` output includes every field, so the comparison also covers fields that are added later.
         let (left, new) = (format!("{:?}", self.exchange), format!("{:?}", Exchange::new(self.limits)));
         if left == new { Ok(()) } else { Err(format!("the idle exchange differs from a new one: {left}")) }
     }
@@ -137,7 +137,7 @@ impl World {
         }
         match self.rng.below(10) {
             0..=3 => self.begin(),
-            // Answers that are in flight still arrive. They stand for answers over the next connection.
+            // Answers that are in flight still arrive. They model answers over the next connection.
             4 | 5 => {
                 let node = self.holders.any_node();
                 self.handle(Event::Lost(node))
@@ -147,7 +147,7 @@ impl World {
                 self.holders.change();
                 Ok(())
             }
-            // Nobody has asked for this answer. Its operation may wait, run, have ended or not exist.
+            // An unsolicited answer. The operation that it names may be waiting, running, finished or unknown.
             _ => {
                 let number = self.begun.saturating_sub(self.rng.below(6));
                 let (from, answer) = (self.holders.any_node(), self.holders.any_answer());

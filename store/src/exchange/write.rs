@@ -24,8 +24,8 @@ enum Holder {
     /// The piece was sent to the holder, which must answer by this time.
     Asked {
         until: Instant,
-        /// Whether the previous answer said that the disk is full. The holder counts as full until it answers
-        /// again, because the pauses of several full holders may never overlap.
+        /// Whether the previous answer said that the disk is full. The holder still counts as full during a
+        /// retry. Otherwise, several full holders might never count as full at the same time.
         is_full: bool,
     },
     /// The piece is sent to the holder again at this time.
@@ -65,7 +65,7 @@ impl Write {
         context: &mut Context<'_>,
     ) -> Progress {
         let until = context.now + context.limits.again;
-        // A holder that has stored the piece may still answer an earlier question. This answer is ignored.
+        // A holder that has stored the piece may still answer an earlier request. This answer is ignored.
         if let Some(holder) = self.holders.get_mut(&from).filter(|holder| **holder != Holder::Stored) {
             *holder = match answer {
                 Answer::Stored => Holder::Stored,

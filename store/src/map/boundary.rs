@@ -23,8 +23,8 @@ const NODE_BYTES_TARGET: u64 = 4 * 1024;
 /// size, the node still fits into a pack with many others.
 pub const NODE_BYTES_LIMIT: usize = 16 * 1024;
 
-/// Bytes that a node needs for each entry besides key and value: the positions at which both end, and the
-/// form of the value.
+/// Bytes that a node needs for each entry besides key and value: their two end offsets, and the `Form` of
+/// the value.
 pub(super) const SLOT_BYTES: usize = 5;
 
 /// The size of an entry, as it counts towards the size of its node.
@@ -46,7 +46,7 @@ pub(super) fn ends_by_hash(level: u8, key: &[u8], entry_bytes: usize) -> bool {
 #[derive(Debug)]
 pub(super) struct GrowingNode {
     level: u8,
-    /// The end of each entry's key and value, and its form.
+    /// For each entry: the end offset of the key, the end offset of the value, and the form of the value.
     pub(super) slots: Vec<(u16, u16, Form)>,
     pub(super) bytes: Vec<u8>,
 }
@@ -61,8 +61,8 @@ impl GrowingNode {
         self.slots.iter().map(|(start, end, _)| &self.bytes[usize::from(*start)..usize::from(*end)])
     }
 
-    /// Adds an entry and returns whether it ends the node. `inside` says that the hash of the entry does not
-    /// end the node, so it is not computed again.
+    /// Adds an entry and returns whether it ends the node. If `inside` is true, the caller already knows that
+    /// the entry's hash does not end the node, and the hash is not computed again.
     pub(super) fn push(&mut self, key: &[u8], form: Form, value: &[u8], inside: bool) -> bool {
         self.bytes.extend_from_slice(key);
         let key_end = self.bytes.len() as u16;

@@ -154,8 +154,8 @@ impl<'a> SortedMap<'a> {
             let Some(at) = choose(&node) else { return Ok(None) };
             node = self.nodes.child(&node, at)?;
         }
-        // The loop does not call `choose` for the last node, which may be the root itself. So it is called
-        // here.
+        // The loop does not call `choose` for the node at `level`, which may be the root itself. `choose` may
+        // still reject this node.
         Ok(choose(&node).map(|_| node))
     }
 }
@@ -203,8 +203,8 @@ impl Nodes<'_> {
         Err(broken_link(&node))
     }
 
-    /// Fails if a node does not match its entry in the parent. Levels decrease by one, so cycles are
-    /// impossible.
+    /// Fails if a node does not match its entry in the parent. Each child is one level below its parent, so
+    /// cycles are impossible.
     pub(super) fn expect(&self, node: &Node, level: u8, last_key: &[u8]) -> Result<(), GritError> {
         match node.level() == level && node.last_key() == last_key {
             true => Ok(()),

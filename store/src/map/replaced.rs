@@ -1,4 +1,4 @@
-//! Compares a map with an older one, and reads little of the old one.
+//! Compares a new map with an old map, and reads only a few nodes of the old map.
 //!
 //! **Problem.** A comparison of all nodes that differ is expensive if a large map was emptied or replaced: it
 //! reads the whole old map.
@@ -22,18 +22,18 @@ use super::value::{Form, MapKind, Value, read_id};
 pub(crate) struct Replaced {
     /// The nodes of the new map that were read.
     pub(crate) new_nodes: Vec<ObjectId>,
-    /// Nodes of the new map that were not read because they are not new, although the old map lacks them at this
-    /// place.
+    /// Nodes of the new map that the old map lacks at the same position. They were not read, because they are
+    /// not new.
     pub(crate) moved: Vec<ObjectId>,
-    /// Nodes of the old map that the new map lacks, each with the positions of entries that do not belong to
-    /// the difference. Everything below the other entries does.
+    /// Nodes of the old map that the new map lacks, each with the positions of the entries to skip. Everything
+    /// below the remaining entries was removed.
     pub(crate) old: Vec<(ObjectId, Vec<u16>)>,
     /// The blobs and trees in the leaves that were read, each with the value that the old map has under the same key.
     pub(crate) values: Vec<(Option<Value>, Value)>,
 }
 
-/// Compares two maps with different roots. `is_new` is whether a node may be missing in the old map. `None` if more than
-/// `nodes_max` nodes of the new map must be read.
+/// Compares two maps with different roots. `is_new` returns whether the old map may lack a node. Returns
+/// `None` if more than `nodes_max` nodes of the new map must be read.
 ///
 /// # Errors
 /// If a node cannot be read.
@@ -77,7 +77,8 @@ pub(crate) fn replaced(
 struct Search<'a> {
     is_new: &'a dyn Fn(&ObjectId) -> bool,
     nodes_max: usize,
-    /// Nodes of the new map that were not read, by their last key, with their levels. The old map should have them, too.
+    /// The level and id of each unread node of the new map, by its last key. The old map is expected to have
+    /// these nodes, too.
     nodes: BTreeMap<Vec<u8>, (u8, ObjectId)>,
     /// The blobs and trees in the new leaves, by key.
     values: BTreeMap<Vec<u8>, Value>,
@@ -143,7 +144,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Whether the new map has the same node at this place. Each node is found once.
+    /// Whether the new map has the same node with this last key. If so, removes the node from `nodes`.
     fn take(&mut self, last_key: &[u8], id: &ObjectId) -> bool {
         let is_shared = self.nodes.get(last_key).is_some_and(|(_, shared)| shared == id);
         if is_shared {
@@ -152,7 +153,7 @@ impl Search<'_> {
         is_shared
     }
 
-    /// Whether the new map may have something that is below a node of the old map.
+    /// Whether the new map may share a node or a value with the old subtree at this level and key range.
     fn has_shared(&self, after: Option<&[u8]>, last_key: &[u8], level: u8) -> bool {
         if after.is_some_and(|after| after >= last_key) {
             return false;

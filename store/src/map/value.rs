@@ -6,8 +6,8 @@ use crate::id::{ObjectId, ObjectKind};
 /// Maximum length of a key. The keys of mailboxes are the addresses of actors, which have up to 767 bytes.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// Maximum length of a value in the node itself. A longer value is stored as a blob. In the node, it would be
-/// written again with every edit of an adjacent entry.
+/// Maximum length of a value in the node itself. A longer value is stored as a blob, so that an edit of an
+/// adjacent entry does not write it again.
 pub const INLINE_VALUE_BYTES_MAX: usize = 1024;
 
 /// The kind of a map, which determines the allowed values.

@@ -102,7 +102,7 @@ fn a_piece_with_headers_or_of_a_wrong_level_is_rejected() {
     let (mut objects, short) = stored(b"short");
     let named = object(vec![("name".to_owned(), String::new())], Blob::of_data(b"short".to_vec()).body);
     let indexed = object(Vec::new(), Index { level: 1, length: 5, pieces: vec![short] });
-    // Both have the right bytes, so they would give the blob a second id.
+    // Both pieces contain the right bytes. If the reader accepted them, the blob would have a second id.
     for piece in [named, indexed] {
         let pieces = vec![short, piece.id()];
         let index = object(Vec::new(), Index { level: 1, length: LEAF_BYTES as u64 + 5, pieces });

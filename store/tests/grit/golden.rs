@@ -51,7 +51,7 @@ fn golden(name: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The id, then the bytes, 32 in each line.
+/// Formats a golden file: the id, then the bytes in hexadecimal, 32 bytes per line.
 fn written(id: &str, bytes: &[u8]) -> String {
     let lines =
         bytes.chunks(32).map(|line| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>());

@@ -38,7 +38,8 @@ fn roots(objects: &MemoryObjects, core: Option<ObjectId>) -> StateRoots<'_> {
     StateRoots { objects, core, inbox: None, outbox: None }
 }
 
-/// The changes before the removed parts are subtracted. Ids below `known` count as those of old objects.
+/// Compares two states, but does not subtract the removed parts. An object counts as old if the first byte
+/// of its id is below `known`.
 fn changes(before: &StateRoots<'_>, after: &StateRoots<'_>, known: u8) -> OccurrenceChanges {
     let is_new = |id: &ObjectId| id.as_bytes()[0] >= known;
     occurrence_changes(before, after, &is_new, usize::MAX).unwrap().unwrap()
@@ -144,7 +145,7 @@ fn a_large_collection_that_was_emptied_is_one_removed_part() {
 fn the_leaves_that_a_collection_has_lost_are_not_read() {
     let (mut old, mut new) = (MemoryObjects::new(), MemoryObjects::new());
     let (full, half) = (numbered(&mut old, 2_000), numbered(&mut new, 1_000));
-    // Only the leaves contain the values. Without them, a read of any old leaf fails.
+    // `upper` omits the old leaves, which are the only nodes with values. So a read of an old leaf fails.
     let mut upper = MemoryObjects::new();
     upper.extend(old.iter().filter(|node| !node.bytes().windows(50).any(|value| value == [7; 50])).cloned());
     let is_new = |id: &ObjectId| old.get(id).is_none();
@@ -165,7 +166,7 @@ fn collections_that_were_swapped_are_not_added_again() {
         objects.extend(edited.new);
         edited.root.unwrap()
     });
-    // One of them has changed, too.
+    // One of the swapped collections is also edited.
     let edited = SortedMap::tree(&objects, Some(one)).put(&[0, 7], Value::Bytes(vec![3; 50])).unwrap();
     let new: BTreeSet<ObjectId> = edited.new.iter().map(Object::id).collect();
     objects.extend(edited.new);

@@ -67,7 +67,7 @@ conforms! {
         reconnects_on_demand;
 }
 
-/// The outcome depends on how far the two handshakes are when they meet. So the test repeats the dials.
+/// The outcome depends on the relative timing of the two handshakes, so the test repeats the dials.
 #[test]
 fn sockets_settle_simultaneous_dials_every_time() {
     for _ in 0..20 {
@@ -75,8 +75,8 @@ fn sockets_settle_simultaneous_dials_every_time() {
     }
 }
 
-/// A socket and the window of a stream hold only few bytes. So when the peer is killed, most of a full queue
-/// is reported as unsent.
+/// The socket buffer and the stream's window hold far fewer bytes than a queue. So when the peer is killed,
+/// most of a full queue is reported as unsent.
 #[test]
 fn most_of_a_full_queue_is_known_to_be_unsent() {
     for (size, kill_after) in [(50_000, 10), (1_000_000, 0), (1_000_000, 2)] {

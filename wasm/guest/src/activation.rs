@@ -1,4 +1,4 @@
-//! What a node needs to know to keep the actors of a type in memory.
+//! The options of an actor type and the description of a reminder, shared with native actors.
 
 #[path = "../../../actor/src/activation/options.rs"]
 pub(crate) mod options;

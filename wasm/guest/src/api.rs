@@ -1,5 +1,5 @@
 //! The interface for applications: actors, their handlers, references and calls, collections and reminders.
-//! It is that of native actors.
+//! Native actors have the same interface.
 
 #[path = "../../../actor/src/api/actor.rs"]
 pub(crate) mod actor;

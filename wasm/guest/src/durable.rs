@@ -1,7 +1,7 @@
 //! The state of an actor: how it is encoded, and its collections in the store of the node.
 //!
-//! The rules are those of native actors, so that an actor can move between a native build and one in
-//! WebAssembly.
+//! The rules are the same as for native actors, so that an actor can move between a native build and a
+//! WebAssembly build.
 
 pub(crate) mod contents;
 pub(crate) mod large_blob;

@@ -40,7 +40,7 @@ pub fn describe(add: fn(&mut Description)) -> u64 {
 /// `address` must come from [`allocate`] with the same length, and must not be used again.
 pub unsafe fn handle(address: usize, length: usize, offer: fn(&mut Invocation<'_>)) -> u64 {
     prepare();
-    // SAFETY: The caller guarantees it.
+    // SAFETY: The caller guarantees that `address` comes from `allocate` with this length, and is used once.
     let frame = unsafe { frame(address, length) };
     returned(running::begin(&frame, offer))
 }
@@ -50,7 +50,7 @@ pub unsafe fn handle(address: usize, length: usize, offer: fn(&mut Invocation<'_
 /// # Safety
 /// As for [`handle`].
 pub unsafe fn handle_answer(address: usize, length: usize) -> u64 {
-    // SAFETY: The caller guarantees it.
+    // SAFETY: The caller guarantees that `address` comes from `allocate` with this length, and is used once.
     let frame = unsafe { frame(address, length) };
     returned(running::resume(&frame))
 }
@@ -65,7 +65,7 @@ unsafe fn frame(address: usize, length: usize) -> Vec<u8> {
     unsafe { Vec::from_raw_parts(address as *mut u8, length, length) }
 }
 
-/// Keeps a result until the next one, and returns its address and its length in one number. `None` is 0.
+/// Keeps a result until the next call, and packs its address and length into one number. `None` becomes 0.
 fn returned(result: Option<Vec<u8>>) -> u64 {
     let Some(result) = result else { return 0 };
     let packed = ((result.as_ptr() as u64) << 32) | result.len() as u64;
@@ -73,8 +73,8 @@ fn returned(result: Option<Vec<u8>>) -> u64 {
     packed
 }
 
-/// Passes log lines and panics to the node. Without this, the node would learn only that the guest has
-/// failed.
+/// Installs hooks that pass log lines and panics to the node. Without them, the node would learn only that
+/// the guest has failed.
 fn prepare() {
     static PREPARED: Once = Once::new();
     PREPARED.call_once(|| {

@@ -170,7 +170,7 @@ pub(crate) struct ReminderFrame<'a> {
     pub(crate) misfire: MisfirePolicy,
 }
 
-/// A request about the names of an actor's large objects.
+/// A request to look up, remove or list the large objects of an actor.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ObjectFrame<'a> {
@@ -179,7 +179,7 @@ pub(crate) enum ObjectFrame<'a> {
     List(()),
 }
 
-/// What a guest contains.
+/// The description of a guest's actor types.
 #[derive(Debug, Serialize)]
 pub(crate) struct DescriptionFrame {
     pub(crate) types: Vec<TypeFrame>,
@@ -231,7 +231,7 @@ pub(crate) struct ParameterFrame {
     pub(crate) optional: bool,
 }
 
-/// What happens to a message that a method refuses. The fields after the policy belong to `retry`.
+/// The policy for a message whose handler fails. The fields after `policy` apply only to the policy `retry`.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct OnErrorFrame {
     pub(crate) policy: &'static str,

@@ -14,7 +14,7 @@ use crate::node;
 /// The method with which a node migrates the state of an actor. It has no handler.
 const MIGRATE: &str = "$migrate";
 
-/// An invocation that has not found its actor type yet.
+/// An invocation that is not matched with an actor type yet.
 #[derive(Debug)]
 pub struct Invocation<'a> {
     frame: InvocationFrame<'a>,
@@ -59,7 +59,7 @@ impl<'a> Invocation<'a> {
         self.running = Some(Running { turn, future });
     }
 
-    /// The handler, if one of the types of the guest has begun the invocation. If not, the type's name.
+    /// The running handler. `Err` contains the name of the requested type if the guest has no such type.
     pub(crate) fn into_running(self) -> Result<Running, &'a str> {
         self.running.ok_or(self.frame.actor_type)
     }
@@ -139,7 +139,7 @@ fn save<A: Actor>(
     let encoded = codec.save(state, stored.filter(|_| !is_migrated))?;
     let is_known = match stored {
         Some(stored) => !is_migrated && stored == &encoded[..],
-        // An actor with its initial state needs no stored one.
+        // The node need not store a state that equals the initial state.
         None => codec.initial()?.is_some_and(|initial| initial == encoded),
     };
     Ok((!is_known).then_some(encoded))
@@ -168,10 +168,10 @@ fn ended(turn: &Turn, answer: Result<Vec<u8>, Refusal>, state: Option<Vec<u8>>) 
     }
 }
 
-/// The beginning of a map whose only key is the empty text.
+/// The MessagePack prefix of a map whose only key is the empty string.
 const WRAPPER: [u8; 2] = [0x81, 0xa0];
 
-/// A state as a map of fields, as the node expects it. A state without named fields becomes the only field.
+/// Returns a state as a map, which the node expects. A state without named fields is wrapped in a map.
 fn wrapped(state: Vec<u8>) -> Vec<u8> {
     match codec::header(&state) {
         Some(_) => state,

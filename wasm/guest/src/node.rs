@@ -1,4 +1,4 @@
-//! What the node does for a guest: the imports of `docs/abi.md` as ordinary functions.
+//! The node's services for a guest: the imports of `docs/abi.md` as ordinary functions.
 //!
 //! Outside of a node, for example in a test of the actors, [`memory`] replaces the node.
 
@@ -26,7 +26,7 @@ pub(crate) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Number of entries that are read at once.
 const PAGE: usize = 1_000;
-/// The node ends a range early after the entry with which it reaches this size.
+/// The node returns no further entries of a range once the result has reached this many bytes.
 const RANGE_BYTES: usize = 1 << 20;
 /// The node passes an asset in parts of this size. The last part is shorter.
 const ASSET_PART_BYTES: usize = 4 << 20;
@@ -131,7 +131,7 @@ pub(crate) fn reminders() -> Result<Vec<u8>, Failure> {
     result(imports::reminders()).map(Option::unwrap_or_default)
 }
 
-/// The answer to a request about the names of large objects, as a frame. `None` if there is no such object.
+/// Looks up, removes or lists large objects. Returns the answer's frame, or `None` if there is no such object.
 pub(crate) fn object(request: &ObjectFrame<'_>) -> Result<Option<Vec<u8>>, Failure> {
     result(imports::object(&encoded(request)?))
 }
@@ -199,7 +199,7 @@ impl From<&FailureFrame<'_>> for Failure {
     fn from(frame: &FailureFrame<'_>) -> Self {
         let (code, detail) = match FailureCode::from_text(frame.code) {
             Some(code) => (code, frame.detail.to_owned()),
-            // A newer node has more codes. It is not known whether such a call ran.
+            // The code comes from a newer node, so the guest cannot tell whether the call ran.
             None => (FailureCode::Unknown, format!("{}: {}", frame.code, frame.detail)),
         };
         let data = frame.data.map_or_else(Vec::new, |data| data.0.to_vec());
@@ -225,7 +225,7 @@ pub(crate) fn asset(path: &str) -> Option<Vec<u8>> {
     Some(content)
 }
 
-/// The result of an import that fails only if no handler runs.
+/// The result of an import that reads the bundle. Aborts on a failure, which occurs only outside a handler.
 fn of_bundle(status: u64) -> Option<Vec<u8>> {
     result(status).unwrap_or_else(|failure| abort(&failure.detail))
 }

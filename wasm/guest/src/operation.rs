@@ -30,7 +30,7 @@ pub(crate) struct Operation(Stage);
 
 #[derive(Debug)]
 enum Stage {
-    /// The operation has not begun. Contains its frame, or the reason why there is none, and the import that begins it.
+    /// The operation has not begun. Contains its frame or a failure, and the import that begins the operation.
     New(Answer, fn(&[u8]) -> Result<u32, Failure>),
     Begun(u32),
     Ended,

@@ -66,7 +66,7 @@ impl Shop {
         Ok(sent)
     }
 
-    /// Keeps the stock of today under another name.
+    /// Moves the collection `stock` to the field `former`.
     fn clear(&mut self) {
         self.former = std::mem::take(&mut self.stock);
     }
@@ -106,13 +106,13 @@ impl Visits {
         self.0
     }
 
-    /// The currency, and the size of the pictures.
+    /// Returns the bundle's variable `CURRENCY`, and the size of its asset `pictures.tar`.
     fn surroundings(&mut self, ctx: &mut Context<'_>) -> (Option<String>, Option<usize>) {
         (ctx.env("CURRENCY"), ctx.asset("pictures.tar").map(|pictures| pictures.len()))
     }
 }
 
-/// A volatile actor without one.
+/// A volatile actor without a state.
 #[actor(volatile)]
 #[derive(Default)]
 struct Echo;
@@ -165,7 +165,7 @@ struct EndError {
     terminal: bool,
 }
 
-/// Calls a method of an actor whose stored state is `state`, as version 2 of its type has written it.
+/// Calls a method of an actor whose stored state is `state`, written by version 2 of the actor's type.
 fn call(name: &str, arguments: &impl Serialize, state: Option<&[u8]>) -> Option<End> {
     let (actor_type, method) = name.split_once('.').unwrap();
     let arguments = codec::encode(arguments).unwrap();

@@ -1,12 +1,12 @@
-//! Makes the price of a memory instruction depend on the length of the memory that it changes, and notes when
-//! a guest runs out of memory.
+//! Makes the price of a memory instruction depend on the number of bytes that it changes, and records when a
+//! guest runs out of memory.
 //!
 //! **Problem.** Each instruction has a fixed price, but one `memory.fill` can write 64 MiB.
 //!
-//! **Design.** Before such an instruction, the compiled code counts down its length in a loop. The instructions of the
-//! loop have their price like all others. After each `memory.grow`, the code notes whether the memory could grow. So an
-//! allocation that fails can be distinguished from other errors of the guest. The actor types of a module share its
-//! compiled code, but each has its own limit of memory. So `memory.grow` reads the limit from a global variable.
+//! **Design.** Before such an instruction, an inserted loop counts down the number of bytes. The instructions of
+//! the loop cost points like all others. After each `memory.grow`, inserted code records whether the memory grew.
+//! So the host can distinguish a failed allocation from other errors of the guest. The actor types of a module share
+//! its compiled code, but each type has its own memory limit. So `memory.grow` reads the limit from a global variable.
 
 use std::sync::OnceLock;
 
@@ -14,16 +14,16 @@ use wasmer::sys::wasmparser::{BlockType, Operator};
 use wasmer::sys::{FunctionMiddleware, MiddlewareError, MiddlewareReaderState, ModuleMiddleware};
 use wasmer::{ExportIndex, GlobalInit, GlobalType, LocalFunctionIndex, ModuleInfo, Mutability, Pages, Type};
 
-/// The export that is 1 after the memory could not grow.
+/// The name of the exported global variable that becomes 1 when `memory.grow` fails.
 pub(crate) const GROWTH_REFUSED: &str = "gritmesh_growth_refused";
 
-/// The export with the number of pages to which the memory may grow.
+/// The name of the exported global variable that holds the memory limit in pages.
 pub(crate) const MEMORY_PAGES: &str = "gritmesh_memory_pages";
 
-/// One round of the loop stands for this many bytes. It takes about as long as copying them.
+/// The number of bytes per iteration of the inserted loop. One iteration takes about as long as copying them.
 const ROUND_BYTES: i32 = 256;
 
-/// Changes a module as described above, and limits its memory.
+/// The middleware that inserts the code for prices and for the memory limit into a module.
 #[derive(Debug)]
 pub(crate) struct BulkMemory {
     memory_pages: u32,
@@ -89,8 +89,8 @@ impl FunctionMiddleware for BulkFunction {
         let number = |value| Operator::I32Const { value };
         let blockty = BlockType::Empty;
         match operator {
-            // Beyond the limit, the instruction gets -1 pages, which no memory can add. If the sum overflows, the
-            // instruction gets the number of the guest, which is too large as well.
+            // If the new size would exceed the limit, the operand becomes -1, so `memory.grow` fails. If the
+            // new size overflows, the guest's operand stays. That operand is so large that it fails as well.
             Operator::MemoryGrow { mem } => state.extend([
                 set(value),
                 get(value),
@@ -112,7 +112,7 @@ impl FunctionMiddleware for BulkFunction {
                 Operator::End,
                 get(value),
             ]),
-            // The length is the last operand of all three.
+            // All three instructions take the length as their last operand.
             Operator::MemoryCopy { .. } | Operator::MemoryFill { .. } | Operator::MemoryInit { .. } => {
                 state.extend([
                     set(value),

@@ -63,7 +63,7 @@ impl ModuleCache {
         if let Err(reason) = stored {
             tracing::warn!(path = %path.display(), reason, "a compiled module cannot be stored");
         }
-        // Modules of earlier compilers and settings are in the folders beside this one.
+        // Modules of earlier compilers and settings are in sibling folders, and count towards the limit.
         if let Some(all) = self.folder.parent() {
             remove_oldest(all, STORED_BYTES_MAX);
         }
@@ -85,7 +85,7 @@ fn write(path: &Path, code: &[u8]) -> io::Result<()> {
     written.and_then(|()| fs::rename(&unfinished, path)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
-/// Makes a module the last one to be removed. The time of the last change is the time of the last use.
+/// Sets the modification time of a module's file to now. Eviction treats this time as the time of last use.
 fn mark_used(path: &Path) {
     let file = fs::File::options().append(true).open(path);
     if let Err(error) = file.and_then(|file| file.set_modified(SystemTime::now())) {
@@ -93,8 +93,8 @@ fn mark_used(path: &Path) {
     }
 }
 
-/// Removes the modules whose last use was the longest ago, until the others have at most `bytes_max` together. `all`
-/// has one folder for each kind of modules.
+/// Removes the least recently used modules until the rest take at most `bytes_max`. `all` has one subfolder
+/// for each kind of module.
 fn remove_oldest(all: &Path, bytes_max: u64) {
     let kinds = fs::read_dir(all).into_iter().flatten().flatten();
     let files = kinds.filter_map(|kind| fs::read_dir(kind.path()).ok()).flatten().flatten();

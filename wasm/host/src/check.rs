@@ -24,8 +24,8 @@ const SEGMENTS_MAX: u64 = 20_000;
 const TABLES_MAX: u64 = 4;
 /// Maximum number of entries of a table. Each instance has its own copy.
 const TABLE_ENTRIES_MAX: u64 = 10_000;
-/// Maximum size of a function. The compiler needs some hundred times as much memory, and its time grows
-/// faster than the size.
+/// Maximum size of a function. The compiler needs a few hundred times this size in memory, and the compile
+/// time grows faster than the size.
 const FUNCTION_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of parameters of a function, and of its results.
 const PARAMETERS_MAX: u64 = 100;
@@ -41,7 +41,7 @@ const EXPORTS: [(&str, ExternalKind); 5] = [
     ("gm_handle", ExternalKind::Func),
 ];
 
-/// Checks a module. `memory_pages` is the largest memory that it may have from the start.
+/// Checks a module. `memory_pages` is the limit for its initial memory.
 pub(crate) fn check(module: &[u8], memory_pages: u32) -> Result<(), GuestError> {
     limit("bytes", module.len() as u64, MODULE_BYTES_MAX)?;
     Validator::new_with_features(features()).validate_all(module).map_err(|error| invalid(&error))?;
@@ -56,8 +56,8 @@ pub(crate) fn check(module: &[u8], memory_pages: u32) -> Result<(), GuestError> 
     }
 }
 
-/// The features that have the same result on each machine, and that cannot make the host allocate memory
-/// without limit.
+/// The WebAssembly features that guests may use. They give the same result on every machine, and cannot make
+/// the host allocate unlimited memory.
 fn features() -> WasmFeatures {
     WasmFeatures::FLOATS
         | WasmFeatures::GC_TYPES
@@ -122,7 +122,7 @@ fn check_part<'a>(
     Ok(())
 }
 
-/// Checks the pages with which the memory of an instance begins.
+/// Checks the initial size of an instance's memory against the limit. Both are in pages.
 pub(crate) fn check_memory(pages: u64, memory_pages: u32) -> Result<(), GuestError> {
     let (needed_kib, limit_kib) = (pages.saturating_mul(64), u64::from(memory_pages) * 64);
     if needed_kib > limit_kib { Err(GuestError::TooLittleMemory { needed_kib, limit_kib }) } else { Ok(()) }
@@ -179,7 +179,7 @@ fn check_function(function: &FunctionBody<'_>) -> Result<(), GuestError> {
     Ok(())
 }
 
-/// Refuses a module that has too many of something.
+/// Refuses a module if `found` exceeds `limit`. `what` names the counted items in the error.
 pub(crate) fn limit(what: &'static str, found: u64, limit: u64) -> Result<(), GuestError> {
     if found > limit { Err(GuestError::LimitExceeded { what, found, limit }) } else { Ok(()) }
 }

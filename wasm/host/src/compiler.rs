@@ -23,7 +23,8 @@ const COMPILER_VERSION: &str = "7.1.0";
 /// The version of [`price`] and of the changes that `bulk` makes. Increase it when one of them changes.
 const PRICES_VERSION: u32 = 2;
 
-/// A new instance copies the data of its module. In the time of one point, it copies about this many bytes.
+/// The number of bytes that cost one point when a new instance copies the data of its module. Copying them
+/// takes about as long as one simple instruction.
 const BYTES_PER_POINT: u64 = 64;
 
 /// A compiled module with its engine. The middlewares of an engine serve only one module.
@@ -84,7 +85,8 @@ impl Compiler {
     }
 }
 
-/// Compiles on all cores with a low priority. This needs a new thread, because a thread cannot get its priority back.
+/// Compiles on all cores with a low priority. Uses a new thread, because a thread cannot raise its priority
+/// again.
 fn compile(engine: &Engine, bytes: &[u8]) -> Result<Module, String> {
     thread::scope(|scope| {
         let compiling = thread::Builder::new().name("guest-compiler".to_owned()).spawn_scoped(scope, || {
@@ -98,7 +100,7 @@ fn compile(engine: &Engine, bytes: &[u8]) -> Result<Module, String> {
 
 fn engine(limits: HandlerLimits) -> Engine {
     let mut compiler = Cranelift::new();
-    // Otherwise, the bits of an undefined number would depend on the processor.
+    // Without canonicalization, the bits of a NaN would depend on the processor.
     compiler.canonicalize_nans(true);
     // The second middleware also counts the instructions that the first one adds.
     compiler.push_middleware(Arc::new(BulkMemory::new(limits.memory_pages)));
@@ -110,7 +112,7 @@ fn engine(limits: HandlerLimits) -> Engine {
 /// The price of an instruction in points. A point is about the time of a simple instruction.
 fn price(operator: &Operator<'_>) -> u64 {
     match operator {
-        // It asks the operating system for memory.
+        // `memory.grow` asks the operating system for memory.
         Operator::MemoryGrow { .. } => 5_000,
         Operator::MemoryCopy { .. } | Operator::MemoryFill { .. } | Operator::MemoryInit { .. } => 20,
         Operator::I32DivS

@@ -15,7 +15,7 @@ use crate::frames;
 const TYPES_MAX: usize = 1_000;
 /// Maximum number of methods of one type, and of its fields.
 const MEMBERS_MAX: usize = 1_000;
-/// Maximum nesting of a description if its shapes count, too. A deeper one could exhaust the stack.
+/// Maximum nesting depth of a description, including its shapes. Deeper nesting could exhaust the stack.
 const SHAPE_DEPTH_MAX: usize = 128;
 
 #[derive(Debug, Deserialize)]
@@ -108,7 +108,8 @@ struct OnErrorFrame {
 /// Reads the frame that `gm_describe` returns.
 pub(crate) fn read(frame: &[u8]) -> Result<Vec<TypeDescription>, GuestError> {
     let refused = |detail: String| GuestError::BadDescription { detail };
-    // Shapes are nested enums, and the decoder does not count enums when it limits the depth. It counts them here, as maps.
+    // Shapes are nested enums, and the decoder's depth limit ignores enums. This first pass decodes them as
+    // maps, which the limit counts.
     frames::decode_within::<IgnoredAny>(frame, SHAPE_DEPTH_MAX).map_err(refused)?;
     let DescriptionFrame { types } = frames::decode(frame).map_err(refused)?;
     if types.is_empty() {

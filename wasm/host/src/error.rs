@@ -3,11 +3,11 @@
 use gritmesh_actor::DescriptionError;
 use gritmesh_runtime::Failure;
 
-/// Why a module is refused. None of these errors affects other modules.
+/// The reason why a module is refused. None of these errors affects other modules.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GuestError {
-    /// The bytes are no WebAssembly module, or it uses a feature that guests may not use.
+    /// The bytes are not a WebAssembly module, or the module uses a feature that guests may not use.
     #[error("this is no WebAssembly module that a node can run: {detail}")]
     Invalid {
         /// What is wrong, and where in the module.
@@ -16,7 +16,7 @@ pub enum GuestError {
     /// The module exceeds a limit.
     #[error("the module has {found} {what}, more than {limit}")]
     LimitExceeded {
-        /// What there is too much of.
+        /// The name of the quantity that exceeds the limit.
         what: &'static str,
         /// The number in the module.
         found: u64,
@@ -34,7 +34,7 @@ pub enum GuestError {
         /// The name of the missing function.
         name: String,
     },
-    /// The module lacks an export, so it is no guest.
+    /// The module lacks an export that every guest must have.
     #[error("the module does not export {export}: build it with the guest library")]
     MissingExport {
         /// The name of the export that every guest needs.

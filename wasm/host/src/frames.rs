@@ -7,7 +7,7 @@ use gritmesh_runtime::{Failure, FailureCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of a frame, as for the answers of all actors.
+/// Maximum size of a frame. The answers of all actors have the same limit.
 pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// What a guest gets when a handler begins.
@@ -90,7 +90,7 @@ struct ErrorFrame {
     terminal: bool,
 }
 
-/// The frame with which a handler begins. `version` is that of the type.
+/// The frame with which a handler begins. `version` is the version of the actor type.
 pub(crate) fn invocation(call: &GuestCall, access: &GuestAccess, version: u32) -> Vec<u8> {
     let address = access.address();
     encode(&InvocationFrame {

@@ -1,4 +1,5 @@
-//! The instances of a module. An idle one is reused, because a new one takes longer than many handlers.
+//! The instances of a module. Idle instances are reused, because creating an instance often takes longer than
+//! running a handler.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,8 +51,9 @@ impl Instances {
         Self { compiled, environment, limits, idle: Mutex::default(), count: Arc::default() }
     }
 
-    /// An instance for a handler. A query gets a new one, so that it cannot leave anything behind in an instance that
-    /// others use. Other handlers may get one that has run actors of the same tenant, and whose memory is within their limit.
+    /// Returns an instance for a handler. A query gets a new instance, so that it cannot leave data behind for
+    /// other handlers. Any other handler may get an idle instance of the same tenant, if the instance's memory
+    /// is within the handler's limit.
     pub(crate) fn take(
         &self,
         tenant: &str,
@@ -71,13 +73,13 @@ impl Instances {
         Ok(taken)
     }
 
-    /// Returns an instance in which a handler has ended.
+    /// Keeps an instance for reuse after its handler has ended, unless its memory is large or failed to grow.
     pub(crate) fn give_back(&self, mut sandbox: CountedSandbox) {
         if sandbox.sandbox.memory_bytes() > IDLE_BYTES_MAX || sandbox.sandbox.has_lacked_memory() {
             return;
         }
         let mut idle = self.idle.lock();
-        // The oldest one makes room, because its tenant may have no more calls.
+        // A full pool evicts its oldest instance, because the tenant of that instance may have no more calls.
         let oldest = (idle.len() >= IDLE_MAX).then(|| idle.remove(0));
         idle.push(sandbox);
         // The lock is released first, because dropping an instance takes some time.

@@ -1,12 +1,12 @@
 //! Runs actor types that come as WebAssembly modules.
 //!
-//! **Problem.** New code must run on a node that is already up, next to actors of others. It may contain
-//! endless loops, may need all memory, and may describe itself wrongly. The node must stay up and answer its
-//! other calls in time.
+//! **Problem.** New code must run on a node that is already up, next to other people's actors. The code may
+//! loop forever, use up all memory, or describe itself wrongly. The node must stay up and answer its other
+//! calls in time.
 //!
 //! **Why the obvious answer fails.** If each module had its own process, each call would switch between
-//! processes. In one process, a thread cannot be stopped from outside. A timeout also ends the same call on
-//! one machine and not on another.
+//! processes. Within one process, a thread cannot be stopped from outside. And a timeout is not deterministic:
+//! the same call may time out on one machine and succeed on another.
 //!
 //! **Design.** A [`GuestHost`] checks a module, compiles it, and asks it for its actor types. The result is a
 //! [`GuestModule`], whose types a node hosts like any other. The module has no access to anything but the functions in
@@ -20,15 +20,15 @@
 //!        │ ends: answer and changes          │ waits: keeps its instance, but no thread
 //! ```
 //!
-//! The state of an actor is never in the instance. A handler gets it and returns it, so any instance can run
+//! An instance never keeps an actor's state. A handler receives and returns the state, so any instance can run
 //! any call. After a query, or after a handler that was stopped, the instance is dropped. An instance serves
 //! only one tenant, so a mistake in a module cannot show one tenant what another one has left in its memory.
 //!
 //! A handler runs on the thread of its caller if the latest runs of its method were quick, because a switch
-//! of threads would make such a run noticeably longer. All others run on threads of their own. These
-//! threads and those of the compiler have a low priority, so the calls of the node run first.
+//! of threads would make such a run noticeably longer. All other handlers run on a separate thread pool. This
+//! pool and the compiler's threads have a low priority, so the calls of the node run first.
 //!
-//! **Deliberately absent.** Where modules come from, and which node runs which of them.
+//! **Deliberately absent.** The distribution of modules, and the choice of which node runs which module.
 
 mod bulk;
 mod cache;

@@ -12,7 +12,7 @@ const RUNS_AFTER_SLOW: i32 = 1_000;
 /// How quick the latest runs of a method were.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// The number of quick runs that are still needed.
+    /// The number of further quick runs after which the method counts as quick.
     needed: AtomicI32,
 }
 

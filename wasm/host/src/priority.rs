@@ -1,7 +1,7 @@
 //! Lets the threads that compile modules and run guests yield to the other threads of the node.
 
-/// The niceness of these threads. Next to a busy thread of the node, such a thread gets a tenth of a core. So it never
-/// starves, as it would with the lowest priority.
+/// The nice value of the threads that compile modules and run guests. Next to a busy thread of the node, such
+/// a thread gets a tenth of a core. With the lowest priority, it would starve.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 

@@ -56,7 +56,7 @@ impl GuestProgram for TypeProgram {
     }
 }
 
-/// A handler with its instance. It computes in parts, between which it waits for an operation.
+/// A handler with its instance. The handler runs in parts, and waits for an operation between two parts.
 struct RunningHandler {
     sandbox: CountedSandbox,
     module: Arc<RunningModule>,
@@ -71,7 +71,7 @@ struct RunningHandler {
 impl RunningHandler {
     fn compute(mut self, entry: Entry, frame: &[u8], access: GuestAccess) -> GuestProgress {
         self.held = None;
-        // The result of an operation costs as much as that of an import.
+        // Copying the result of an operation costs as much per byte as copying the result of an import.
         let price = if matches!(entry, Entry::Resume) { frame.len() as u64 / BYTES_PER_POINT } else { 0 };
         let points = self.points.saturating_sub(price);
         let PartEnd { frame, access, points } = self.sandbox.sandbox.run(entry, frame, access, points);
@@ -116,7 +116,7 @@ impl WaitingGuest for RunningHandler {
     }
 }
 
-/// Runs a part of a handler on this thread if the method is quick, and on another one if not.
+/// Runs a part of a handler: on the calling thread if the method is quick, otherwise on a compute thread.
 fn run(threads: &ComputeThreads, pace: &Pace, part: Part) -> BoxFuture<GuestProgress> {
     match pace.is_quick() {
         true => Box::pin(ready(part(Ok(())))),

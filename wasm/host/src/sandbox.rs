@@ -31,7 +31,7 @@ pub(crate) struct Sandbox {
     resume: Option<FrameFunction>,
     /// The limits of the handler that runs, or that ran last.
     limits: HandlerLimits,
-    /// The points that the creation took.
+    /// The points that creating this instance cost: its initialization, and the copy of the module's data.
     creation_points: u64,
 }
 
@@ -118,7 +118,7 @@ impl Sandbox {
         self.limits.points.saturating_sub(self.remaining_points())
     }
 
-    /// The points that the creation took. Returns 0 from the second call on.
+    /// The points that creating this instance cost. Returns 0 from the second call on.
     pub(crate) const fn take_creation_points(&mut self) -> u64 {
         std::mem::replace(&mut self.creation_points, 0)
     }
@@ -197,7 +197,7 @@ impl Sandbox {
         set_remaining_points(&mut self.store, &self.instance, points);
     }
 
-    /// The limit of the memory, and what sets it, as text.
+    /// Describes the memory limit and the settings that determine it, for an error message.
     fn memory_limit(&self) -> String {
         let pages = self.limits.memory_pages;
         // A page has 64 KiB.

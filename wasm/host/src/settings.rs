@@ -12,8 +12,8 @@ use crate::frames::FRAME_BYTES_MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GuestSettings {
-    /// The points that one run of a handler may use, including all parts between which it waits. A point is about one
-    /// instruction. Default 10 million, which take some 20 ms.
+    /// The points that one run of a handler may use in total, before and after its waits. A point is about one
+    /// instruction. Default 10 million, which take about 20 ms.
     pub points: u64,
     /// The memory that one run of a handler may use, in bytes. Default 64 MiB.
     pub memory_bytes: u64,
@@ -36,11 +36,12 @@ pub struct GuestOptions {
     pub environment: ActorEnvironment,
     /// The limits of all actor types of the module.
     pub limits: GuestLimits,
-    /// The limits of single actor types, by name. Each replaces the one in `limits`.
+    /// The limits of individual actor types, by name. A limit that is set here overrides the one in `limits`.
     pub type_limits: BTreeMap<String, GuestLimits>,
 }
 
-/// The limits of one run of a handler. A limit that is absent, or higher than that of the host, is that of the host.
+/// The limits of one run of a handler. If a limit is absent or exceeds the host's limit, the host's limit
+/// applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GuestLimits {
     /// The points for all parts of the handler.

@@ -12,11 +12,11 @@ use gritmesh_runtime::{BoxFuture, Failure, FailureCode, panic_message};
 
 use crate::priority::lower_priority;
 
-/// Maximum number of parts of handlers that wait for a thread. Each takes up to some 20 ms, so more would wait for longer
-/// than their callers do.
+/// Maximum number of handler parts that wait for a thread. Each part takes up to about 20 ms. In a longer
+/// queue, callers would time out before their parts run.
 const WAITING_MAX: usize = 1_000;
 
-/// Computes a part of a handler. If it gets a failure, it ends the handler instead.
+/// A closure that runs a part of a handler. If its argument is `Err`, it ends the handler with that failure.
 pub(crate) type Part = Box<dyn FnOnce(Result<(), Failure>) -> GuestProgress + Send>;
 
 type Work = (Part, oneshot::Sender<GuestProgress>);
@@ -69,13 +69,13 @@ impl ComputeThreads {
 fn compute(work: &Mutex<Receiver<Work>>) {
     lower_priority();
     loop {
-        // The lock is held while this thread waits. The others wait for the lock instead.
+        // This thread holds the lock while it waits for work. The other idle threads wait for the lock.
         let next = work.lock().recv();
         let Ok((part, sender)) = next else { return };
         let progress = catch_unwind(AssertUnwindSafe(|| part(Ok(()))));
         let progress =
             progress.unwrap_or_else(|panic| GuestProgress::Panicked(panic_message(panic.as_ref())));
-        // If the node no longer waits for the handler, its access is dropped here.
+        // If the node no longer waits for the handler, the handler's `GuestAccess` is dropped with the result.
         drop(sender.send(progress));
     }
 }

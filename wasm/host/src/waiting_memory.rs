@@ -1,7 +1,7 @@
 //! Limits the memory of all handlers that wait.
 //!
-//! A handler that waits keeps its instance, and what it has passed to the node. A thousand of them could use up the
-//! memory of the machine, although each of them keeps to its own limit.
+//! A waiting handler keeps its instance and the data that it has passed to the node. A thousand waiting
+//! handlers could use up the memory of the machine, although each stays within its own limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,7 @@
 //! Finds values that a type accepts, and the fields that it requires, by trial.
 //!
-//! A type gets simple values. If it refuses them, the next attempt differs in one respect: one part of the type
-//! gets another value, or a struct gets a field whose absence it has refused.
+//! The type is deserialized from simple values. If it refuses them, the next attempt changes one thing: one part
+//! of the type gets another value, or a struct gets a field that it has reported as missing.
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use serde::de::{
     Visitor,
 };
 
-/// The number of values of each kind.
+/// The number of sample values to try for each kind of data, such as strings or numbers.
 const CHOICES: usize = 8;
 
 /// Texts for types that accept only some texts, such as numbers, dates, addresses and links.
@@ -72,8 +72,8 @@ impl Samples {
         self.required.get(&of).map_or(&[], Vec::as_slice)
     }
 
-    /// Gives a value to a part of a type. The part gets the value number `choice`, as the type around it
-    /// does, unless an earlier attempt has chosen another value for the part.
+    /// Deserializes a part of a type from a sample value. The part uses the same `choice` as the enclosing type,
+    /// unless an earlier attempt has chosen another value for the part.
     pub(super) fn give<'de, S: DeserializeSeed<'de>>(
         &mut self,
         part: (TypeName, usize),
@@ -87,7 +87,7 @@ impl Samples {
             self.choices.insert(part, choice + 1);
             self.has_learned = true;
         }
-        // If the part lacks a field, this does not mean that the whole type lacks one.
+        // A field that is missing in the part must not be reported as missing in the enclosing type.
         given.map_err(|_| Refusal::Other)
     }
 }
@@ -95,9 +95,9 @@ impl Samples {
 /// A deserializer that provides a simple value of each type.
 pub(super) struct Sample<'a> {
     pub(super) samples: &'a mut Samples,
-    /// The number of the value that each type gets, such as the place in `TEXTS`.
+    /// Selects the sample value of each type. For a string, this is the index in `TEXTS`.
     pub(super) choice: usize,
-    /// How many more structs, tuples and enums the value may contain, one inside the other.
+    /// How many more levels of nested structs, tuples and enums the value may contain.
     pub(super) depth_left: usize,
 }
 
@@ -115,7 +115,7 @@ impl<'a> Sample<'a> {
     }
 }
 
-/// Generates the methods for numbers. The value is the number of the choice.
+/// Generates the deserializer's methods for numbers. Each method provides `choice` as the sample value.
 macro_rules! numbers {
     ($($method:ident $visit:ident $of:ty;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {

@@ -77,7 +77,7 @@ struct Part {
 }
 
 struct Search {
-    /// Deserializes the type. It is all that the compiler has to build for each type.
+    /// Deserializes the type. Only this function is compiled once for each type.
     deserialize: fn(Tracer<'_>),
     /// The path to the current part.
     path: Vec<Step>,
@@ -119,7 +119,7 @@ impl Search {
         Part { shape, field }
     }
 
-    /// A part of the current part.
+    /// Traces the part that `step` leads to from the current part.
     fn inner(&mut self, step: Step) -> Part {
         if self.path.len() >= DEPTH_MAX {
             return Part { shape: Shape::Any, field: String::new() };
@@ -145,8 +145,8 @@ impl Search {
         Shape::Struct(names.iter().zip(fields).map(shape).collect())
     }
 
-    /// Traces the part at the end of the current path. Repeats this until no other values need to be tried for the
-    /// parts before it.
+    /// Traces the part at the end of the current path. Tries again while the preceding parts refuse their sample
+    /// values and other values remain.
     fn look(&mut self) -> Observation {
         loop {
             let mut observation = Observation::default();
@@ -176,7 +176,7 @@ impl Tracer<'_> {
         Err(Refusal::Other)
     }
 
-    /// Gives a value to a part that the type reads before the part that the tracer enters.
+    /// Provides a sample value for a part that precedes the traced part.
     fn give<'de, S: DeserializeSeed<'de>>(
         &mut self,
         (of, number): (&'static str, usize),

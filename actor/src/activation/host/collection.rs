@@ -66,7 +66,7 @@ pub struct FlushedObject {
     pub id: [u8; 32],
     /// The object's kind, as the store encodes it.
     pub kind: u8,
-    /// The object in the canonical encoding, from which the id follows.
+    /// The object in the canonical encoding, from which the id is computed.
     pub bytes: Arc<[u8]>,
 }
 

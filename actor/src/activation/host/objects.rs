@@ -3,8 +3,8 @@
 //! **Problem.** An object of any size can belong to an actor. Its pieces are on the disks of many nodes, which
 //! this crate does not know.
 //!
-//! **Design.** A [`Host`](crate::Host) gives each handler an [`ObjectAccess`]. It stores and reads objects, and makes
-//! an [`Attachment`] of an object that the actor wants to keep. From then on, the host keeps the object. The
+//! **Design.** A [`Host`](crate::Host) gives each handler an [`ObjectAccess`], which stores and reads objects. It also
+//! makes an [`Attachment`] of an object that the actor wants to keep. From then on, the host keeps the object. The
 //! actor's next step may be refused or never made, so the host asks the actor later whether its state contains the
 //! attachment.
 //!
@@ -16,14 +16,14 @@ use futures::future::BoxFuture;
 use gritmesh_runtime::Failure;
 use serde::{Deserialize, Serialize};
 
-/// The name of the collection with an actor's attachments. It is also the method that returns their keys. No field and
+/// The name of the collection with an actor's attachments, and of the method that returns their keys. No field and
 /// no method of an application can have this name.
 pub const ATTACHMENTS: &str = "$attachments";
 
 /// A large object that belongs to an actor. The state of the actor contains this value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The id of the object, which follows from its content. Other programs can read the object by this id.
+    /// The id of the object, which is computed from its content. Other programs can read the object by this id.
     pub id: String,
     /// The size of the object in bytes.
     pub bytes: u64,

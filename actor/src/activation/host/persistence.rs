@@ -56,13 +56,13 @@ pub trait Persistence: Send {
     /// The reminders that are set.
     fn reminders(&self) -> Vec<ReminderInfo>;
 
-    /// A view of the data after the newest step, which later steps do not change. Queries use it while a
-    /// handler waits. It makes no steps. `None` if queries must run after the handler.
+    /// A view of the data after the newest step. Later steps do not change the view, and the view makes no steps.
+    /// Queries use it while a handler waits. `None` if queries must run after the handler.
     fn snapshot(&self) -> Option<Box<dyn Persistence>> {
         None
     }
 
-    /// The failure of all calls, messages and reminders of this method, if an operator has paused it.
+    /// If an operator has paused this method, the failure that all its calls, messages and reminders get.
     fn why_paused(&self, _method: &str) -> Option<Failure> {
         None
     }

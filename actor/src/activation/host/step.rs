@@ -43,7 +43,7 @@ pub struct Draft {
     /// Whether the step deletes the actor. After this step, the actor has no state and no history. The next
     /// step is the first step of a new actor with the same address.
     pub deletes: bool,
-    /// The points that the program of a described type used for the handler. 0 for other types.
+    /// The points (units of guest work) that the handler of a described type has used. 0 for Rust types.
     pub cost: u64,
 }
 
@@ -106,8 +106,8 @@ pub enum ReminderChange {
         /// The name under which the actor has set the reminder.
         name: String,
     },
-    /// Sets a reminder that repeats the firing which caused the step. The recurring reminder of this firing
-    /// moves to its next time.
+    /// Sets an additional reminder that retries the firing that caused this step. The recurring reminder itself
+    /// moves to its next due time.
     RetryFiring {
         /// The name of the new reminder, see [`RetriedFiring`](crate::RetriedFiring).
         name: String,

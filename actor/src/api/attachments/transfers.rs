@@ -8,7 +8,7 @@ use crate::activation::host::objects::{Attachment, ObjectAccess, ObjectDownload,
 use crate::durable::large_blob::LargeBlob;
 use crate::durable::turn_context::TurnContext;
 
-/// A large object that a handler writes, and that then has a name. If the writer is dropped before its end, nothing
+/// Writes a large object that the actor then has under a name. If the writer is dropped before it is finished, nothing
 /// changes.
 pub struct AttachmentWriter {
     name: String,
@@ -28,7 +28,7 @@ impl AttachmentWriter {
         self.content.write(bytes).await
     }
 
-    /// Ends the object, and adds it to the objects of the actor.
+    /// Completes the upload, and adds the object to the objects of the actor.
     ///
     /// # Errors
     /// If a part of the object cannot be stored, the tenant has no room for it, or the handler has ended.
@@ -64,7 +64,7 @@ impl LargeBlobWriter {
         Ok(self.upload.push(bytes).await?)
     }
 
-    /// Ends the object, and returns the value for the state.
+    /// Completes the upload, and returns the large blob that the handler puts into the state.
     ///
     /// # Errors
     /// If a part of the object cannot be stored, the tenant has no room for it, or the handler has ended.
@@ -75,7 +75,7 @@ impl LargeBlobWriter {
     }
 }
 
-/// A large object that a handler reads. `None` if it has no bytes.
+/// Reads a large object for a handler. The inner download is `None` if there are no bytes to read.
 pub struct AttachmentReader(Option<Box<dyn ObjectDownload>>);
 
 impl AttachmentReader {
@@ -103,8 +103,8 @@ impl AttachmentReader {
     }
 }
 
-/// Attaches an object in the cluster, and then in the actor's state. So the object is kept before a step refers
-/// to it.
+/// Attaches an object first in the cluster, and then in the actor's state. In this order, the cluster already keeps
+/// the object when a step refers to it.
 pub(super) async fn attach(
     access: &dyn ObjectAccess,
     turn: &TurnContext,
@@ -116,7 +116,7 @@ pub(super) async fn attach(
     Ok(attachment)
 }
 
-/// Attaches an object in the cluster, and returns the value that keeps it once it is in the actor's state.
+/// Attaches an object in the cluster, and returns its large blob. The object is kept while the state contains the blob.
 pub(super) async fn attach_blob(
     access: &dyn ObjectAccess,
     turn: &TurnContext,

@@ -23,13 +23,13 @@ use crate::durable::state_codec::CollectionInfo;
 use crate::durable::state_error::StateError;
 use crate::durable::turn_context::TurnContext;
 
-/// The access of one running handler. Changes, messages and reminders become part of the handler's step, or are undone
-/// if the handler fails.
+/// The interface through which one running handler reaches its state and its node. Changes, messages and reminders
+/// become part of the handler's step, or are undone if the handler fails.
 pub struct GuestAccess {
     pub(super) activation: Arc<Activation<StateCell<DescribedState>>>,
     pub(super) chain: Chain,
     pub(super) deadline: Option<Instant>,
-    /// `None` for a volatile actor.
+    /// The handler's turn. `None` for a volatile actor.
     pub(super) turn: Option<Arc<TurnContext>>,
     pub(super) is_query: bool,
     /// The collections in the schema of the actor's type. The handler can open no others.
@@ -37,7 +37,7 @@ pub struct GuestAccess {
     pub(super) state: DescribedState,
     pub(super) operations: Operations,
     pub(super) uploads: Uploads,
-    /// The number of messages that the handler has sent without a step.
+    /// The number of messages that the handler of a volatile actor has sent. A durable actor counts them in its turn.
     pub(super) sent: usize,
 }
 
@@ -89,8 +89,8 @@ impl GuestAccess {
         self.state.fields()
     }
 
-    /// The version of the type that wrote the plain fields, if it is an older one. The program must then return
-    /// migrated fields.
+    /// The version of the type that wrote the plain fields, if it is older than this build's version. The program must
+    /// then return migrated fields.
     pub const fn older_version(&self) -> Option<u32> {
         self.state.older_version
     }
@@ -168,7 +168,7 @@ impl GuestAccess {
         Ok(&mut self.state.collections[index])
     }
 
-    /// Opens a collection, and returns its place in the state.
+    /// Opens a collection, and returns its index in `state.collections`.
     fn open(&mut self, name: &str) -> Result<usize, Failure> {
         let Some(declared) = self.declared.iter().copied().find(|known| known.name() == name) else {
             let actor_type = self.address().actor_type();
@@ -176,7 +176,7 @@ impl GuestAccess {
         };
         let mut contents = Contents::default();
         if let Some(turn) = &self.turn {
-            // A program that ignores the failure would take the collection for an empty one.
+            // A failure also fails the turn. Otherwise, a program that ignores it would treat the collection as empty.
             contents.attach(turn.collection(declared).inspect_err(|failure| turn.fail(failure.clone()))?);
         }
         self.state.collections.push(OpenCollection::new(declared, contents));
@@ -193,7 +193,7 @@ impl GuestAccess {
         failure
     }
 
-    /// Waits until one of the operations that the handler has started has ended. `None` if there is none.
+    /// Waits until one of the handler's operations ends. `None` if no operation is running.
     pub(super) async fn next_operation(&mut self) -> Option<EndedOperation> {
         self.operations.next().await
     }

@@ -29,7 +29,7 @@ use crate::durable::unhandled;
 
 type DescribedActivation = Activation<StateCell<DescribedState>>;
 
-/// A described type that its activations share.
+/// A described type as the registry holds it. All activations of the type share its `behaviour`.
 pub(super) struct SharedType {
     behaviour: Arc<DescribedBehaviour>,
 }
@@ -151,7 +151,7 @@ impl Behaviour<StateCell<DescribedState>> for DescribedBehaviour {
         match (checked, described.codec) {
             (Ok(method), _) => self.deliver(method, activation, call),
             (Err(_), Some(codec)) if migration::is_requested(&call.header) => {
-                // The program migrates the state, so this call runs like one to a method.
+                // Only the program can migrate the state, so `MIGRATE` is delivered like a call to an ordinary method.
                 if call.header.method == MIGRATE && described.schema.migrates {
                     let method = MethodInfo { name: MIGRATE, query: false, on_error: OnError::Accept };
                     return self.deliver(method, activation, call);

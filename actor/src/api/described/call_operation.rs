@@ -85,7 +85,7 @@ impl CallOperation {
     }
 }
 
-/// The idempotency key of an attempt. The first has the key of the call, and each repetition another one.
+/// The idempotency key of an attempt. The first attempt uses the call's own key, and each repetition uses a new key.
 fn key_of_attempt(key: Option<&Arc<[u8]>>, repeats: u32) -> Option<Arc<[u8]>> {
     let key = key?;
     match repeats {

@@ -1,4 +1,4 @@
-//! A described type in the form in which its calls need it.
+//! A described type with its methods and its program, prepared for running calls.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) struct DescribedType {
     pub(super) info: TypeInfo,
     pub(super) methods: Vec<DescribedMethod>,
     pub(super) collections: Arc<[CollectionInfo]>,
-    /// `None` for a volatile type.
+    /// The codec of the state. `None` for a volatile type.
     pub(super) codec: Option<StateCodec<DescribedState>>,
     pub(super) schema: TypeSchema,
     pub(super) program: Arc<dyn GuestProgram>,

@@ -61,7 +61,7 @@ pub enum DescriptionError {
         /// The name that both methods have.
         method: String,
     },
-    /// The name of a field belongs to Gritmesh.
+    /// The name of a field is reserved for Gritmesh.
     #[error("`{field}` cannot name a field of `{name}`: names that begin with `$` or `#` belong to Gritmesh")]
     FieldName {
         /// The type that has the field.
@@ -81,7 +81,7 @@ impl TypeDescription {
     /// Makes an actor type, whose handlers `program` runs.
     ///
     /// The names of the type, its methods and its collections stay in memory until the process ends, because calls to
-    /// native actors are faster with names that need no reference count. They take some hundred bytes.
+    /// native actors are faster with names that need no reference count. The names take a few hundred bytes.
     ///
     /// # Errors
     /// If a name is invalid or repeated, or if the type migrates states without a version.
@@ -100,7 +100,7 @@ impl TypeDescription {
         };
         let methods = schema.methods.iter().map(method).collect();
         let is_collection = |(_, shape): &(&String, &Shape)| shape.value().is_collection();
-        // The collections of a volatile actor would be in the memory of the node, without a limit.
+        // A volatile actor gets no collections, because they would use the node's memory without a limit.
         let fields = schema.state.iter().filter(|_| schema.durable);
         let collections = fields.filter(is_collection).map(collection_of).collect();
         let codec = schema.durable.then(|| state::codec(&schema));
@@ -116,7 +116,7 @@ impl TypeDescription {
         if self.schema.migrates && self.schema.version == 0 {
             return Err(DescriptionError::WithoutVersion { name });
         }
-        // Otherwise, a handler could change the list of the actor's large objects, or the version of its state.
+        // Names with `$` or `#` are reserved for the actor's list of large objects and the version of its state.
         if let Some(field) = self.schema.state.keys().find(|field| field.starts_with(['$', '#'])) {
             return Err(DescriptionError::FieldName { name, field: field.clone() });
         }
@@ -139,7 +139,7 @@ fn leaked(name: &str) -> &'static str {
     Box::leak(Box::<str>::from(name))
 }
 
-/// A collection in the form in which the layer below needs it.
+/// Converts a collection field of the schema to the `CollectionInfo` that the module `durable` needs.
 fn collection_of((name, shape): (&String, &Shape)) -> CollectionInfo {
     let has_values = !matches!(shape.value(), Shape::Value(_) | Shape::Blob);
     CollectionInfo::untyped(Box::leak(Box::new([leaked(name)])), has_values)

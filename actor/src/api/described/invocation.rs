@@ -18,7 +18,7 @@ use crate::durable::turn_context::TurnContext;
 /// A handler with the reply channel to its caller.
 pub(super) struct DescribedInvocation {
     stage: Stage,
-    /// `None` if the caller has an answer.
+    /// The reply channel. `None` once the caller has been answered.
     reply: Option<Box<EncodedPayload>>,
 }
 

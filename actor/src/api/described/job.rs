@@ -81,9 +81,9 @@ impl Job<StateCell<DescribedState>> for Envelope<DescribedCall> {
 struct VolatileTurn {
     running: BoxFuture<Ran>,
     activation: Arc<Activation<StateCell<DescribedState>>>,
-    /// The method, if this is a message. Then only the node learns of a failure.
+    /// The name of the method if the turn handles a message. A failure is then reported only to the node.
     message: Option<&'static str>,
-    /// `None` if the caller has an answer.
+    /// The reply channel. `None` once the caller has been answered.
     reply: Option<Box<EncodedPayload>>,
     deadline: Option<Instant>,
 }

@@ -24,7 +24,7 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    /// Adds an operation, and returns its number. It begins when the handler waits.
+    /// Adds an operation, and returns its number. The operation begins when the handler waits.
     pub(super) fn start(&mut self, operation: Operation) -> Result<u32, Failure> {
         if self.running.len() >= AT_ONCE_MAX {
             let detail = format!("a handler runs at most {AT_ONCE_MAX} operations at the same time");
@@ -40,7 +40,7 @@ impl Operations {
         self.running.retain(|(running, _)| *running != number);
     }
 
-    /// Runs all operations until one has ended. `None` if there is none.
+    /// Runs all operations until one of them ends. `None` if there are no operations.
     pub(super) async fn next(&mut self) -> Option<EndedOperation> {
         if self.running.is_empty() {
             return None;

@@ -34,7 +34,7 @@ pub struct GuestCall {
     pub arguments: Vec<u8>,
 }
 
-/// How far a handler has come.
+/// The status of a handler when the program returns control to the node.
 pub enum GuestProgress {
     /// The handler waits for one of the operations that it has started.
     Waiting(Box<dyn WaitingGuest>, GuestAccess),

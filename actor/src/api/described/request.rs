@@ -1,4 +1,4 @@
-//! What a handler of a described type asks of its node.
+//! The requests that a handler of a described type makes to its node.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct GuestMessage {
 /// An operation of the node for which a handler can wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GuestOperation {
-    /// A call to an actor. Its answer is the answer of the handler as MessagePack.
+    /// A call to an actor. The result is the receiver's answer as MessagePack.
     Call {
         /// The receiver and the arguments.
         message: GuestMessage,
@@ -51,13 +51,13 @@ pub enum GuestOperation {
         content: Vec<u8>,
     },
     /// Stores a part of a large object. The answer to the last part is an [`Attachment`](crate::Attachment) as
-    /// MessagePack, and that to the others is empty.
+    /// MessagePack. The answers to the other parts are empty.
     WritePart(ObjectPart),
-    /// Adds a stored large object to those of the actor. The answer is an [`Attachment`](crate::Attachment) as MessagePack.
+    /// Attaches a stored large object to the actor. The answer is an [`Attachment`](crate::Attachment) as MessagePack.
     AttachObject {
         /// The name under which the actor will have the object.
         name: String,
-        /// The id of the stored object, which follows from its content.
+        /// The id of the stored object, which is computed from its content.
         id: String,
     },
 }
@@ -67,7 +67,7 @@ pub enum GuestOperation {
 pub struct ObjectPart {
     /// A number that the handler chooses. It is the same for all parts of the object.
     pub upload: u32,
-    /// The name under which the actor will have the object. Only that of the first part counts.
+    /// The name under which the actor will have the object. Only the name in the first part is used.
     pub name: String,
     /// The next bytes of the object.
     pub content: Vec<u8>,

@@ -26,8 +26,8 @@ use crate::durable::migration::MIGRATE;
 use crate::durable::state::StateCell;
 use crate::durable::turn_context::TurnContext;
 
-/// How long a handler may go on after its first wait. A waiting handler holds its actor and the memory of its instance,
-/// of which all guests of a node share a limited amount.
+/// How long a handler may continue after it first waits. A waiting handler blocks its actor and keeps the memory of its
+/// WebAssembly instance. All guests of a node share a limited amount of this memory.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// A handler that has not started yet.
@@ -89,8 +89,8 @@ impl HandlerRun {
         if method.name == MIGRATE && state.older_version.is_none() {
             return Ok((state, HandlerOutcome::Answered(migration_answer(false, &of))));
         }
-        // A message makes a step even if its method is a query. The step stores the state under the present version, so
-        // this handler must migrate it.
+        // A message makes a step even if its method is a query. The step stores the state under this build's version.
+        // So if the state is older, the handler does not run as a query, and must migrate the state.
         let is_delivery = turn.as_ref().is_some_and(|turn| turn.origin.is_delivery());
         let is_query = method.query && !(is_delivery && state.older_version.is_some());
         let call = GuestCall {
@@ -129,7 +129,7 @@ impl HandlerRun {
     }
 }
 
-/// Waits for the next operation of a handler. `limit` is the handler's timer, which its first wait starts.
+/// Waits until an operation of the handler ends. `limit` is the timer for `WAIT_MAX`, and starts at the first wait.
 async fn wait(
     access: &mut GuestAccess,
     limit: &mut Option<BoxFuture<()>>,
@@ -191,8 +191,8 @@ fn finish(
     (state, HandlerOutcome::Answered(answer))
 }
 
-/// Whether these are the fields of a state. The first of them could otherwise be the version of the state, whose name
-/// begins with `#`.
+/// Whether the bytes are a struct whose first field name does not begin with `#`. Such a field could be mistaken for
+/// the version of the state.
 fn is_state(fields: &[u8]) -> bool {
     codec::header(fields).is_some_and(|(_, fields)| !matches!(fields, [0xa1..=0xbf, b'#', ..]))
 }

@@ -24,8 +24,8 @@ pub(crate) struct DescribedState {
 pub(super) struct OpenCollection {
     pub(super) info: CollectionInfo,
     pub(super) contents: Contents,
-    /// The number of entries, once a handler has asked for it. The store looks up each changed key to count them, so a
-    /// handler that asks again and again would occupy its thread for minutes.
+    /// The cached number of entries; `None` until a handler asks for it. To count the entries, the store looks up each
+    /// changed key. Without this cache, a handler that asks repeatedly would occupy its thread for minutes.
     len: Option<u64>,
 }
 

@@ -10,8 +10,8 @@ use crate::activation::host::objects::Attachment;
 use crate::api::attachments::{AttachmentError, AttachmentWriter, Attachments};
 use crate::api::described::request::ObjectPart;
 
-/// Maximum number of uploads of one handler that have begun and not ended. Each holds a part in memory, and one of the
-/// few transfers of its node.
+/// Maximum number of unfinished uploads of one handler. Each upload holds a part in memory, and counts against the
+/// node's small limit of concurrent transfers.
 const UPLOADS_MAX: usize = 4;
 
 /// The uploads of one handler, by the numbers that the handler has given them. An upload has no writer while one of its

@@ -40,7 +40,7 @@ impl Schema {
         findings
     }
 
-    /// The only finding if the next build has none of these types.
+    /// The single finding that is reported if the next build has none of the types of this schema.
     fn without_successor(&self) -> Finding {
         /// The number of types that the finding names.
         const NAMED: usize = 5;
@@ -244,7 +244,7 @@ mod tests {
         let (old, new) = (address(&[]), address(&[("city", Shape::Text)]));
         let of = |change: fn(&mut TypeSchema)| found_in(old.clone(), new.clone(), change);
         assert_eq!(of(|_| {}), one(Impact::Breaks, "order.address"));
-        // Now the old build does not change states of the new one.
+        // With a version, the old build cannot load the new build's states, so it cannot delete the field.
         assert_eq!(of(|it| it.version = 1), one(Impact::Waits, "order"));
         let list = |shape: &Shape| Shape::List(Box::new(shape.clone()));
         assert_eq!(found_in(list(&old), list(&new), |_| {}), one(Impact::Breaks, "order.address"));
@@ -266,7 +266,7 @@ mod tests {
         let findings = listed(&old).compare(&listed(&new));
         let [Finding { impact: Impact::Breaks, place, .. }] = &findings[..] else { panic!("{findings:?}") };
         assert_eq!(place, "order.address.city");
-        // The old build needs the field, too.
+        // The reverse case: the new build removes a field that the old build requires.
         let findings = listed(&new).compare(&listed(&old));
         let [Finding { impact: Impact::Waits, place, .. }] = &findings[..] else { panic!("{findings:?}") };
         assert_eq!(place, "order.address.city");

@@ -17,8 +17,8 @@ pub(super) struct TestObjects(Arc<Mutex<Stored>>);
 #[derive(Default)]
 struct Stored {
     contents: BTreeMap<String, Arc<[u8]>>,
-    /// The number of attachments that actors have made in this test. The next attachment gets its key from
-    /// it.
+    /// The number of attachments that actors have made in this test. The key of the next attachment is derived from
+    /// this number.
     attached: u64,
 }
 

@@ -113,7 +113,7 @@ impl Stored {
                     self.reminders.insert(reminder.name.clone(), reminder);
                 }
                 ReminderChange::Cancel { name } => drop(self.reminders.remove(&name)),
-                // Tested actors are called, and get no reminders.
+                // Reminders never fire in these tests, so there is no firing to retry.
                 ReminderChange::RetryFiring { .. } => {}
             }
         }

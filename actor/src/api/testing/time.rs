@@ -36,7 +36,7 @@ impl VirtualTime {
         self.0.lock().now += duration;
     }
 
-    /// Polls until `poll` is ready. If nothing else can happen, time passes until the next sleep ends.
+    /// Polls until `poll` is ready. If no task can make progress, advances the time to the end of the next sleep.
     #[track_caller]
     pub(super) fn run(&self, poll: &mut dyn FnMut(&mut TaskContext<'_>) -> Poll<()>) {
         let (sender, woken) = sync_channel(1);

@@ -1,4 +1,4 @@
-//! Tests of actors whose type is no Rust type, such as those of a WebAssembly module.
+//! Tests of actors that have no Rust type, such as the actors of a WebAssembly module.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -173,7 +173,7 @@ fn a_build_without_the_alias_of_a_collection_is_reported() {
     );
 }
 
-/// The plain field `steps` has another name.
+/// A build that has renamed the plain field `steps` to `changes`.
 mod counting {
     use super::*;
 

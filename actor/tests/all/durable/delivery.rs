@@ -138,7 +138,7 @@ fn a_refused_message_is_retried_until_it_becomes_a_dead_letter() {
     assert_eq!(taken(&mut hopeless), Some(Ok(vec![])));
     let steps = host.store().steps("ledger/a");
     assert!(letter(steps - 2).is_none() && letter(steps - 1).is_some());
-    // A caller receives the error and decides itself about a retry.
+    // A caller receives the error, and decides whether to retry.
     let mut call = submit(&host, "ledger/a", "take_later", &(5u64,), keyed("k"));
     assert_eq!(taken(&mut call).unwrap().unwrap_err().code, FailureCode::ActorError);
 }

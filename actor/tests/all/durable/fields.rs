@@ -13,7 +13,7 @@ use super::store::MemoryStore;
 use crate::host::LocalHost;
 use crate::virtual_time::World;
 
-/// In the first build, the structs have only names.
+/// The first build, in which the structs have only a name.
 mod first {
     use super::*;
 

@@ -1,4 +1,4 @@
-//! Messages that become dead letters, and those that have to wait because there is no room for their letters.
+//! Messages that become dead letters, and messages that must wait because the actor has no room for another letter.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

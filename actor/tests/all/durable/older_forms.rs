@@ -42,7 +42,7 @@ mod second {
         lines: Map<u32, String>,
     }
 
-    /// The first version does not know `cents`, and keeps the field.
+    /// The state in the form of the first version. That version does not know `cents`, but preserves the field.
     #[derive(Serialize, Deserialize)]
     struct InEuros {
         total: u32,
@@ -107,7 +107,7 @@ mod misspelt {
     }
 }
 
-/// A node with this build, on which the order has the state that it has on `from`.
+/// A host that runs the build `A`. If `from` is given, the new host starts with a copy of its state of the order.
 fn host<A: Actor>(world: &World, from: Option<&LocalHost>) -> Arc<LocalHost> {
     let host = LocalHost::new(world.clone(), world.clone(), Registry::new().with::<A>());
     host.attach_store();

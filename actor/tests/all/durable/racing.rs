@@ -15,8 +15,8 @@ use crate::probe::Probe;
 const THREADS: usize = 8;
 const TASKS: u64 = 16;
 const CALLS: u64 = 30;
-/// Maximum number of attempts. A full mailbox refuses often, but only an actor that is not rolled back after
-/// a refused step refuses forever.
+/// Maximum number of attempts of one call. A full mailbox may refuse many attempts. An actor refuses all of
+/// them only if it was not rolled back after a refused step.
 const ATTEMPTS_MAX: u32 = 1_000_000;
 
 #[test]

@@ -35,7 +35,7 @@ impl TerminalError for Declined {
     }
 }
 
-/// A reminder whose name begins like those of the retries of `renew`.
+/// The name of a reminder. It has the same prefix as the names of the reminders that retry `renew`.
 const BY_HAND: &str = "renew (retry by hand)";
 
 #[actor(crate = gritmesh_actor)]

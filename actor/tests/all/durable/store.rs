@@ -29,7 +29,7 @@ struct Inner {
     outbox: Vec<Outgoing>,
     /// Whether a step of the newest activation was refused, for each actor.
     broken: BTreeMap<ActorAddress, Arc<AtomicBool>>,
-    /// Whether no actor can get another dead letter.
+    /// Whether the store refuses further dead letters for all actors.
     letters_are_full: bool,
 }
 
@@ -114,7 +114,7 @@ impl MemoryStore {
         self.0.lock().unwrap().unreadable = failure;
     }
 
-    /// Sets whether no actor can get another dead letter.
+    /// Sets whether the store refuses further dead letters for all actors.
     pub(crate) fn fill_letters(&self, are_full: bool) {
         self.0.lock().unwrap().letters_are_full = are_full;
     }

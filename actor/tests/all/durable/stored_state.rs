@@ -172,7 +172,7 @@ impl Shapes {
     }
 }
 
-/// A tariff has a price from the beginning.
+/// An actor whose default state already has an entry in a collection.
 #[actor(crate = gritmesh_actor)]
 #[derive(Serialize, Deserialize)]
 struct Tariff {

@@ -115,7 +115,7 @@ mod cleaned {
     }
 }
 
-/// The type before it had a version.
+/// The order as it was before its type declared a version.
 mod unversioned {
     use super::*;
 

@@ -221,8 +221,8 @@ fn an_older_build_can_use_a_newer_state_that_is_declared_readable() {
     assert_eq!(world.block_on(async move { order.pay_in("EUR".into()).await }), Ok(5));
 }
 
-/// The fourth version has a field that follows from the amount, and a field that only handlers set. The third
-/// version can read its states.
+/// The fourth version adds `is_large`, which is derived from the amount, and `note`, which only handlers set.
+/// The third version can read states of the fourth.
 mod fourth {
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The lists of the actor types that members host.
 //!
-//! The build, the supported format level, the last known decision about deployments and the announcement of a
-//! stop are additional entries of a list, with names that no type can have. A node that does not know such entries
-//! treats them as actor types, which nobody calls.
+//! A list also has special entries: the build, the supported format level, the last known deployment decision,
+//! and the announcement of a stop. No actor type can have the name of such an entry. A node that does not know
+//! these entries treats them as actor types that nobody calls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::view::Member;
 /// The first and the longest pause before a missing list of actor types is requested again.
 pub(super) const RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 
-/// The start of the entry that names the build. The name of a type contains no colon.
+/// The prefix of the entry that names the build. No actor type has this prefix, because type names contain no colon.
 const BUILD: &str = "build:";
 
-/// The start of the entry with the highest format level that the member supports.
+/// The prefix of the entry with the highest format level that the member supports.
 const LEVEL: &str = "level:";
 
-/// The start of the entry with the number of the last decision about deployments that the member knows.
+/// The prefix of the entry with the number of the last deployment decision that the member knows.
 const DECISION: &str = "decision:";
 
-/// The start of the entry of a member that stops and keeps its data. The entry has the weight before the stop.
+/// The prefix of the entry that announces that the member stops and keeps its data. The member's former weight follows.
 const STOP: &str = "stop:";
 
 /// The format level of members that do not announce one.
@@ -115,7 +115,7 @@ pub(in crate::membership) fn announced(
     let build = (!build.is_empty()).then(|| format!("{BUILD}{build}"));
     let decision = (*decision > 0).then(|| format!("{DECISION}{decision}"));
     let stop = weight_before_stop.map(|weight| format!("{STOP}{weight}"));
-    // If the list is full, it omits these entries, because other nodes would refuse a longer list.
+    // Special entries that do not fit are omitted, because other nodes would refuse a longer list.
     let room = TYPES_MAX.saturating_sub(types.len());
     types.extend(level.into_iter().chain(build).chain(decision).chain(stop).take(room));
     types.sort_unstable();

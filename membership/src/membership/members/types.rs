@@ -24,8 +24,8 @@ const LISTS_MAX: usize = 256;
 const PATIENCE: Duration = Duration::from_millis(50);
 
 impl Members {
-    /// Announces other actor types of this node. If there are too many, other nodes would refuse the list, so
-    /// it is cut.
+    /// Announces this node's new list of actor types. A list that is too long is truncated, because other nodes
+    /// would refuse it.
     pub(in crate::membership) fn handle_own_types(
         &mut self,
         types: &[String],
@@ -50,12 +50,13 @@ impl Members {
         let types = self.types.own().map(Hosted::types).unwrap_or_default().to_vec();
         let types = announced(types, &context.options, Some(weight));
         self.announce(types.clone(), 0, context);
-        // Leaders must get the list together with the weight. Otherwise they would begin to replace this node.
+        // Leaders must get the list, which announces the stop, together with the weight 0. Otherwise they would
+        // begin to replace this node.
         self.broadcast(&[own_identity(context), Message::Types(types)], context);
     }
 
-    /// Announces another weight of this node. Gossip alone is too slow for that: nodes that drain at the same time
-    /// would pass their shards to each other until it arrives.
+    /// Sends this node's new weight directly to other members. Gossip alone is too slow: until it arrives, nodes that
+    /// drain at the same time would pass their shards to each other.
     pub(in crate::membership) fn handle_own_weight(&self, weight: u16, context: &mut Context) {
         let info = context.swim.own().info();
         if info.weight != weight {
@@ -98,7 +99,7 @@ impl Members {
         true
     }
 
-    /// Assigns a stored list to all members with its digest.
+    /// Assigns the stored list of actor types for `digest` to every member that has announced this digest.
     fn assign_types(&mut self, digest: TypesDigest, context: &mut Context) {
         let mut filled = false;
         for member in self.view.members.values_mut().filter(|member| member.info.types == digest) {

@@ -53,7 +53,7 @@ fn a_missing_list_is_requested_with_growing_pauses_until_it_arrives() {
 #[test]
 fn a_full_table_of_lists_drops_only_lists_that_no_member_uses() {
     let mut bench = Bench::member(0);
-    // With this node's own list, the last one is the 257th.
+    // The node's own list also takes a place, so the list of node 257 exceeds the limit of 256.
     for number in 2..=257 {
         let hello = hosting(number, &format!("type-{number}"));
         bench.handle(Event::Connected(&hello));

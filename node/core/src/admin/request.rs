@@ -34,7 +34,7 @@ const OUTSIDE: &str = "outside";
 /// the length of the next part: the encoded key, delay and method. The arguments of the message come last.
 const LENGTH_BYTES: usize = 4;
 
-/// A question about one durable actor.
+/// A read-only request about one durable actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActorQuery {
     /// The steps of the actor, newest first. Answered by a list of [`StepStatus`](crate::StepStatus).
@@ -67,7 +67,7 @@ pub enum ActorQuery {
     /// Messages of the actor that their receivers have not acknowledged. Answered by a list of
     /// [`MessageStatus`](crate::MessageStatus).
     Outbox,
-    /// Whether a message of the actor is not acknowledged. Answered by `true` or `false`.
+    /// Whether a message of the actor still waits for its acknowledgement. Answered by `true` or `false`.
     Waits {
         /// The receiver of the message.
         receiver: ActorAddress,
@@ -127,12 +127,12 @@ pub enum ActorCommand {
 pub(crate) enum ActorRequest {
     Query(ActorQuery),
     Command(ActorCommand),
-    /// Whether the actor holds no message for this receiver. See [`released_call`].
+    /// Asks whether the actor still holds a message for this receiver. See [`released_call`].
     Released(ActorAddress),
 }
 
-/// The method and the arguments of the call that asks whether an actor holds no message for a receiver. If it holds none,
-/// the answer is the index of an entry in its shard's log, and otherwise `None`.
+/// The method and the arguments of the call that asks whether an actor still holds a message for a receiver. If it
+/// does, the answer is `None`. Otherwise the answer is the index of an entry in the log of the actor's shard.
 pub(crate) fn released_call(receiver: &ActorAddress) -> (&'static str, Vec<u8>) {
     (RELEASED, encode(&(receiver.to_string(),)))
 }

@@ -61,8 +61,8 @@ pub(crate) enum Event {
     Report(Report),
     /// This node keeps leading a shard for now, although placement wants another leader.
     Declined(ShardId),
-    /// A shard needs the given node as a voter, because the shard has work that only some builds can run, and
-    /// the build of that node is one of them.
+    /// A shard needs the given node as a voter. The shard has work that only some builds can run, and the given
+    /// node has such a build.
     Needed(ShardId, NodeId),
     /// This node gives all of its shards away.
     Drain,

@@ -1,4 +1,4 @@
-//! The highest format levels of shards that a node has found or that peers have named.
+//! The highest format levels of shards: those that a node has found itself, and those that peers have reported.
 
 use gritmesh_shard::FIRST_LEVEL;
 
@@ -6,7 +6,7 @@ use gritmesh_shard::FIRST_LEVEL;
 pub(super) struct FormatLevels {
     /// The highest level that a shard on this node has had. Nodes that do not support it get no shards.
     found: u8,
-    /// The highest level that peers have named. It only explains to the operator why this node gets no
+    /// The highest level that peers have reported. It only explains to the operator why this node gets no
     /// shards. Placement ignores it, because one false report would otherwise stop all moves of shards.
     reported: u8,
 }
@@ -23,7 +23,7 @@ impl FormatLevels {
         self.found
     }
 
-    /// The highest level that this node has found or that a peer has named.
+    /// The highest level that this node has found or that a peer has reported.
     pub(super) fn highest(&self) -> u8 {
         self.found.max(self.reported)
     }
@@ -35,7 +35,7 @@ impl FormatLevels {
         is_higher
     }
 
-    /// Records a level that a peer has named.
+    /// Records a level that a peer has reported.
     pub(super) fn report(&mut self, level: u8) {
         self.reported = self.reported.max(level);
     }

@@ -29,9 +29,9 @@ pub(super) const fn failed_dial(address: &str, destination: Destination) -> memb
 /// shard table does: by term, then by epoch. The lowest bit shows whether there is a leader.
 ///
 /// A term counts as much as 65,536 epochs. A new leader may report a lower epoch than the leader before it,
-/// because it has not applied the last changes yet, but it is never that far behind. So an epoch may have any
-/// size. Terms below 2^47 fit into the number, which is enough even after thousands of false reports. Beyond
-/// that, nodes still learn of a change when they compare their tables.
+/// because it has not applied the last changes yet. But it is never 65,536 epochs behind, so the higher term
+/// wins however large the epochs are. Terms below 2^47 fit into the number, which is enough even after thousands
+/// of false reports. With larger terms, nodes still learn of a change when they compare their tables.
 pub(super) fn broadcast_version(descriptor: &Descriptor) -> u64 {
     const EPOCHS_PER_TERM: u64 = 1 << 16;
     let Version { term, epoch } = descriptor.version;
@@ -83,8 +83,8 @@ fn host(member: &membership::Member) -> sharding::RoutingMember {
 }
 
 /// Converts a member to a candidate for shards. A member that is down or has stopped with its data remains a
-/// candidate, because it may return. Any other member that left is none. A member whose release does not support
-/// the shards' format level is a candidate that counts as dead until it is upgraded.
+/// candidate, because it may return. Any other member that has left gives `None`. A member whose release does not
+/// support the shards' format level is a candidate that counts as dead until it is upgraded.
 pub(super) fn candidate(member: &membership::Member, format_level: u8) -> Option<Candidate> {
     let stops = member.weight_before_stop.is_some();
     (stops || member.state != MemberState::Left).then(|| Candidate {

@@ -1,4 +1,4 @@
-//! The mark of a build in the steps that its code has made.
+//! The build mark, which records in a step which build has made the step.
 
 use gritmesh_deployment::DeployedBuild;
 use gritmesh_store::ObjectId;
@@ -6,9 +6,9 @@ use gritmesh_store::ObjectId;
 /// The size of the decision's number at the beginning of a mark.
 const NUMBER_BYTES: usize = size_of::<u64>();
 
-/// Names the build whose code made a step. The mark has the form of an object id, because a step has a field
-/// for one. It consists of the number of the last decision that gave actors to another build, and of the
-/// beginning of the bundle's hash.
+/// Names the build whose code made a step. The mark has the form of an object id, because the step's field has
+/// that type. It has two parts: the number of the last decision that gave actors to another build, and the
+/// first bytes of the bundle's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BuildMark(pub(crate) ObjectId);
 

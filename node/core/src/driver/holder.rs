@@ -23,7 +23,7 @@ impl Holder {
         Self { thread: AtomicUsize::new(NO_THREAD), has_postponed: AtomicBool::new(false) }
     }
 
-    /// Makes this thread the holder while `handle` runs. Returns whether it has postponed another machine.
+    /// Makes this thread the holder while `handle` runs. Returns whether `handle` has postponed another machine.
     pub(super) fn hold(&self, handle: impl FnOnce()) -> bool {
         self.thread.store(this_thread(), Ordering::Relaxed);
         let held = Held(self);

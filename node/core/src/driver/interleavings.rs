@@ -152,13 +152,13 @@ fn post_from_all_sides(limits: DriverLimits) {
     }
 }
 
-/// Verified to fail if [`Driver::drive`] does not check the inbox again after it has run handlers.
+/// This test fails if [`Driver::drive`] does not check the inbox again after it has run handlers.
 #[test]
 fn no_event_is_lost_if_the_machine_is_released_for_every_handler() {
     check_random(|| post_from_all_sides(DriverLimits { batch_events: 1, deferred: 1 }), ORDERS);
 }
 
-/// Verified to fail if [`Driver::tick`] does not remove its timer from the list.
+/// This test fails if [`Driver::tick`] does not remove its timer from the list.
 #[test]
 fn no_event_is_lost_in_large_batches() {
     check_random(|| post_from_all_sides(DriverLimits::PRODUCTION), ORDERS);

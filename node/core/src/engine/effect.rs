@@ -55,7 +55,7 @@ pub(crate) enum Effect {
     DeliverAsNonLeader { shard: ShardId, envelope: Envelope },
     /// Pass a call to the engine of its shard.
     Pass { call: RoutedCall, shard: ShardId },
-    /// End calls whose deadline has passed. Those that are still queued for the node end as `NotDelivered`,
+    /// End calls whose deadline has passed. Calls that are still in the send queue for `to` end as `NotDelivered`,
     /// because they certainly did not run.
     Expire { to: NodeId, calls: Vec<(u64, Envelope)> },
     /// Complete a call.
@@ -81,7 +81,7 @@ pub(crate) enum Effect {
 /// Effects that wait until the engine is released, because they run application code or take long. Some of them end with
 /// a [`ShardEvent`](crate::shard::ShardEvent).
 pub(crate) enum Run {
-    /// Run an administrative call, for example a question about an actor's history.
+    /// Run an administrative call, for example a query about an actor's history.
     Administer { shard: ShardId, envelope: Envelope },
     /// Do work that takes long.
     Bulk(Box<BulkTask>),

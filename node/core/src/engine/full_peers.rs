@@ -4,10 +4,10 @@
 //! actor wait behind it. The entry cannot be withdrawn, because other replicas may have it.
 //!
 //! **Design.** A disk reports that it is full while it still has room for the entries in flight. From then on, the
-//! leader proposes nothing for callers and refuses their calls at once. A node with a full disk reports it with
+//! leader proposes nothing for callers and refuses their calls at once. A node reports a full disk together with
 //! its Raft messages. A leader also refuses calls if the replicas with room are not a majority. A report is valid
-//! for some seconds, or until a message arrives without it. Commands that free space, such as the removal of old
-//! answers, are still proposed.
+//! for some seconds, or until the peer sends a message without a report. The leader still proposes commands that
+//! free space, such as the removal of old answers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

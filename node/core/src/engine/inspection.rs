@@ -51,6 +51,6 @@ pub(crate) struct ShardRole {
     pub(crate) serves: bool,
     /// The format level after the entries that the replica has applied.
     pub(crate) level: u8,
-    /// Whether this node has founded the shard, and is about to raise its level without an operator.
+    /// Whether this node has founded the shard, and is about to raise the shard's format level automatically.
     pub(crate) raises_level: bool,
 }

@@ -28,8 +28,8 @@ pub(super) fn perform_delivery_effect(
             }
         }
         DeliveryEffect::Load { shard, pair, from_sequence, limit } => {
-            // Messages that still wait in write-behind are not on the disk, so the read may miss them. They
-            // are now written early, and delivery repeats the request.
+            // Messages that still wait in write-behind are not on the disk, so the read may miss them. The writer
+            // therefore flushes them early, and delivery repeats its request.
             context.shared.writer.flush_soon();
             context.shared.recovery.queue_read(OutboxRead { shard, pair, from_sequence, limit });
         }

@@ -40,8 +40,8 @@ pub(super) struct Quarantine {
 }
 
 struct Quarantined {
-    /// The damaged replica. `None` if it has started, and both its id and the tombstone of this node's previous
-    /// replica are unreadable. Then the node cannot report the replica as lost.
+    /// The damaged replica. `None` if the replica has run before, but neither its id nor the tombstone of this node's
+    /// previous replica is readable. Then the node cannot report the replica as lost.
     replica: Option<QuarantinedReplica>,
     notify_at: Instant,
 }
@@ -132,7 +132,7 @@ impl Quarantine {
     ) -> Option<Tombstone> {
         let shard = header.shard;
         let quarantined = self.replicas.get_mut(&shard)?.replica.as_mut()?;
-        // Without a routing table, no epoch is known to be new enough.
+        // Without routes, the shard's current epoch is unknown, so every epoch counts as outdated.
         let routes = context.shared.routes.as_ref();
         let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
         match quarantined.handle_message(from, header, known) {
@@ -146,8 +146,8 @@ impl Quarantine {
             // The shard's token range is not known yet, so its rows cannot be removed. The leader will retry.
             QuarantineAction::Replace(_) => {}
         }
-        // The promise needs the replica's id, which the message may contain, so it may be possible only now.
-        // A sole voter promises nothing until another replica contacts it.
+        // The message may have made the promise possible. The promise needs the replica's id, which the message may
+        // contain. Also, a sole voter promises nothing until another replica contacts it.
         self.promise_silence(shard, context);
         None
     }

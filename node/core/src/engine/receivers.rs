@@ -1,4 +1,4 @@
-//! Fetches snapshots for replicas on this node whose missing entries are no longer in the leader's log.
+//! Fetches a snapshot when a replica on this node needs entries that are no longer in the leader's log.
 //!
 //! **Problem.** A snapshot can have any size. During its transfer both nodes must serve their other shards.
 //! To finish soon, the transfer should use network, CPU and disk at the same time.
@@ -136,8 +136,8 @@ impl SnapshotReceivers {
         Ok(())
     }
 
-    /// Writes a shard's checked objects and rows to the disk if they are the last ones of their snapshot, if they are
-    /// many, or if all transfers together hold too many bytes in memory.
+    /// Writes a shard's checked objects and rows to the disk. It waits for more of them, unless the snapshot is
+    /// complete, a newer snapshot was offered, or this transfer or all transfers hold too many bytes in memory.
     fn load(&mut self, shard: ShardId, all: bool, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits.pulls;
         let is_full = self.held_bytes() >= limits.held_bytes;
@@ -233,8 +233,8 @@ impl SnapshotReceivers {
         self.shards.remove(&shard);
     }
 
-    /// Ends a transfer whose replica has applied further log entries. The snapshot no longer fits the replica's state,
-    /// its objects could bring back steps that these entries have cut, and its rows could overwrite newer ones.
+    /// Ends a transfer if its replica has applied further log entries. The snapshot no longer fits the replica's state.
+    /// Its objects could bring back steps that these entries have cut, and its rows could overwrite newer rows.
     pub(super) fn forget_if_overtaken(&mut self, shard: ShardId, applied: impl FnOnce() -> u64) {
         if self.shards.get(&shard).is_some_and(|receiver| receiver.applied() < applied()) {
             self.forget(shard);

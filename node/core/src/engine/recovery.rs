@@ -24,8 +24,8 @@ const READ: usize = 8;
 /// The number of bytes that take as long to read as a small row.
 const ROW_BYTES: usize = 4096;
 
-/// The cost of a row with arguments of this size, as a number of small rows. Otherwise a turn could read hundreds of
-/// megabytes, and the engine would miss its heartbeats.
+/// The cost of a row with arguments of this size, as a number of small rows. If all rows cost the same, a turn
+/// could read hundreds of megabytes, and the engine would miss its heartbeats.
 pub(crate) const fn rows_worth(argument_bytes: usize) -> usize {
     1 + argument_bytes / ROW_BYTES
 }
@@ -45,7 +45,7 @@ pub(crate) struct RecoveryTurns {
     left: usize,
     /// When the next reads can start, with a new budget.
     turn_at: Instant,
-    /// Shards of which this node has read reminders, but has not fired any yet.
+    /// Shards whose reminders this node has read, but has not started to fire.
     unfired: BTreeSet<ShardId>,
     limits: EngineLimits,
 }
@@ -132,15 +132,15 @@ impl RecoveryTurns {
         self.left > 0
     }
 
-    /// Takes the next read that delivery has requested. Returns `None` if it is the turn of a shard's page,
-    /// because the two alternate.
+    /// Takes the next read that delivery has requested. These reads alternate with the pages of shards, so the
+    /// result is `None` if a page comes next.
     pub(super) fn next_read(&mut self) -> Option<OutboxRead> {
         self.last_was_requested = !self.last_was_requested && !self.shards.is_empty();
         let turn = self.last_was_requested || self.shards.is_empty();
         if turn { self.requested.pop_front() } else { None }
     }
 
-    /// The next shard in turn, so that a long backlog does not block the others.
+    /// The next shard in round-robin order, so that one shard's long backlog does not block the other shards.
     pub(super) fn next_shard(&mut self) -> Option<ShardId> {
         let after = self.shards.range((Bound::Excluded(self.last), Bound::Unbounded));
         self.last = *after.chain(self.shards.range(..=self.last)).next()?;

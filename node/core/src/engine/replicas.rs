@@ -102,7 +102,7 @@ impl Engine {
         }
     }
 
-    /// Returns whether this node has an intact replica for a message. Creates a new one if the message shows
+    /// Returns whether this node has an intact replica for a message. Creates a replica if the message shows
     /// that a leader has added this node to the shard.
     fn find_or_join(
         &mut self,
@@ -166,7 +166,8 @@ impl Engine {
         }
     }
 
-    /// If a shard has failed, removes its replica, quarantines it, lets it stand aside, or stops the engine.
+    /// Handles a shard's error, if any. Depending on the error, the replica is removed, is quarantined or stands
+    /// aside, or the engine stops.
     pub(super) fn handle_error(
         &mut self,
         now: Instant,
@@ -233,7 +234,7 @@ impl Engine {
     }
 
     /// Stops the node after an unrecoverable error. This engine writes nothing more, because its state in
-    /// memory may be wrong, and it ends all pending commits, because no caller should wait for them.
+    /// memory may be wrong. It also ends all pending commits, so that no caller waits for them.
     pub(super) fn halt(&mut self, now: Instant, reason: String, out: &mut Effects) {
         self.shared.writer.halt();
         out.push(Effect::Fatal(reason));
@@ -285,7 +286,7 @@ impl Engine {
         self.quarantine.standing_aside()
     }
 
-    /// The number of unacknowledged messages from actors led here.
+    /// The number of unacknowledged messages from actors in the shards that this node leads.
     pub(crate) fn messages_pending(&self) -> u64 {
         self.outputs().map(Outputs::pending).sum()
     }
@@ -300,7 +301,7 @@ impl Engine {
         self.shared.writer.unwritten(table)
     }
 
-    /// The failure if the outbox of an actor has no room for another message to one of these receivers.
+    /// Returns a failure if the sender's outbox has no room for another message to one of the receivers in `to`.
     pub(crate) fn why_full(
         &self,
         shard: ShardId,

@@ -4,7 +4,8 @@
 //! timeout. It ignores a leadership transfer, and the shard's calls would wait until the transfer fails.
 //!
 //! **Design.** A restart always ends the connection. So a leader transfers no shard to a peer that has returned,
-//! until one election timeout after the peer's first Raft message. The replicas were restored before it.
+//! until one election timeout after the peer's first Raft message. The peer restores its replicas before it
+//! sends that message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Instant, NodeId};
 use gritmesh_sharding::ReplicaOptions;
 
-/// Peers whose connection was lost, and since when they have been back.
+/// Peers whose connection was lost, each with the time of its return.
 #[derive(Debug)]
 pub(crate) struct ReturnedPeers {
     /// When each peer sent its first Raft message after the loss. `None` if it has sent none.
@@ -28,7 +29,7 @@ impl ReturnedPeers {
     }
 
     /// Records a lost connection. Only peers for which `holds_replicas` returns true are remembered, because
-    /// no other peer can lead. This also limits their number.
+    /// no other peer can lead. This rule also limits the number of remembered peers.
     pub(super) fn handle_lost(&mut self, peer: NodeId, holds_replicas: impl Fn(&NodeId) -> bool) {
         self.since.insert(peer, None);
         self.since.retain(|peer, _| holds_replicas(peer));

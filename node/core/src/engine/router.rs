@@ -108,7 +108,7 @@ impl Router {
                 context.out.push(Run::Administer { shard, envelope: call.envelope });
             }
             Admission::Deliver => context.out.push(Effect::Deliver(call.envelope)),
-            // The leader does not host the actor's type. Routing selects this node among those that do.
+            // The leader does not host the actor's type, so routing has selected this node as a host of the type.
             Admission::Elsewhere if routes.leader(shard) != Some(me) => {
                 context.out.push(Effect::DeliverAsNonLeader { shard, envelope: call.envelope });
             }
@@ -208,8 +208,8 @@ impl Router {
         self.route(call, shards, context);
     }
 
-    /// Handles a call that the network rejected. If there is a `failure`, the call ends with it. Otherwise
-    /// the call is rerouted.
+    /// Handles a call that the network rejected. Ends the call with `failure`, or reroutes the call if
+    /// `failure` is `None`.
     pub(super) fn handle_not_sent(&mut self, slot: u64, failure: Option<Failure>, context: &mut Context<'_>) {
         let Some(sent) = self.pending.remove(slot) else { return };
         match failure {

@@ -15,14 +15,14 @@ pub(crate) struct Routes {
     pub(crate) table: ShardTable,
     /// Shards without a reachable majority of replicas, as seen from this node.
     pub(crate) cut_off: BTreeSet<ShardId>,
-    /// For each node that this one cannot reach, the nodes that can reach it.
+    /// For each node that is unreachable from this node, the nodes that can reach it.
     pub(crate) detours: BTreeMap<NodeId, Vec<NodeId>>,
 }
 
 impl Routes {
     /// The destination of a call. Administrative calls go to the shard's leader, even if the leader does not
-    /// host the actor's type. So do messages between durable actors if no node hosts the type, because only the
-    /// leader knows whether an operator has skipped them.
+    /// host the actor's type. If no node hosts the type, messages between durable actors also go to the leader,
+    /// because only the leader knows whether an operator has skipped them.
     pub(crate) fn route(&self, header: &Header) -> Route {
         if !is_administrative(&header.method) {
             let route = self.routing.route(header.token, header.address.actor_type());

@@ -1,4 +1,4 @@
-//! The numbers by which an engine finds its calls to other nodes. An answer contains the slot of its call.
+//! Slots: the numbers that identify an engine's calls to other nodes. An answer contains the slot of its call.
 
 const INDEX_BITS: u32 = 24;
 const GENERATION_BITS: u32 = 32;

@@ -19,8 +19,8 @@ use gritmesh_runtime::{Change, Instant, ShardId, Table};
 
 type Rows = BTreeMap<RowKey, Option<Arc<[u8]>>>;
 
-/// The table and the key of a row. The number between them repeats the first bytes of the key, so that most comparisons
-/// need not read the key from the heap. It does not change the order.
+/// The table, a number, and the key of a row. The number repeats the first bytes of the key, so that most
+/// comparisons need not read the key from the heap. The number does not change the sort order.
 type RowKey = (Table, u64, Vec<u8>);
 
 /// Delayed changes.
@@ -40,8 +40,8 @@ pub(super) struct WriteBehind {
     applied: BTreeMap<ShardId, u64>,
     /// When the oldest change must be written.
     due: Option<Instant>,
-    /// Whether a part of the engine cannot continue until the changes are on the disk, so that they are
-    /// written early.
+    /// Whether to write the changes early, because a part of the engine cannot continue until they are on the
+    /// disk.
     flush_requested: bool,
 }
 

@@ -139,7 +139,7 @@ impl Writer {
         self.behind.add(changes);
     }
 
-    /// Like [`Self::write_behind`], for a change that must also be written if the log does not grow.
+    /// Like [`Self::write_behind`], for a change that must be written even if the log does not grow.
     pub(crate) fn write_soon(&mut self, now: Instant, change: Option<Change>) {
         if let Some(change) = change {
             self.behind.add(vec![change]);
@@ -176,22 +176,22 @@ impl Writer {
 
     /// Drops the delayed changes of a shard whose rows the next batch deletes. The batch is synced, because
     /// it may be the engine's last write. Without the sync, a crash could restore the replica with an old
-    /// configuration, and the nodes in it may no longer exist to tell the replica of its removal.
+    /// configuration. If the nodes of that configuration are gone, no node tells the replica of its removal.
     pub(super) fn delete_shard(&mut self, shard: ShardId, ranges: &[Change]) {
         self.behind.forget(shard, ranges);
         self.next.batch.sync = true;
         self.next.deleted.push(shard);
     }
 
-    /// Whether the deletion of a shard is not on the disk yet. Until it is, no new replica may start: it
-    /// would read the old rows, and get the write notifications of the removed replica.
+    /// Whether the deletion of a shard is not on the disk yet. Meanwhile, no new replica may start, because
+    /// it would read the old rows and get the write notifications of the removed replica.
     pub(super) fn is_deleting(&self, shard: ShardId) -> bool {
         let writing = self.writing.as_ref().map(|writing| &writing.pending);
         writing.into_iter().chain([&self.next]).any(|pending| pending.deleted.contains(&shard))
     }
 
     /// Writes the promise that a damaged replica never votes or acknowledges again. Other replicas rely on
-    /// it, so it is synced.
+    /// the promise, so the write is synced.
     pub(super) fn promise(&mut self, shard: ShardId, replica: ReplicaId, change: Change) {
         self.next.batch.changes.push(change);
         self.next.batch.sync = true;
@@ -212,9 +212,9 @@ impl Writer {
         std::mem::take(&mut self.proposing)
     }
 
-    /// Returns a shard whose log records are split: some were in the write that has just ended, and the others are in
-    /// the next one. Compares only the last record of the ended write with the first record of the next one, because
-    /// that costs almost nothing.
+    /// Returns a shard whose log records are split between the write that has just ended and the next write.
+    /// Compares only the last record of the ended write with the first record of the next write, because this
+    /// check costs almost nothing.
     pub(super) fn split(&self, written: &Durable) -> Option<ShardId> {
         let (last, _) = written.numbers.last()?;
         self.next.durable.numbers.first().map(|(first, _)| *first).filter(|first| first == last)

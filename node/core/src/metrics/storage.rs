@@ -16,7 +16,7 @@ struct TenantLabel {
     kind: String,
 }
 
-/// The time between two measurements of the tenants. Each takes up to a second.
+/// The interval between two measurements of the tenants' disk usage. A measurement takes up to a second.
 const MEASURED_EVERY_S: u32 = 10 * 60;
 
 /// The time from the start of a node to its first measurement. Before that, the node has more important work.
@@ -66,7 +66,7 @@ impl StorageMetrics {
         metrics
     }
 
-    /// Whether to measure the tenants now. After that, this function returns `false` for some minutes.
+    /// Whether to measure the tenants now. After it returns `true`, this function returns `false` for some minutes.
     pub(crate) fn is_measurement_due(&self, now_s: u32) -> bool {
         let due_s = self.due_s.load(Ordering::Relaxed);
         let next_s = now_s.saturating_add(MEASURED_EVERY_S);

@@ -1,5 +1,5 @@
-//! Requests of operators that concern several nodes. The node that gets such a request asks the others, and joins their
-//! answers.
+//! Operator requests that concern several nodes. The node that gets such a request asks the other nodes, and merges
+//! their answers.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use super::{Node, redundancy, report};
 use crate::requests::{NodeAnswer, NodeRefusal, NodeRequest, NodeRequestError};
 use crate::status::{ClusterStatus, NodeStatus, RedundancyStatus, UpgradeStatus};
 
-/// The cluster as a node sees it. The node also asks every node that accepts no shards for the progress of
-/// its drain, because such a node may be draining or configured that way.
+/// The cluster as this node sees it. This node also asks every node that accepts no shards for its drain
+/// progress, because such a node may be draining, or may only be configured to accept no shards.
 pub(super) async fn cluster_status(node: &Node, timeout: Duration) -> ClusterStatus {
     let mut status = report::cluster(node);
     let ask = |member: NodeStatus| async move {
@@ -28,8 +28,8 @@ pub(super) async fn cluster_status(node: &Node, timeout: Duration) -> ClusterSta
     status
 }
 
-/// Removes a member that is down or has left from the view of every node. Returns the names of the nodes that
-/// did not confirm it.
+/// Removes a member from the view of every node. The member must be down or have left. Returns the names of the
+/// nodes that did not confirm the removal.
 pub(super) async fn forget(
     node: &Node,
     member: NodeId,
@@ -93,8 +93,8 @@ pub(super) async fn finalize_upgrade(
         return Ok(UpgradeStatus { finalized: shards, ..status });
     }
     if !dry_run {
-        // All nodes are asked before any shard is raised. One of them may know of an older member, and a
-        // raised shard never goes back.
+        // A dry run on all nodes comes first. One of them may know of a member with an older release, and a
+        // shard's level can never be lowered.
         ask_all(node, status.clone(), true, timeout).await?;
     }
     ask_all(node, status, dry_run, timeout).await

@@ -13,8 +13,8 @@ pub(super) fn differ(view: &View, one: NodeId, other: NodeId) -> bool {
 }
 
 /// Live members that could take a replica of a shard, and may be able to run work that the node `me` cannot.
-/// Returns at most `limit` members. The first member with each schema comes before the second member with any
-/// schema.
+/// Returns at most `limit` members. The list begins with one member for each schema, then has a second member
+/// for each schema, and so on.
 pub(super) fn others(
     view: &View,
     me: NodeId,
@@ -67,7 +67,7 @@ fn version_of(member: &Member) -> Option<&str> {
     member.build.as_deref()?.rsplit_once('+').map(|(version, _)| version)
 }
 
-/// A part of a version. The order makes `1.9.0` lower than `1.10.0-beta`, and that lower than `1.10.0`.
+/// A part of a version. Parts are ordered so that `1.9.0` < `1.10.0-beta` < `1.10.0`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Part<'a> {
     Text(&'a str),
@@ -115,7 +115,7 @@ mod tests {
         )
     }
 
-    /// A view of members with the numbers from 1 and these builds.
+    /// A view with one member for each of these builds. The members are numbered from 1.
     fn view(builds: &[&str]) -> View {
         let members = (1..).zip(builds).map(|(number, build)| member(number, build));
         View { version: 0, members: members.collect() }

@@ -30,8 +30,8 @@ pub(super) fn received(node: &Node, from: NodeId, bytes: usize, request: Request
     }));
 }
 
-/// Answers a request. `from` is the node that has sent it, if it is not this one. A command may arrive twice, so each
-/// command can be repeated safely.
+/// Answers a request. `from` is the sender, or `None` if the request comes from this node. A command may arrive
+/// twice, so every command must be safe to repeat.
 pub(super) async fn answer(
     node: &Node,
     from: Option<NodeId>,

@@ -1,4 +1,4 @@
-//! The methods of a node for applications: its start, and calls of actors.
+//! The methods of a node for applications: they start the node and call actors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -218,8 +218,8 @@ impl Node {
         outside::keep(self, call, delay).await
     }
 
-    /// Checks a call before it is made. Refuses an internal or unknown method and wrong arguments, if this
-    /// node hosts the type and no other build can run the call.
+    /// Checks a call before it is made. Refuses an internal method, an unknown method or wrong arguments, but only
+    /// if this node hosts the type and no other build can run the call.
     pub async fn check_dynamic(&self, call: &DynamicCall) -> Result<(), Failure> {
         calls::check(self, call).await
     }
@@ -229,8 +229,8 @@ impl Node {
         self.hosting.actor_type(actor_type).is_some_and(|hosted| !hosted.info().durable)
     }
 
-    /// The parameters of a method, in order. This node need not host the type. If builds differ, the result is from
-    /// one whose parameters `fits` accepts, if there is one.
+    /// The parameters of a method, in order. This node need not host the type. If builds have different parameters,
+    /// prefers a build for whose parameters `fits` returns true.
     ///
     /// # Errors
     /// If no node has the method, or if no parameters fit and a node has not answered.

@@ -10,13 +10,13 @@
 //! Meanwhile the call waits. If no build can run the call, it fails with the original error.
 //!
 //! A shard moves for this reason at most once per [`BuildLimits::hand_over_every`]. The new leader keeps the
-//! shard, even if placement wants it elsewhere, until the build there can run the same call or
+//! shard, even if placement prefers another node, until that node's build can run the same call or
 //! [`BuildLimits::kept`] has passed. Otherwise two builds would take the shard from each other again and
 //! again. During this time, the new leader does not hand the shard over to a node with a lower version of the
 //! application. So if both builds are needed, the higher version leads. Messages and reminders stay queued,
 //! and the leader searches for another build for them too.
 //!
-//! This module stores the answers of other nodes. [`other_builds`](super::other_builds) sends the questions.
+//! This module stores the answers of other nodes. [`other_builds`](super::other_builds) sends the requests.
 //!
 //! **Deliberately absent.** A search for a build in the schemas of all nodes. A leader asks only when its build
 //! cannot run a call. That costs one round trip in a rare case.
@@ -43,7 +43,7 @@ struct Known {
     answers: BTreeMap<(ShardId, Work, bool), (Instant, Option<NodeId>)>,
     /// When each shard last moved to another build.
     handed_over: BTreeMap<ShardId, Instant>,
-    /// Shards that this node keeps because only its build can run some work: until when, and this work.
+    /// Shards that this node keeps because only its build can run some work, each with the end time and the work.
     kept: BTreeMap<ShardId, (Instant, Work)>,
     /// Shards that other nodes keep because this node's build cannot run their work, and when those nodes
     /// last asked about them.
@@ -145,9 +145,9 @@ impl Builds {
         self.known.lock().kept.remove(&shard);
     }
 
-    /// Returns the schemas that this node has not compared with its own yet, and records that it compares them
-    /// now. `announced` contains the schemas of all other nodes, by their hashes. Schemas that are not among
-    /// them are forgotten.
+    /// Returns the schemas that this node has not compared with its own yet, and marks them as compared.
+    /// `announced` contains the schemas of all other nodes, by their hashes. Schemas that are no longer
+    /// announced are forgotten.
     pub(super) fn begin_comparisons(
         &self,
         mut announced: BTreeMap<String, NodeId>,

@@ -97,7 +97,7 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
                     read_chunk(&node, to, stream_id, number, (&*snapshot, verify), (&request, &cursor));
                 // A node that stops can release its data directory only after the last snapshot is gone.
                 drop(snapshot);
-                // The leader verifies objects only after an earlier attempt has failed.
+                // `verify` is set only after an earlier attempt has failed, so it shows that the rows are sent again.
                 let urgency = Urgency::of_chunk(verify && matches!(cursor, Cursor::Rows { .. }));
                 copies::wait_to_send(&node, body.len(), urgency).await;
                 node.peers.send(TrafficClass::Bulk, to, &body);
@@ -120,7 +120,7 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
     }));
 }
 
-/// Reads a chunk. Returns the message that contains it, and the start of the next one, if there is one.
+/// Reads a chunk. Returns the message with the chunk, and the position of the next chunk, if there is one.
 fn read_chunk(
     node: &Node,
     to: NodeId,

@@ -55,7 +55,7 @@ impl ClusterView {
         self.routes.load()
     }
 
-    /// Replaces the routes, and returns those that applied until now.
+    /// Replaces the routes, and returns the previous routes.
     pub(super) fn set_routes(&self, routes: Arc<Routes>) -> Option<Arc<Routes>> {
         self.routes.swap(Some(routes))
     }
@@ -76,7 +76,7 @@ impl ClusterView {
         }
     }
 
-    /// The names of members, as one text for people.
+    /// The names of members, as one human-readable string.
     pub(super) fn names_of(&self, nodes: &[NodeId]) -> String {
         nodes.iter().map(|node| self.name_of(*node)).collect::<Vec<_>>().join(", ")
     }

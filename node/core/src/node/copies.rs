@@ -4,10 +4,9 @@
 //! the disks and the network away from calls. At a low speed, the copies of an idle cluster would be incomplete for
 //! days.
 //!
-//! **Design.** Each copy waits for its turn, before a node sends it and before a node continues with the next one that it
-//! receives. While a node serves calls, the turns are so far apart that the node stays within a rate. An idle node does
-//! not wait, and neither does an [urgent](Urgency::High) copy. An operator can set another rate, which then always
-//! applies.
+//! **Design.** A node waits for its turn before it sends a copy, and after it receives a copy. While the node serves
+//! calls, the turns are spaced so that the node stays within a rate limit. An idle node does not wait, and neither
+//! does an [urgent](Urgency::High) copy. An operator can set another rate, which then always applies.
 //!
 //! ```text
 //!   shard's state   read a chunk ─► wait ─► send ······► check ─► wait ─► ask for more
@@ -32,12 +31,12 @@ use crate::options::CopyRate;
 use crate::status::CopyStatus;
 use pace::Pace;
 
-/// Whether a copy yields to calls.
+/// Whether a copy has a lower priority than calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     Low,
     /// The rows of a snapshot that are sent again. They must all arrive while the leader's log still has the entries
-    /// after the snapshot. At the rate that was too low before, the transfer would begin again forever.
+    /// after the snapshot. The limited rate was too low before, so at that rate the transfer would restart forever.
     High,
 }
 
@@ -89,12 +88,12 @@ pub(super) fn measure_activity(node: &Node) {
     node.transfers.copies.activity.lock().second(calls, sent_bytes, node.options.limits.copies.busy_calls);
 }
 
-/// What this node must still copy to others.
+/// The status of the copies that this node must still send to other nodes.
 pub(super) fn status(node: &Node) -> CopyStatus {
     let missing = missing_replicas(node);
     let missing = || missing.values().flatten();
     let (pieces, piece_bytes) = node.transfers.copies.round.lock().left();
-    // The lock must end here, because `limit_per_second` takes it again.
+    // The lock must be released here, because `limit_per_second` takes it again.
     let bytes_per_second = node.transfers.copies.activity.lock().sent_per_second();
     CopyStatus {
         replicas: missing().count() as u64,

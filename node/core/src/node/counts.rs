@@ -1,5 +1,5 @@
-//! Updates the node's metrics as events happen, and tells the simulator of rare ones. [`gauges`](super::gauges) computes
-//! the other metrics.
+//! Updates the node's metrics as events happen, and reports rare events to the simulator.
+//! [`gauges`](super::gauges) computes the other metrics.
 
 use std::sync::Arc;
 

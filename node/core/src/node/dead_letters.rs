@@ -86,7 +86,7 @@ impl DeadLetters {
         envelope.refuse(failure);
     }
 
-    /// Keeps a message that the network did not accept, as a dead letter.
+    /// Makes a dead letter of a message that the network did not accept.
     pub(super) fn refuse_unsent(&self, body: &[u8], error: &SendError) {
         let Ok(ArchivedWireMessage::Call(call)) = WireMessage::access(body) else { return };
         let Ok(address) = ActorAddress::from_key(&call.key) else { return };

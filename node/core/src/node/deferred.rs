@@ -11,7 +11,7 @@ use crate::engine::{Routes, Run};
 use crate::shard::ShardEvent;
 
 pub(crate) enum Deferred {
-    /// Pass a call to its activation. If the activation is new, start it after that.
+    /// Pass a call to its activation. Then start the activation if it is new.
     Deliver { header: Header, payload: Box<dyn Payload>, activation: Arc<dyn AnyActivation>, new: bool },
     /// Refuse a message whose type no node hosts, or store it as a dead letter if an operator has skipped it.
     RefuseUnhosted { envelope: Envelope, failure: Failure },
@@ -21,7 +21,7 @@ pub(crate) enum Deferred {
     FollowBuild { shard: ShardId, envelope: Envelope },
     /// Perform an effect of an engine.
     Run(Run),
-    /// Answer this node's own question about pieces of large objects.
+    /// Answer a request about pieces of large objects that this node has sent to itself.
     AskSelf { number: u64, question: Question },
     /// Remove the actors that now belong to another node from memory.
     Reconcile(Arc<Routes>),
@@ -68,7 +68,7 @@ fn run(node: &Arc<Node>, effect: Run) {
     }
 }
 
-/// Removes the actors of a shard from memory, and notifies the shard after the last one.
+/// Removes the actors of a shard from memory, and notifies the shard when the last actor is gone.
 fn evict(node: &Arc<Node>, shard: ShardId, leads: bool) {
     let weak = Arc::downgrade(node);
     let guard = ReleaseGuard::new(move || {

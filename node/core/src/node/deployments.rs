@@ -3,7 +3,7 @@
 //!
 //! [`follow`] learns decisions and loads bundles, and [`rounds`] completes activations and prunes builds. [`report`]
 //! asks other nodes, and [`survey`] and [`stored_work`] find the work that needs a build. [`direct_call`] calls a given
-//! build. [`awaited`] tells what a new process still lacks.
+//! build. [`awaited`] names the decisions and builds that a starting node still lacks.
 
 pub(super) mod awaited;
 pub(super) mod builds_here;
@@ -49,10 +49,10 @@ impl Deployments {
         bundles::store(&self.node, &bundle).await
     }
 
-    /// Requests a change, and waits until the nodes that answer know it. An activation also waits until the
-    /// nodes have loaded the build, but at most for a minute. After that, the cluster continues by itself,
-    /// and the answer has the state `Fetching` or `Verifying`. If the nodes cannot load the build, it has the
-    /// state `Failed`.
+    /// Requests a change, and waits until all responsive nodes know the decision. A request to activate a build
+    /// also waits until the nodes have loaded the build, but at most for a minute. After that, the cluster
+    /// continues by itself, and the returned build has the state `Fetching` or `Verifying`. If the nodes cannot
+    /// load the build, its state is `Failed`.
     ///
     /// # Errors
     /// If the request is refused: [`DeploymentError::of`](gritmesh_deployment::DeploymentError::of) returns
@@ -98,7 +98,7 @@ impl Deployments {
         Ok(self.table().await.find(build)?.build.clone())
     }
 
-    /// Why a build cannot be pruned. Empty if nothing needs it.
+    /// The reasons why a build cannot be pruned. Empty if nothing needs the build.
     ///
     /// # Errors
     /// [`NotFound`](gritmesh_runtime::FailureCode::NotFound) if there is no such build.
@@ -107,10 +107,10 @@ impl Deployments {
         Ok(survey::why_needed(&self.node, table.find(build)?).await)
     }
 
-    /// Calls an actor on the code of a given build, whichever build runs the actor for others. Returns the answer in
-    /// MessagePack.
+    /// Calls an actor with the code of a given build, even if another build normally runs the actor. Returns the answer
+    /// in MessagePack.
     ///
-    /// A volatile actor begins with a new state, which is dropped after the call. Of a durable actor, only queries run.
+    /// A volatile actor begins with a new state, which is dropped after the call. A durable actor runs only queries.
     /// They see its stored state, and only the node that leads the actor answers them.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl Deployments {
         direct_call::run(&self.node, table.find(build)?, call).await
     }
 
-    /// The newest table that this node can get.
+    /// The newest build table that this node can get.
     async fn table(&self) -> Arc<BuildTable> {
         let decider = decider_of(Arc::<Node>::clone(&self.node));
         match decider.table().await {
@@ -131,7 +131,7 @@ impl Deployments {
         self.node.hosting.builds.table()
     }
 
-    /// Adds to a request what the deployment actor must know for its decision.
+    /// Collects the facts that the deployment actor needs to decide a request, and adds them to the request.
     async fn prepare(
         &self,
         mut request: DeploymentRequest,
@@ -192,8 +192,8 @@ pub(super) fn start(node: &Node) {
     }
 }
 
-/// Reports about the deployed builds on this node. The asking node knows the decisions up to `decision`. If
-/// this node knows fewer, it first learns the others.
+/// Reports on the deployed builds on this node. The asking node knows the decisions up to `decision`. If
+/// this node is behind, it first learns the missing decisions.
 pub(super) async fn answer(node: &Node, from: Option<NodeId>, decision: u64) -> NodeAnswer {
     if let Some(from) = from.filter(|_| decision > node.hosting.builds.decision()) {
         follow::follow(node, from).await;
@@ -203,7 +203,7 @@ pub(super) async fn answer(node: &Node, from: Option<NodeId>, decision: u64) -> 
     NodeAnswer::Deployments(report.expect("texts and numbers can be encoded"))
 }
 
-/// Learns a decision that this node does not know yet, although a step of an actor names it.
+/// Starts to fetch the newest build table, because an actor's step names a decision that this node does not know yet.
 pub(super) fn catch_up(node: &Node) {
     if node.hosting.builds.begin_to_ask() {
         let asking = node.machines.node();

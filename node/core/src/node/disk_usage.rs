@@ -33,8 +33,8 @@ use crate::status::{DataUsage, DiskUsage, OwnerUsage, ScrubStatus};
 const POSITIONS: u64 = 400;
 
 /// The distance between two positions that are examined one after the other. It has no common divisor with
-/// [`POSITIONS`], so each position is examined once. The quotient of the two is near the golden ratio, so the
-/// examined positions are evenly spaced even if the time ends early.
+/// [`POSITIONS`], so each position is examined once. The ratio of the two numbers is near the golden ratio, so the
+/// examined positions are evenly spaced even if the time runs out early.
 const STRIDE: u64 = 247;
 
 /// The maximum time for a measurement. The node that asks waits a little longer.
@@ -138,8 +138,8 @@ fn table_bytes(disk: &dyn Disk, table: Table) -> u64 {
     disk.range_bytes(table, &[]..&end).unwrap_or(0)
 }
 
-/// Adds the sizes of the first rows of a table to those of their owners. Returns the size of these rows
-/// together.
+/// Adds the size of each of a table's first rows to the total of the row's owner. Returns the total size of
+/// these rows.
 fn add_rows(disk: &dyn Disk, table: Table, owners: &mut BTreeMap<Owner, u64>) -> u64 {
     let range = token_range(Token(0), Token(u64::MAX));
     let mut read = 0;
@@ -153,8 +153,8 @@ fn add_rows(disk: &dyn Disk, table: Table, owners: &mut BTreeMap<Owner, u64>) ->
     read
 }
 
-/// A sample of the rows of some tables at evenly spaced byte positions. It counts to which owners these rows
-/// belong.
+/// A sample of the rows of some tables at evenly spaced byte positions. It counts the sampled rows of each
+/// owner.
 #[derive(Default)]
 struct Sample {
     /// The tables with their sizes.
@@ -202,8 +202,8 @@ fn margin_percent(examined: u64) -> u8 {
     (1..100).find(is_enough).unwrap_or(100)
 }
 
-/// The owner of the row at a byte position, which counts through all `tables` one after the other. `None` if
-/// there is no such row.
+/// The owner of the row at a byte position in the concatenation of all `tables`. `None` if there is no such
+/// row.
 fn owner_at(disk: &dyn Disk, tables: &[(Table, u64)], mut position: u64) -> Option<Owner> {
     let mut tables = tables.iter().copied();
     let (table, mut bytes) = tables.find(|(_, bytes)| {

@@ -49,7 +49,7 @@ pub(super) fn refuse_unhosted(node: &Arc<Node>, message: Envelope, failure: Fail
     }
 }
 
-/// Whether a decision about deployments that this node does not know yet may have given an actor to another build.
+/// Whether a deployment decision that is still unknown to this node may have assigned an actor to another build.
 fn may_need_other_code(node: &Node, address: &ActorAddress, token: Token) -> bool {
     if node.hosting.types().native().get(address.actor_type()).is_none() {
         return true;
@@ -60,8 +60,8 @@ fn may_need_other_code(node: &Node, address: &ActorAddress, token: Token) -> boo
     build.is_some_and(|build| BuildMark(build).decision() > node.hosting.builds.decision())
 }
 
-/// Stores a skipped message as a dead letter if its receiver could not be loaded. Returns any other message, and its
-/// failure.
+/// Stores a skipped message as a dead letter if its receiver could not be loaded. Any other message is returned with
+/// its failure.
 pub(super) fn skip_unloaded(
     node: &Arc<Node>,
     message: Envelope,
@@ -93,7 +93,8 @@ pub(super) fn skip_unloaded(
     node.dead_letters.add(DeadLetter { address, method, arguments: arguments.as_deref(), failure: &failure });
     let Envelope { header: Header { method, mut origin, .. }, payload } = message;
     if let InvocationSource::Message { arguments: kept @ None, .. } = &mut origin {
-        // Only an activation keeps the arguments, and an actor whose type no node hosts has none.
+        // Only an activation stores the arguments in the origin. If no node hosts the actor's type, there is
+        // no activation.
         *kept = arguments.map(Arc::from);
     }
     let step = Draft { dead_letter: Some(failure), ..Draft::new(method, origin) };

@@ -1,4 +1,4 @@
-//! Calls that name their method by a text.
+//! Calls that name their method with a string.
 
 use std::time::Duration;
 

@@ -15,8 +15,8 @@ const READ_AT_ONCE: usize = 16;
 /// The maximum time for one page. The node that asks waits a little longer.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The actors from whose histories steps would be cut now, of the shards that a node leads. The page has at most
-/// `limit` entries, and fits into one answer.
+/// Lists the actors whose histories would lose steps in a cut now, in the shards that a node leads. The page has at
+/// most `limit` entries, and fits into one answer.
 pub(super) async fn page(node: &Node, query: &StoredQuery, limit: usize) -> ExcessPage {
     let mut page = ExcessPage { actors: Vec::new(), scanned_to: None };
     let until = node.environment.clock.now() + PAGE_TIME_MAX;

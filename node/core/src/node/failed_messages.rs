@@ -43,12 +43,12 @@ pub(super) struct FailedMessages {
 
 struct Queue {
     sender: mpsc::Sender<FailedMessage>,
-    /// The number of messages since the last report that found the queue full.
+    /// The number of messages that were dropped since the last report because the queue was full.
     not_reported: u64,
 }
 
 impl FailedMessages {
-    /// Starts the task of the application's function, if it has one.
+    /// Starts the task that runs the application's function, if the application has registered a function.
     pub(super) fn new(registry: &Registry, environment: &Environment, metrics: Arc<Metrics>) -> Self {
         let queue = registry.failed_message_hook().map(|hook| {
             let (sender, messages) = mpsc::channel(WAITING_MAX);

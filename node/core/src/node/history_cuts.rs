@@ -37,8 +37,8 @@ use crate::watcher::Mark;
 /// While the disk is full, a cut must delete at least this many times as many bytes as it writes.
 const WORTH: u64 = 8;
 
-/// The age of a history is read this many times within the age that its type keeps. If that age is long, it is read once
-/// in this many looks.
+/// How often the age of a history is read: this many times within the maximum age that its type keeps, and at least
+/// once in this many `look_every` intervals.
 const AGE_READS: u32 = 64;
 
 /// Starts the task that checks all histories again and again. It ends with the node.
@@ -117,11 +117,11 @@ impl Round {
             if head.remainder.is_none() {
                 return Ok(());
             }
-            // Earlier cuts have left objects that no step needs. They are deleted, but no further steps.
+            // Earlier cuts have left objects that no step needs. This cut deletes these objects, but no steps.
             kept = KeptHistory::FOREVER;
         }
         if let Some(shard) = node.cluster.shard_of(actor.token()) {
-            // Objects that earlier cuts have left are as much work as a long history.
+            // Deleting the objects that earlier cuts have left is as much work as cutting a long history.
             let (actor, steps) =
                 (actor.clone(), if head.remainder.is_some() { u64::MAX } else { head.steps() });
             node.machines
@@ -130,8 +130,8 @@ impl Round {
         Ok(())
     }
 
-    /// Whether this round reads how old the histories are that keep steps for `age`. Each read is a search in the
-    /// largest table, and a node with few actors begins a round every second.
+    /// Whether this round checks the age of histories whose maximum age is `age`. Not every round does: each check is a
+    /// search in the largest table, and a node with few actors begins a round every second.
     fn reads_age(&self, age: Duration, look_every: Duration) -> bool {
         let period_ms = (age / AGE_READS).min(look_every * AGE_READS).as_millis().max(1) as u64;
         self.begun_unix_ms.0 / period_ms != self.begun_unix_ms.1 / period_ms
@@ -212,7 +212,8 @@ pub(super) async fn cut(
     let Some(PlannedCut { command, bytes, has_more }) = planned.filter(may_begin) else {
         return node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, plan: number, cut: None });
     };
-    // Many short histories are cut at once, so large commands of them would fill the log.
+    // Many short histories are cut at once, and large commands for all of them would fill the log. So a short
+    // history with a large command is cut as a long history.
     if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
         node.machines
             .tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut: None });
@@ -233,7 +234,7 @@ pub(super) async fn cut(
     }
 }
 
-/// Requests a cut that is due, and that counts as one of a long history.
+/// Requests a cut that is due at once, and that counts against the limits for long histories.
 fn begin_long(node: &Node, shard: ShardId, actor: ActorKey, kept: KeptHistory) {
     let (wall_ms, steps) = (node.now_unix_ms(), u64::MAX);
     node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, steps, kept, due_unix_ms: 0, wall_ms });

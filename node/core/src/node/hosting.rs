@@ -52,7 +52,7 @@ impl Hosting {
         &self.types
     }
 
-    /// A type that this node hosts. While a newer build of the type is ramped up, this is still the old one.
+    /// A type that this node hosts. During the ramp of a newer build, returns the type of the old build.
     pub(super) fn actor_type(&self, name: &str) -> Option<Arc<dyn ActorType>> {
         self.types.current().registry.get(name).cloned()
     }
@@ -136,8 +136,8 @@ impl Hosting {
         let types = self.types.current();
         let actor_type = types.choose(&header.address)?;
         let (activation, is_new) = self.directory.get_or_create(header.token, &header.address, || {
-            // The directory is locked here. So the types are read again: either this finds the newest ones, or
-            // `evict_replaced` finds the activation.
+            // The directory is locked here, and the types may have changed. If this second read misses the newest
+            // types, `evict_replaced` finds the activation.
             let newest = self.types.current();
             let actor_type = newest.choose(&header.address).unwrap_or(actor_type);
             actor_type.create(header.address.clone(), header.token, host())
@@ -149,8 +149,8 @@ impl Hosting {
     }
 
     /// Removes the actors of a shard from memory. If this node no longer leads the shard, durable actors are
-    /// removed without running their code, because their state in memory may differ from the committed one.
-    /// Volatile actors always shut down in order, because their state exists nowhere else.
+    /// removed without running their code, because their state in memory may differ from the committed state.
+    /// Volatile actors always shut down gracefully, because their state exists nowhere else.
     pub(super) fn evict(&self, (first, last): (Token, Token), leads: bool, guard: &Arc<ReleaseGuard>) {
         for activation in self.directory.range(first, last) {
             self.metrics.direct_calls.inc_by(activation.take_direct_calls());
@@ -169,7 +169,7 @@ impl Hosting {
     }
 
     /// Removes the actors of one durable type from memory without running their code. If the type is volatile in this
-    /// build, they stay, because their state exists nowhere else.
+    /// build, the actors stay, because their state exists nowhere else.
     pub(super) fn evict_type(&self, (first, last): (Token, Token), actor_type: &str) {
         for activation in self.directory.range(first, last) {
             if activation.info().durable && activation.info().name == actor_type {

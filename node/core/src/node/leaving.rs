@@ -100,7 +100,8 @@ async fn wait_for_relayed_calls(node: &Node) {
             (received, quiet_since) = (received_now, clock.now());
         }
     }
-    // A call that has waited in a mailbox here is routed again as if it came from this node.
+    // A call that has waited in a mailbox here is routed again as if it came from this node. So the wait also
+    // covers this node's own calls that were sent before now.
     let quiet_at = clock.now();
     wait_for_calls(node, |sent| sent.call.from.is_some() || sent.since < quiet_at, RELAYED_LIMIT).await;
 }

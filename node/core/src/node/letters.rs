@@ -14,11 +14,11 @@ use super::{DynamicCall, Node, administration, calls};
 use crate::admin::{ActorCommand, ActorQuery, read_sender};
 use crate::status::{LetterStatus, MessageStatus};
 
-/// The prefix of the key of an answer. Keys of clients are printable, so they cannot collide with it.
+/// The prefix of the idempotency key of a replay. Keys of clients are printable, so they cannot collide with it.
 const ANSWER_KEY: &str = "\0letter\0";
 
-/// Fetches the message of a dead letter. Nearly all letters contain their message. Letters of earlier releases may
-/// contain only its id, and the message itself is in the sender's history until it is cut.
+/// Fetches the message of a dead letter. Nearly all letters contain their message. A letter of an earlier release may
+/// contain only the message's id. The message is then in the sender's history, until that history is cut.
 pub(super) async fn message(
     node: &Node,
     receiver: &ActorAddress,
@@ -66,8 +66,8 @@ pub(super) async fn replay(
     };
     let answer = calls::call(node, call, caller).await;
     let result = answer.result?;
-    // A query makes no step that could delete the letter. Neither does a call with a recorded answer: the client may
-    // have sent the message twice, and both may be letters.
+    // A query makes no step that could delete the letter. Neither does a call that gets a recorded answer. Such a call
+    // occurs if the client has sent the message twice, and both copies have become dead letters.
     if makes_no_step || answer.is_replayed {
         let deletion = ActorCommand::DropLetter { sender, sequence: letter.sequence };
         if let Err(failure) = administration::command(node, receiver, &deletion, None).await

@@ -18,7 +18,7 @@ pub(super) struct Lifecycle {
     leaving: AtomicBool,
     /// Set when the other nodes have been notified that this node leaves.
     left: Latch<()>,
-    /// The unrecoverable error because of which the node must stop.
+    /// The unrecoverable error that forces the node to stop.
     fatal: Latch<String>,
 }
 

@@ -16,7 +16,7 @@ pub(super) struct LogLimit {
 }
 
 impl LogLimit {
-    /// Returns the number of omitted lines if the next line is due.
+    /// If the next line may be logged now, returns the number of lines that were omitted before it.
     pub(super) fn next_line(&mut self, now: Instant) -> Option<u64> {
         if self.at.is_some_and(|at| now < at + LOG_PERIOD) {
             self.suppressed += 1;

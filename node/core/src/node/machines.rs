@@ -17,7 +17,7 @@ use crate::limits::DriverLimits;
 use crate::objects::{self, Objects};
 use crate::shard::ShardEvent;
 
-/// Identifies the timers of Control. The numbers above it identify those of the engines.
+/// Identifies the timers of Control. The following numbers identify the timers of the engines.
 const CONTROL_ID: usize = 0;
 const FIRST_ENGINE_ID: usize = 1;
 /// Identifies the timers of the machine for large objects.
@@ -91,7 +91,8 @@ impl Machines {
         }
     }
 
-    /// Returns whether this thread has locked a machine. If so, it calls [`Self::resume`] after it has unlocked it.
+    /// Returns whether this thread has locked a machine. If so, the thread calls [`Self::resume`] after it has unlocked
+    /// the machine.
     pub(super) fn postpone(&self) -> bool {
         self.control.postpone() || self.objects.postpone() || self.engines.iter().any(Driver::postpone)
     }
@@ -161,8 +162,8 @@ impl Machines {
         }
     }
 
-    /// Passes Raft messages to the engines, in one event for each engine. `is_full` is whether the sender's disk
-    /// is full, which an empty message reports.
+    /// Passes Raft messages to the engines, in one event for each engine. `is_full` says whether the sender's disk
+    /// is full. If so, each event gets an additional empty message, which signals the full disk.
     pub(super) fn tell_consensus(&self, from: NodeId, messages: PerEngine<Vec<u8>>, is_full: bool) {
         let node = self.node();
         for (engine, mut messages) in self.engines.iter().zip(messages.0) {

@@ -41,8 +41,8 @@ impl LargeObjects {
         Ok(Upload::new(self.upload_pieces(self.new_upload())?))
     }
 
-    /// Like [`Self::upload`], for a handler. A handler may keep its upload for minutes without writing, so it begins one
-    /// only while half of the node's transfers are free for clients and deployments.
+    /// Like [`Self::upload`], for a handler. A handler may keep its upload open for minutes without writing. So a
+    /// handler can begin an upload only while half of the node's transfers are free for clients and deployments.
     fn upload_of_actor(&self) -> Result<Upload, LargeObjectError> {
         let transfer = self.node.transfers.begin(self.limits().transfers.div_ceil(2))?;
         Ok(Upload::new(PieceUpload::new(self.clone(), self.new_upload(), transfer)))
@@ -114,7 +114,8 @@ impl LargeObjects {
         let root = self.read(id).finish().await?;
         let invalid = |error| GritError::Object { id, error };
         let blob = Blob::view(&root).map_err(invalid)?;
-        // No download returns headers. They would only give the same content a second id.
+        // A blob with headers is refused. No download returns headers, so they would only give the same content a
+        // second id.
         if blob.headers().next().is_some() {
             return Err(invalid(ObjectError::Invalid { what: "the header list of a large object" }).into());
         }
@@ -130,9 +131,10 @@ impl LargeObjects {
         let own = self.new_upload();
         claim_all(self, own, id, is_new).await?;
         let stored = self.add(own, StoredObject { id, bytes: length }).await?;
-        // A client could complete a known object again and again, whatever pieces it has sent.
+        // Only a new object lowers the count of unfinished bytes. Otherwise a client could reset the count by
+        // completing a known object repeatedly.
         if is_new {
-            // The only piece of a small object is larger than its content.
+            // A small object has a single piece, which is larger than the object's content.
             self.node.transfers.unfinished.lock().finish(&self.tenant, length.max(root.len() as u64));
         }
         Ok(stored)

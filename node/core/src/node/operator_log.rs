@@ -16,7 +16,7 @@ use crate::refusals::Refusals;
 /// The maximum number of one-time warnings of one kind to remember. It bounds memory if a client invents names.
 const WARNED_MAX: usize = 1024;
 
-/// How long a one-time warning is remembered at least. Older ones are forgotten when there are too many.
+/// The minimum time for which a one-time warning is remembered. Older warnings are forgotten if there are too many.
 const WARNED_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// The minimum time between two warnings about the same unreachable node. An unstable connection would otherwise
@@ -26,8 +26,8 @@ const WARN_PAUSE: Duration = Duration::from_secs(60);
 pub(super) struct OperatorLog {
     clock: Arc<dyn Clock>,
     warned: Mutex<OnceWarned>,
-    /// Warnings about types that no node hosts. Clients choose these names, so they are separate: however many a
-    /// client invents, all other warnings are still logged.
+    /// Warnings about types that no node hosts. Clients choose these type names, so the warnings have their own set.
+    /// However many names a client invents, all other warnings are still logged.
     unhosted_warned: Mutex<OnceWarned>,
     /// When the last warning about each unreachable node was logged.
     detours_warned: Mutex<BTreeMap<NodeId, Instant>>,
@@ -95,7 +95,7 @@ impl OperatorLog {
         self.refusals.lock().add_silent(self.clock.now(), address, error);
     }
 
-    /// Why connections that this node tried to make were refused, or got no answer.
+    /// The reasons why this node's connection attempts were refused or got no answer.
     pub(super) fn refusals(&self) -> Vec<String> {
         self.refusals.lock().notes(self.clock.now())
     }

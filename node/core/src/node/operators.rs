@@ -37,8 +37,8 @@ impl Node {
         report::cluster(self)
     }
 
-    /// The cluster as this node sees it. This node also asks every node that accepts no shards for the
-    /// progress of its drain, because such a node may be draining or configured that way.
+    /// The cluster as this node sees it. This node also asks every node that accepts no shards for its drain
+    /// progress, because such a node may be draining, or may only be configured to accept no shards.
     pub async fn cluster_status_asked(&self, timeout: Duration) -> ClusterStatus {
         all_nodes::cluster_status(self, timeout).await
     }
@@ -147,7 +147,7 @@ impl Node {
         any_node::ask_for(self, node, request, timeout, page).await
     }
 
-    /// The stored actors that match an expression, of the shards that this node leads. The page has at most
+    /// The stored actors that match an expression, in the shards that this node leads. The page has at most
     /// `limit` entries, and fits into one answer.
     pub async fn find(&self, query: &StoredQuery, expression: &Expression, limit: usize) -> FoundPage {
         search::page(self, query, expression, limit).await
@@ -327,8 +327,8 @@ impl Node {
         any_node::command(self, node, NodeRequest::Undrain, timeout).await
     }
 
-    /// Removes a member that is down or has left from the view of every node. Returns the names of the nodes that
-    /// did not confirm it. They still show the member for some time.
+    /// Removes a member from the view of every node. The member must be down or have left. Returns the names of the
+    /// nodes that did not confirm the removal. These nodes still show the member for some time.
     ///
     /// # Errors
     /// If this node does not know such a member, or if any node considers the member alive.
@@ -340,7 +340,7 @@ impl Node {
         all_nodes::forget(self, node, timeout).await
     }
 
-    /// Whether every shard and every large object has all its copies. `timeout` is for the answer of each node.
+    /// Whether every shard and every large object has all its copies. `timeout` limits the wait for each node's answer.
     pub async fn redundancy(&self, timeout: Duration) -> RedundancyStatus {
         all_nodes::redundancy(self, timeout).await
     }

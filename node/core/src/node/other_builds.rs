@@ -90,8 +90,8 @@ fn work_of(
     Some((node.cluster.shard_of(header.token)?, work))
 }
 
-/// Arguments that this build refuses, small enough to ask other nodes about them. Large ones are abridged. `None` if
-/// they are still too large, or if this build has refused a part that is now missing.
+/// Shortens arguments that this build refuses, so that they fit into a request to other nodes. Returns `None` if they
+/// are still too large, or if the shortening has removed the part that this build refuses.
 fn short_arguments(node: &Node, header: &Header, arguments: &[u8]) -> Option<Vec<u8>> {
     let limit = node.builds.limits().argument_bytes;
     if arguments.len() <= limit {
@@ -187,7 +187,7 @@ pub(super) fn find_for_reminder(node: &Node, shard: ShardId, reminder: &PendingR
 }
 
 /// Moves a shard to a node whose build can run the work, if this node's build cannot. If no build can, lists
-/// the actor in `waits` as unreadable.
+/// the actor from the parameter `waits` as unreadable.
 pub(super) fn find_for(node: &Node, shard: ShardId, work: Work, waits: Option<(ActorAddress, Failure)>) {
     if node.hosting.can_run(&work) || !node.builds.begin_search() {
         return;
@@ -271,8 +271,8 @@ async fn hand_over(node: &Node, shard: ShardId, work: &Work, deadline: Instant) 
     other
 }
 
-/// Whether the shard can be handed over to another build now. The other node needs a replica first. While this
-/// node's build is needed too, the higher version of the application leads.
+/// Whether the shard can be handed over to another build now. The other node needs a replica first. While the
+/// shard needs both builds, the node with the higher version of the application leads.
 fn may_lead(node: &Node, shard: ShardId, to: NodeId) -> bool {
     let now = node.environment.clock.now();
     let is_needed = node.builds.kept_for(now, shard).is_some();
@@ -308,7 +308,7 @@ async fn find_other(node: &Node, shard: ShardId, work: &Work, takes_over: bool, 
     other
 }
 
-/// Asks one node after the other, until one can run the work.
+/// Asks the nodes one after the other, until it finds a node that can run the work.
 async fn ask_each(node: &Node, nodes: &[NodeId], request: &NodeRequest, deadline: Instant) -> Other {
     let mut other = Other::None;
     for asked in nodes {

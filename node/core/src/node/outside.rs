@@ -32,7 +32,8 @@ const LETTER_BYTES: usize = 128 * 1024;
 /// before.
 pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Result<bool, Failure> {
     let DynamicCall { address, method, arguments, timeout, key, principal } = call;
-    // This node may repeat a message under a generated key. The caller has sent such a message only once.
+    // Only the caller's own key can show that the caller has sent the message before. A generated key repeats only
+    // if this node retries.
     let has_key = key.is_some();
     let key = key
         .unwrap_or_else(|| format!("{OWN_KEY}{:016x}{:016x}", node.hosting.random(), node.hosting.random()));
@@ -138,7 +139,7 @@ pub(super) fn fired(
         return ShardEvent::Fired { reminder, result: Err(failure) };
     }
     if !is_recorded {
-        // The actor has already reported a recorded refusal.
+        // This refusal is not recorded under a key, so the actor has not reported it yet.
         let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
         node.dead_letters.add(DeadLetter { address, method, arguments, failure: &failure });
     }

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 /// The tenant of all markers. Actors of this tenant are never loaded.
 const TENANT: &str = "gritmesh.paused";
 
-/// Maximum number of addresses that are tried to find a marker, for each shard. Usually, a few are enough.
+/// The maximum number of addresses per shard that the search for markers tries. Usually, a few are enough.
 const TRIES_PER_SHARD: usize = 1000;
 
 /// Whether this is the address of a marker.
@@ -94,7 +94,7 @@ pub(super) struct TypePauses {
     /// The reason for each paused method, by the name of the method.
     #[serde(default)]
     methods: BTreeMap<String, String>,
-    /// The paused methods by their names in earlier builds.
+    /// The other names of the paused methods, each with the name under which the method is paused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     aliases: BTreeMap<String, String>,
 }
@@ -118,12 +118,12 @@ impl<'a> MethodNames<'a> {
 }
 
 impl TypePauses {
-    /// Reads the reason in a marker.
+    /// Parses the pauses from the reason field of a marker.
     pub(super) fn read(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    /// The reason in a marker.
+    /// Encodes the pauses for the reason field of a marker.
     ///
     /// # Errors
     /// If the text is too long for a row.
@@ -139,8 +139,8 @@ impl TypePauses {
         Err(Failure::new(FailureCode::TooLarge, detail))
     }
 
-    /// Pauses a method or the whole type for this reason. Without a reason, resumes it. A resumed type has no paused
-    /// methods either.
+    /// Pauses a method, or the whole type if `method` is `None`. If `reason` is `None`, resumes the method or type
+    /// instead. Resuming a type also resumes all its methods.
     pub(super) fn set(&mut self, method: Option<MethodNames<'_>>, reason: Option<&str>) {
         let Some(method) = method else {
             match reason {
@@ -173,7 +173,7 @@ impl TypePauses {
         found.map(|(listed, reason)| (&**listed, &**reason))
     }
 
-    /// Whether this method is paused, or without a method, whether anything is.
+    /// Whether this method is paused. If `method` is `None`, whether the type or any of its methods is paused.
     pub(super) fn has(&self, method: Option<MethodNames<'_>>) -> bool {
         method.map_or(!self.is_empty(), |method| self.find(method).is_some())
     }

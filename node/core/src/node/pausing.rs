@@ -13,7 +13,7 @@ use super::{Node, administration};
 use crate::admin::{ActorCommand, ActorQuery};
 use crate::status::PausedStatus;
 
-/// The beginning of the names of Gritmesh's own actor types.
+/// The prefix of the names of Gritmesh's own actor types.
 const BUILT_IN: &str = "gritmesh.";
 
 /// Opens the stored data of an actor, unless its type is paused.
@@ -57,14 +57,14 @@ pub(super) fn evict(node: &Node, paused: &ActorAddress) {
     }
 }
 
-/// Whether lists show the pauses of this marker. All shards store the same pauses, so only those of the first
-/// are listed.
+/// Whether lists show the pauses of this marker. All shards store the same pauses, so only the first shard's
+/// marker is listed.
 pub(super) fn is_listed(node: &Node, marker: &ActorAddress) -> bool {
     shards(&node.cluster.routes()).first().is_some_and(|first| marker.token() <= first.end)
 }
 
-/// Pauses a type or one of its methods in all shards. Without a reason, resumes it. Returns whether it was paused
-/// before.
+/// Pauses a type or one of its methods in all shards, or resumes it if `reason` is `None`. Returns whether the type
+/// or method was paused before.
 pub(super) async fn change(
     node: &Node,
     actor_type: &str,
@@ -89,7 +89,7 @@ pub(super) async fn change(
     pauses.set(method, reason);
     let command = ActorCommand::Pause { reason: pauses.to_text()? };
     let mut failures = Vec::new();
-    // A node refuses more calls than may wait for their shards.
+    // The calls are made in chunks, because a node refuses calls above its limit for parked calls.
     for markers in markers.chunks(node.options.limits.calls.parked) {
         let changes = markers.iter().map(|marker| store(node, marker, &command, pauses.is_empty()));
         failures.extend(join_all(changes).await.into_iter().filter_map(Result::err));

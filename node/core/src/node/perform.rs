@@ -210,7 +210,7 @@ fn publish(node: &Node, routes: Arc<Routes>, is_mixed: bool, deferred: &mut Vec<
 }
 
 /// Warns once for each type that other nodes host and this node does not. This reveals a forgotten registration.
-/// Deployed types need none: this node loads them by itself.
+/// Deployed types need no registration, because this node loads them by itself.
 fn warn_of_types(node: &Node) {
     let (view, here) = (node.cluster.members(), node.hosting.types().current().names());
     let (builds, known) = (&node.hosting.builds, node.hosting.builds.decision());

@@ -4,7 +4,8 @@
 //!   look ──► plan, in a task ──► ask the shard of each sender ──► Purge ──► log ──► all replicas
 //! ```
 //!
-//! A purge keeps no state. If a sender still holds a message or does not answer, a later look begins again.
+//! A purge keeps no state. If a sender still holds a message or does not answer, the next check of the actor's
+//! history (`look`) starts the purge again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -52,7 +53,7 @@ impl Purges {
     }
 }
 
-/// A purge would make the next step of an activation fail, so actors in memory keep their tombstones.
+/// Whether an actor is in memory. Such an actor keeps its tombstone, because a purge would make its next step fail.
 fn is_in_memory(node: &Node, address: &ActorAddress) -> bool {
     node.hosting.directory().get(address.token(), address).is_some()
 }
@@ -70,7 +71,8 @@ async fn purge(
         fences.entry(tokens).and_modify(|known| *known = index.max(*known)).or_insert(index);
     }
     let node = weak.upgrade()?;
-    // Delivery expects no gap between the messages of a pair that it remembers.
+    // Delivery must have no work left for the actor's receivers, because it expects no gap between the messages of a
+    // pair that it remembers.
     let is_released =
         |receiver| released_at(&node, shard, &PairName { sender: address.clone(), receiver }).is_some();
     if !receivers.into_iter().all(is_released) || is_in_memory(&node, address) {

@@ -28,14 +28,14 @@ enum Condition {
         missing: usize,
         shards: usize,
     },
-    /// The shards that placement assigns to the node.
+    /// The node does not hold all shards that placement assigns to it yet.
     Share,
-    /// A majority of the replicas of some shards.
+    /// The node cannot reach a majority of the replicas of some shards.
     Majority {
         cut_off: usize,
         shards: usize,
     },
-    /// Decisions about deployments or the code of builds, as the text says.
+    /// The node lacks a deployment decision or the code of builds. The text says which.
     Deployments(String),
 }
 
@@ -194,8 +194,8 @@ fn has_settled(node: &Node) -> bool {
     })
 }
 
-/// The number of replicas that fetch a snapshot. They acknowledge no step until they have it, so the next node of a
-/// rolling restart must not stop yet.
+/// The number of replicas that are fetching a snapshot. They acknowledge no step until they have the snapshot, so the
+/// next node of a rolling restart must not stop yet.
 pub(super) fn lagging_replicas(node: &Node) -> usize {
     node.machines.replicas().iter().filter(|replica| replica.pull.is_some()).count()
 }

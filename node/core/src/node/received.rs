@@ -20,8 +20,8 @@ use crate::wire::{ArchivedWireMessage, Call, Reply, WireMessage, held_from, refu
 
 type ArchivedCall = rkyv::Archived<Call<'static>>;
 
-/// The longest timeout that a peer can give to a call. A longer one is reduced to this one. It bounds how long
-/// this node keeps the call.
+/// The maximum timeout of a peer's call. Longer timeouts are reduced to this value, which bounds how long this
+/// node keeps the call.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) fn calls(node: &Node, from: NodeId, frames: Frames<'_>) {

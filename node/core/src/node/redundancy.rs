@@ -1,15 +1,15 @@
 //! Decides whether the cluster has all copies of its data again, after a disk was lost.
 //!
-//! **Problem.** An operator may replace the next disk only when the last one is fully restored. The shard table does not
-//! show that. Pieces of large objects follow their shards later, and a node learns which ones are missing only when it
-//! offers them.
+//! **Problem.** An operator may replace the next disk only when the data of the previous disk is fully restored. The
+//! shard table does not show that. Pieces of large objects move later than their shards, and a node learns which
+//! pieces are missing only when it offers them.
 //!
 //! **Design.** Every node that is up must confirm three things. All shards in its table have a leader and all their
 //! replicas, on nodes that are up. No replica that it has or leads is damaged or needs a snapshot. The present holders
 //! have confirmed all its pieces in one round. Each piece is on some node that is up, so these answers cover all pieces.
 //!
-//! **Deliberately absent.** A check of the content, which the scrubber does. New steps, and pieces that were
-//! stored after the round: as always, a majority has them, so they survive the loss of one more disk.
+//! **Deliberately absent.** A check of the content, which the scrubber does. A check of new steps, and of pieces that
+//! were stored after the round: as always, a majority has them, so they survive the loss of one more disk.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ pub(super) fn own(node: &Node) -> MissingCopies {
         absent.map(|it| AbsentMember { name: it.info.name.clone(), node_id: it.info.node_id.to_string() });
     let copies = copies::status(node);
     MissingCopies {
-        // A node without a table knows of no replica.
+        // A node without a shard table knows of no replica, so all shards count as incomplete.
         shards: if routes.is_some() { incomplete } else { node.options.shards },
         shards_without_majority: without_majority,
         replicas: copies.replicas as u32,
@@ -48,7 +48,8 @@ pub(super) fn own(node: &Node) -> MissingCopies {
     }
 }
 
-/// Joins the answers of the nodes with these names. `lacking_nodes` is how many more nodes a full set of replicas needs.
+/// Merges the answers of the named nodes. `lacking_nodes` is the number of additional nodes that the cluster needs
+/// for a full set of replicas.
 pub(super) fn joined(answers: &[(&str, Option<MissingCopies>)], lacking_nodes: usize) -> RedundancyStatus {
     let known = || answers.iter().filter_map(|(_, answer)| answer.as_ref());
     let nodes = |what: &str, is_meant: &dyn Fn(Option<&MissingCopies>) -> bool| {

@@ -8,7 +8,7 @@ use super::Node;
 use crate::admin;
 use crate::shard::{ShardEvent, callback, not_led};
 
-/// Answers whether a sender of this node's shard holds no message for a receiver.
+/// Answers whether a sender has released all its messages for a receiver. This node leads the sender's shard.
 pub(super) fn answer(node: &Node, shard: ShardId, pair: PairName, payload: Box<dyn Payload>) {
     // A former leader would not know the sender's newest messages, so the shard first confirms that this node leads it.
     let (on_commit, confirmed) = callback();

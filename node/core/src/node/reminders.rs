@@ -24,7 +24,7 @@ const READ_AT_ONCE: usize = 500;
 /// The size of one list entry without its texts.
 const FIXED_BYTES: usize = 64;
 
-/// The reminders that match a query, of the shards that a node leads. The page has at most `limit` entries, and
+/// The reminders that match a query, in the shards that a node leads. The page has at most `limit` entries, and
 /// fewer if they would be too large for one envelope.
 pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> ReminderPage {
     let mut page = ReminderPage { reminders: Vec::new(), scanned_to: None };
@@ -142,7 +142,7 @@ impl ReminderPage {
 mod tests {
     use super::*;
 
-    /// Two reminders each of ten actors, in the order of the list.
+    /// Ten actors with two reminders each, in the order of the list.
     fn reminders() -> Vec<ReminderStatus> {
         let status = |number: u64| ReminderStatus {
             actor: format!("order/{}", number / 2),

@@ -69,7 +69,7 @@ pub(super) fn own(node: &Node) -> NodeReport {
     let aside: usize = node.machines.peek_engines(Engine::standing_aside).sum();
     let is_voter = aside > 0 && shards(&routes).iter().any(|shard| shard.replicas.contains(&me));
     let format_level = node.machines.peek_control(Control::format_level);
-    // The node may be removed for good, so others must have its pieces of large objects, too.
+    // The node may be removed permanently, so other nodes must have its pieces of large objects, too.
     let is_empty = || shards_led == 0 && replicas == 0 && !is_voter && !objects::has_pieces(node);
     NodeReport {
         node_id: me.to_string(),

@@ -1,4 +1,4 @@
-//! Sends administrative requests to other nodes. [`answers`](super::answers) answers those of other nodes.
+//! Sends administrative requests to other nodes. [`answers`](super::answers) handles incoming requests.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub(super) fn extract<T>(
     })
 }
 
-/// Refuses a request that a node with an older version could not decode, so that it would never answer.
+/// Refuses a request to a node with an older version. That node could not decode the request, and would never answer.
 pub(super) fn refuse_older(node: &Node, asked: NodeId, what: &str) -> Result<(), NodeRequestError> {
     if asked == node.info.node_id || node.cluster.announces_build(asked) {
         return Ok(());

@@ -82,7 +82,7 @@ impl Scrubber {
         scrubber
     }
 
-    /// Checks the next page. Returns the pause before the next step.
+    /// Checks the next page. Returns the pause before the next call.
     fn step(&mut self, node: &Node) -> Duration {
         let (limits, now_ms) = (&node.options.limits.scrub, node.unix_time().0);
         let bytes = match self.progress.stage {
@@ -202,8 +202,8 @@ impl Scrubber {
         }
     }
 
-    /// Checks the next pieces of large objects. It finds them by their claims, which are small rows, because
-    /// the claims are readable even if the pieces are not.
+    /// Checks the next pieces of large objects. It finds the pieces by their claims, which are small rows that
+    /// stay readable even if the pieces are not.
     fn check_pieces(&mut self, node: &Node) -> Result<usize, DiskError> {
         let after = Some(&self.progress.next[..]).filter(|key| !key.is_empty());
         let (range, limit) = (claims_after(after), node.options.limits.scrub.pieces.max(1));

@@ -27,7 +27,7 @@ const EVALUATED_AT_ONCE: u64 = 16;
 /// The maximum time for one page. The node that asks waits a little longer.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The stored actors that match an expression, of the shards that a node leads. The page has at most `limit`
+/// The stored actors that match an expression, in the shards that a node leads. The page has at most `limit`
 /// entries, and fits into one answer.
 pub(super) async fn page(
     node: &Node,

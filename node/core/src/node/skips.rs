@@ -1,7 +1,7 @@
 //! Messages that an operator has skipped: they become dead letters instead of running.
 //!
 //! **Problem.** A message that its receiver cannot process blocks all later messages of its sender, whatever the reason
-//! is. Only a step of the receiver can take it out of the line.
+//! is. Only a step of the receiver can remove the message from the queue.
 //!
 //! **Design.** The leader of the receiver's shard remembers the request. At the next attempt to deliver the message, the
 //! receiver stores it as a dead letter, without running the handler. If the receiver is paused, no build can read its
@@ -28,7 +28,7 @@ type Skipped = (ActorAddress, Option<ActorAddress>, u64);
 /// The messages that operators have skipped.
 #[derive(Debug, Default)]
 pub(super) struct Skips {
-    /// Whether there is any request. Most nodes never get one, and their deliveries need no lock.
+    /// Whether there is any request. Most nodes never get a request, and this flag saves their deliveries a lock.
     is_any: AtomicBool,
     requests: Mutex<Requests>,
 }

@@ -101,7 +101,7 @@ impl Iterator for Heads<'_> {
     }
 }
 
-/// Whether an actor has the requested tenant and type, and its id the requested prefix.
+/// Whether an actor matches the query's tenant, type and id prefix.
 pub(super) fn fits(query: &StoredQuery, actor: &ActorAddress) -> bool {
     let is = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
     is(&query.tenant, actor.tenant())

@@ -29,8 +29,8 @@ use crate::requests::{LISTED_BYTES_MAX, NodeAnswer, NodeRequest, NodeRequestErro
 use crate::shard::Outputs;
 use crate::status::{StuckKind, StuckPage, StuckPosition, StuckQuery, StuckStatus};
 
-/// The maximum number of matching entries of each kind that are taken from one shard, for kinds that the shard
-/// has in memory.
+/// The maximum number of matching entries that are taken from one shard for each kind of stuck work. The limit
+/// applies to the kinds that the shard has in memory.
 const SCANNED_MAX: usize = 10_000;
 
 /// The maximum time for one page. The node that asks waits a little longer.
@@ -139,7 +139,7 @@ impl Oldest<'_> {
         if is_too_new || is_too_old || !found.fits(query) {
             return;
         }
-        // Reads the disk for some kinds, so this is the last check.
+        // This check comes last, because it reads the disk for some kinds of stuck work.
         if query.method.is_some() && query.method.as_deref() != found.method(node).as_deref() {
             return;
         }
@@ -174,7 +174,7 @@ impl Oldest<'_> {
 }
 
 /// Messages and reminders that an engine keeps retrying, and dead letters from outside. Also returns whether
-/// these are all.
+/// the list is complete.
 fn refused(engine: &Engine, query: &StuckQuery) -> (Vec<Found>, bool) {
     let (mut found, mut is_all) = (Vec::new(), true);
     let mut take = |matching: &mut dyn Iterator<Item = Found>| {
@@ -198,7 +198,7 @@ fn refused(engine: &Engine, query: &StuckQuery) -> (Vec<Found>, bool) {
     (found, is_all)
 }
 
-/// Actors that could not be loaded, of all shards that a node leads. Actors of other shards are omitted,
+/// Actors that could not be loaded, in the shards that a node leads. Actors of other shards are omitted,
 /// because their new leader may be able to load them.
 fn unreadable_of_led(node: &Node) -> Vec<Found> {
     let led = node.cluster.tokens_led(&node.machines.shards_here());

@@ -1,8 +1,8 @@
 //! Warns if two nodes host different actor types under one name.
 //!
 //! Gossip carries a hash of each node's schema. If a member announces a new hash, this node asks it for the schema
-//! and compares each type that both nodes host. Two builds of one application differ, too, but the new one can
-//! replace the old one. So a type is reported only if neither of the two can replace the other.
+//! and compares each type that both nodes host. Two builds of one application differ, too, but the new build can
+//! replace the old build. So a type is reported only if neither of its two definitions can replace the other.
 
 use gritmesh_actor::codec;
 use gritmesh_actor::schema::{Finding, Impact, Schema, TypeSchema};
@@ -57,8 +57,8 @@ async fn compare(node: &Node, member: NodeId) -> Result<(), NodeRequestError> {
     Ok(())
 }
 
-/// What fails if a type of one schema replaces the type with the same name in the other schema. Empty for types
-/// that can replace each other in one of the two directions.
+/// The breaking differences between types that have the same name in two schemas. Omits a type if either of its
+/// definitions can replace the other.
 fn conflicts(own: &Schema, other: &Schema) -> Vec<Finding> {
     let mut conflicts = Vec::new();
     for (name, own) in &own.types {
@@ -69,7 +69,7 @@ fn conflicts(own: &Schema, other: &Schema) -> Vec<Finding> {
     conflicts
 }
 
-/// What fails if the type `new` replaces the type `old`.
+/// The breaking differences if the type `new` replaces the type `old`.
 fn broken(name: &str, old: &TypeSchema, new: &TypeSchema) -> Vec<Finding> {
     let schema = |of: &TypeSchema| Schema { types: [(name.to_owned(), of.clone())].into() };
     let mut findings = schema(old).compare(&schema(new));

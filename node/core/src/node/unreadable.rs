@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use gritmesh_runtime::{ActorAddress, Failure};
 
-/// The maximum number of actors in the list. Another actor replaces the one that has been in the list for
-/// longest. If the replaced actor is called again, it returns to the list.
+/// The maximum number of actors in the list. At the limit, a new entry replaces the oldest entry. If the
+/// replaced actor is called again, it returns to the list.
 const LISTED_MAX: usize = 1000;
 
-/// Why an actor cannot be loaded.
+/// The failure of an actor that cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Unreadable {
     /// The time of the first failure.

@@ -2,7 +2,7 @@
 //!
 //! The node that gets the command determines the highest level that all members support, and asks
 //! [every node](super::all_nodes) to raise the shards that it leads. Each node checks the members again, because its
-//! view may differ. A level is set, not counted up, so the command can be repeated until all shards have it.
+//! view may differ. The command sets an absolute level, so it can be repeated until all shards have that level.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ pub(super) async fn raise(node: &Node, level: u8, dry_run: bool) -> Result<NodeA
     Ok(NodeAnswer::Finalized(count as u32))
 }
 
-/// Why this node gets no shards, if its release is too old for the cluster.
+/// If this node's release is too old for the cluster, explains why the node gets no shards.
 pub(super) fn needs_newer_release(node: &Node) -> Option<String> {
     let supported = node.options.format_level;
     let is_older = node.machines.peek_control(Control::format_level) > supported;
@@ -67,7 +67,7 @@ pub(super) fn unfinalized_note(node: &Node) -> Option<String> {
 }
 
 /// The highest format level that all members support. Members that are down count too, because they may return.
-/// So do stopped members that still have replicas.
+/// Stopped members count if they still have replicas.
 pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
     let view = node.cluster.members();
     let routes = node.cluster.routes();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gritmesh_store::exchange::Piece;
 
-/// Pieces in memory. If they exceed the limit, the piece that was not used for the longest time is removed first.
+/// Pieces in memory. If they exceed the limit, the least recently used piece is removed first.
 #[derive(Debug)]
 pub(crate) struct PieceCache {
     bytes_max: usize,

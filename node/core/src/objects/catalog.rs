@@ -1,4 +1,4 @@
-//! The catalog: a durable actor of each tenant that lists its large objects, and what keeps them.
+//! The catalog: a durable actor of each tenant that lists the tenant's large objects, pins, refs and attachments.
 //!
 //! The catalog decides how long an object stays. The nodes that hold the pieces ask it before they delete
 //! anything. Its state is replicated like that of any durable actor, and its history shows every change of a ref.
@@ -23,7 +23,7 @@ const REF_CHANGES_MAX: usize = 100;
 #[actor(name = "gritmesh.catalog", crate = gritmesh_actor)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Catalog {
-    /// The tenant's objects by id. The id follows from the content.
+    /// The tenant's objects by id. The id is derived from the content.
     objects: Map<String, CatalogEntry>,
     /// For each upload whose claims keep the pieces of an object, the id of this object.
     uploads: Map<String, String>,
@@ -31,13 +31,13 @@ pub struct Catalog {
     refs: Map<String, String>,
     /// The objects that each ref has named, the newest last.
     ref_changes: Map<String, Vec<RefChange>>,
-    /// The size of all objects together. It is 0 until the next object is added if an earlier release, which does not
-    /// count, has listed all objects.
+    /// The total size of all objects. Earlier releases do not maintain this field. If such a release has added all
+    /// objects, the field is 0 until the next object is added.
     used_bytes: u64,
     /// The objects that belong to actors, by the key of the attachment.
     attachments: Map<String, AttachedObject>,
-    /// The attachments of which no node knows yet whether a committed step contains them, with their actors. The
-    /// oldest ones come first.
+    /// The attachments that no node has yet confirmed to be in a committed step, with their actors. The oldest
+    /// attachments come first.
     unconfirmed: Map<String, String>,
 }
 
@@ -47,7 +47,7 @@ pub struct Catalog {
 pub struct RefChange {
     /// The id of the object.
     pub id: String,
-    /// Since when the ref named the object, in milliseconds since 1970.
+    /// When the ref began to name the object, in milliseconds since 1970.
     pub since_ms: u64,
 }
 
@@ -71,12 +71,12 @@ pub struct CatalogEntry {
     pub pinned: bool,
     /// The number of refs that name the object.
     pub refs: u32,
-    /// When the object was uploaded, or lost its last pin, ref or attachment, in milliseconds since 1970. Without any
-    /// of these, it expires some time after that.
+    /// When the object was uploaded, or lost its last pin, ref or attachment, in milliseconds since 1970. An object
+    /// without a pin, ref or attachment expires some time later.
     pub unused_since_ms: u64,
     /// The last upload of the object.
     pub upload: String,
-    /// How often the object is attached to actors.
+    /// The number of attachments that refer to the object.
     pub attachments: u32,
 }
 
@@ -87,7 +87,7 @@ impl CatalogEntry {
     }
 }
 
-/// What a ref must name before it is changed.
+/// The value that a ref must have for a change to succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpectedRef {
     /// Any object, or none.
@@ -98,7 +98,7 @@ pub enum ExpectedRef {
     Object(String),
 }
 
-/// Why the catalog refuses a change.
+/// The error for a change that the catalog refuses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CatalogError {
     /// The tenant has no such object.
@@ -107,7 +107,7 @@ pub enum CatalogError {
         /// The id that the catalog does not list.
         id: String,
     },
-    /// The ref names another object than expected.
+    /// The ref does not name the expected object.
     #[error("the ref names {}", found.as_deref().unwrap_or("no object"))]
     Changed {
         /// The object that the ref names.
@@ -226,7 +226,7 @@ impl Catalog {
         Ok(found)
     }
 
-    /// The last objects that a ref has named, the newest first. Changes before this list existed are not in it.
+    /// The last objects that a ref has named, the newest first. Omits changes that predate this history.
     #[internal]
     #[query]
     pub fn ref_history(&self, name: String) -> Result<Vec<RefChange>, StateError> {
@@ -295,7 +295,7 @@ impl Catalog {
     }
 
     /// The oldest attachments that may belong to no committed step, with the addresses of their actors. The list
-    /// begins after the key `after`, and ends before the keys that are made at the time `before_ms`.
+    /// begins after the key `after`, and contains only keys that were created before the time `before_ms`.
     #[internal]
     #[query]
     pub fn unconfirmed(
@@ -344,7 +344,7 @@ impl Catalog {
 }
 
 impl Catalog {
-    /// The methods that an object must pass before its pieces are deleted. They run on full disks, too.
+    /// The methods that lead to the deletion of an object's pieces. They free space, so they run on full disks, too.
     pub(crate) const RELEASING: [&str; 4] = ["pin", "name", "detach", "expire"];
 
     fn count_bytes(&self) -> Result<u64, StateError> {

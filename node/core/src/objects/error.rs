@@ -4,7 +4,7 @@ use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_store::exchange::ExchangeError;
 use gritmesh_store::{GritError, ObjectId};
 
-/// Why a large object cannot be stored or read.
+/// The error for a large object that cannot be stored or read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LargeObjectError {
     /// The tenant has no object with this id.
@@ -50,23 +50,23 @@ pub enum LargeObjectError {
         /// The id of the piece.
         piece: ObjectId,
     },
-    /// The upload began too long ago, so its first pieces may have expired. Or it began in the future, so a
-    /// clock is wrong.
+    /// The upload began too long ago, so its first pieces may have expired. Or its start time is in the future,
+    /// which means that a clock is wrong.
     #[error("the upload has begun too long ago, or in the future: begin a new one")]
     Expired,
     /// An earlier part of the upload has failed or was cancelled.
     #[error("an earlier part of the upload was not stored: begin a new upload")]
     BrokenUpload,
-    /// The content has another id than the caller has stated. It was not added to the catalog.
+    /// The id of the content differs from the id that the caller has stated. The object was not added to the catalog.
     #[error("the content has the id {found}")]
     OtherContent {
-        /// The id that follows from the stored content.
+        /// The id that is derived from the stored content.
         found: ObjectId,
     },
-    /// The bytes are no blob, or a piece does not fit the index that names it.
+    /// The bytes are not a blob, or a piece does not match the index that names it.
     #[error(transparent)]
     Invalid(#[from] GritError),
-    /// A ref names another object than the caller expects.
+    /// A ref does not name the object that the caller expects.
     #[error("the ref names {}", found.as_deref().unwrap_or("no object"))]
     Changed {
         /// The object that the ref names.

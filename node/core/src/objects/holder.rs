@@ -14,7 +14,7 @@ use super::Persist;
 use super::rows::{claim_key, claims_of, delete_claim, delete_piece, put_claim, put_piece};
 use crate::limits::ObjectLimits;
 
-/// Answers questions about the pieces of this node, and groups the changes into few writes.
+/// Answers requests about the pieces of this node, and groups the changes into few writes.
 pub(super) struct Holder {
     disk: Arc<dyn Disk>,
     limits: ObjectLimits,
@@ -33,7 +33,7 @@ pub(super) struct Holder {
     deleted: BTreeMap<Piece, usize>,
     /// Claims that pending changes delete, with the number of these changes.
     released: BTreeMap<Claim, usize>,
-    /// Pieces that this node lacks: who will send them, and until when this is assumed.
+    /// Pieces that this node lacks, each with the node that will send it and the end of the wait for that node.
     expected: BTreeMap<Piece, (NodeId, Instant)>,
 }
 
@@ -106,8 +106,8 @@ impl Holder {
         None
     }
 
-    /// Stores the claims on those offered pieces that this node has. The `unreadable` ones count as missing even if there
-    /// are claims on them. Returns the answer at once if nothing must be written.
+    /// Stores the claims on those offered pieces that this node has. The `unreadable` pieces count as missing even if
+    /// they have claims. Returns the answer at once if there is nothing to write.
     pub(super) fn offer(
         &mut self,
         now: Instant,
@@ -146,7 +146,8 @@ impl Holder {
     /// Deletes claims, and the pieces that have no other claim. If the disk cannot be read, nothing changes, and `done`
     /// is dropped. The claims on a piece with a pending change stay, and a later round releases them again.
     pub(super) fn release(&mut self, mut claims: Vec<Claim>, done: oneshot::Sender<usize>) {
-        // The pending claim may fail, or be one of these. The piece would then have no claim, and no round would find it.
+        // Pieces with a pending claim are skipped. That claim may fail, or be among `claims`. The piece would then have
+        // no claim, and no round would find it.
         claims.retain(|claim| !self.claimed.contains_key(&claim.piece));
         let keys: BTreeSet<Vec<u8>> = claims.iter().map(claim_key).collect();
         let mut counts: BTreeMap<&Piece, usize> = BTreeMap::new();
@@ -183,7 +184,7 @@ impl Holder {
         Some(Persist { number: self.last_write, batch: Batch::synced(changes) })
     }
 
-    /// Handles the result of a write. Returns what follows from it.
+    /// Handles the result of a write. Returns the answers and notifications that have waited for the write.
     pub(super) fn handle_persisted(&mut self, number: u64, result: &Result<(), DiskError>) -> Vec<Done> {
         let mut finished = Vec::new();
         for PendingChanges { bytes, claimed, deleted, released, done, .. } in

@@ -30,7 +30,7 @@ impl Scenario {
         Self { disk, objects, now: Instant::ZERO, out, writes, answers }
     }
 
-    /// Handles an event, and all questions and answers of this node to itself.
+    /// Handles an event, and all requests and answers that this node sends to itself.
     fn handle(&mut self, event: Event) {
         let mut events = vec![event];
         while !events.is_empty() {

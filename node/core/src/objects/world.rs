@@ -1,7 +1,7 @@
 //! A simulated world that contains only a [`Holder`], a slow disk, and peers that store, offer and release a few pieces.
 //!
-//! In a cluster, a question rarely meets a pending write of the same piece. Here, nearly every question does. A write
-//! reaches the disk some time before the holder learns of it, and may fail.
+//! In a cluster, a request rarely arrives during a pending write of the same piece. In this world, nearly every request
+//! does. A write reaches the disk some time before the holder learns of it, and may fail.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const EVENTS: usize = 200;
 const PIECE_BYTES: usize = 100;
 const PEERS: u64 = 3;
 
-/// A broken promise, in words.
+/// The result of a check. The error describes the promise that the holder has broken.
 type Checked = Result<(), String>;
 
 /// Runs the world of one seed.
@@ -53,11 +53,11 @@ fn require(holds: bool, broken: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { Err(broken()) }
 }
 
-/// A question that has no answer yet.
+/// A request that has no answer yet.
 struct Question {
     from: NodeId,
     claims: Vec<Claim>,
-    /// The claims that were released since the question. The answer promises nothing about them.
+    /// The claims that were released since the request. The answer promises nothing about them.
     released: BTreeSet<Claim>,
 }
 
@@ -72,7 +72,7 @@ struct World {
     questions: BTreeMap<u64, Question>,
     /// The claims that the holder has confirmed, and that nobody has released since.
     promised: BTreeSet<Claim>,
-    /// A node releases claims only after its last release has ended.
+    /// Receives the result of the last release of claims. A node starts no other release until this one has ended.
     release: Option<oneshot::Receiver<usize>>,
 }
 
@@ -231,7 +231,7 @@ impl World {
         require(self.questions.is_empty(), || "a question has no answer".to_owned())
     }
 
-    /// Checks that the holder remembers nothing that has ended, and that one node at a time is to send a missing piece.
+    /// Checks that the holder keeps no state of finished work, and asks only one node at a time for a missing piece.
     fn check_end(&mut self) -> Checked {
         self.disk.fails = false;
         let [first, second] = [PEERS, PEERS + 1].map(|node| NodeId([node as u8; 32]));

@@ -8,7 +8,7 @@ use gritmesh_runtime::Instant;
 /// again. The end of a condition is logged at once.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
-/// How often an unchanged condition is logged again, so that the end of a log shows it.
+/// How often an unchanged condition is logged again, so that it appears in the latest lines of the log.
 const REPEAT_PAUSE: Duration = Duration::from_secs(60);
 
 /// A condition that starts, lasts and ends. Its extent is a number, such as the number of affected shards.
@@ -62,7 +62,7 @@ impl Condition {
 mod tests {
     use super::*;
 
-    /// The lines of a condition that is updated every second, with the second of each.
+    /// Updates a condition once a second. Returns its log lines, each with the second in which it was due.
     fn logged(extents: &[usize], patience_s: u64) -> Vec<(usize, Notice)> {
         let mut condition = Condition::default();
         let update = |(second, extent): (usize, &usize)| {

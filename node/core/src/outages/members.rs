@@ -9,7 +9,7 @@ use gritmesh_runtime::{Instant, NodeId};
 use super::record::{Change, Record};
 
 /// The maximum number of lines about members within [`WINDOW`]. More changes mean a flapping network, or a cluster
-/// that starts or fails as a whole. Their total number describes that better.
+/// that starts or fails as a whole. Then a count of the changes is more useful than a line for each.
 const LINES_MAX: usize = 16;
 const WINDOW: Duration = Duration::from_secs(10);
 

@@ -67,7 +67,7 @@ pub(crate) enum Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Up,
-    /// The member was down.
+    /// The member was down and is up again.
     Back,
     Reachable,
     Unreachable,

@@ -1,7 +1,7 @@
 //! The work of a shard at the end of a batch: it proposes queued commands, applies committed entries, and takes
 //! the next step towards its target placement.
 //!
-//! Commands that arrive during a disk write are proposed when it has ended. So the slower the disk is, the
+//! Commands that arrive during a disk write are proposed after that write. So the slower the disk is, the
 //! more commands share a sync, a frame and a log entry.
 
 use std::collections::BTreeMap;
@@ -90,8 +90,8 @@ impl Shard {
         context.shared.writer.progress(context.now, self.id, &mut progress);
         for committed in progress.committed {
             self.apply(committed, context).map_err(|error| {
-                // The entry could not be applied, so the records that say that it is applied must not be
-                // written.
+                // The entry was not applied. Roll back the pending writes, so that the disk does not record it
+                // as applied.
                 context.shared.writer.roll_back(before);
                 ShardError::unreadable(self.id, "an entry of its log", &error)
             })?;
@@ -143,11 +143,11 @@ impl Shard {
             }
             let result = result_of(outcome);
             match outcome {
-                // The actor was loaded just before it was purged, which is no sign of a second activation.
+                // The actor was loaded just before its purge. So this refusal does not indicate a second activation.
                 Outcome::Refused { current: None, .. } if self.tables.level() >= PURGE_LEVEL => {}
                 Outcome::Refused { actor, .. } => refused.push(actor.address()?),
                 Outcome::LevelSet { level } => context.out.push(Effect::Report(Report::Level(*level))),
-                // Delivery must know the messages of a step before the step's caller is notified.
+                // `Delivery` must get the messages of a step before the step's caller is notified.
                 _ if self.serving.leads() => {
                     damage = outcome::perform(self.id, self.outputs.as_mut(), (outcome, own), context)
                         .err()
@@ -248,7 +248,7 @@ impl Shard {
             return;
         }
         let (shard, until, epoch) = (self.id, self.serving.lease(), self.config.epoch);
-        // Voters that enter a joint configuration count, or placement might remove them again.
+        // The list includes the new voters of a joint configuration. Otherwise placement might remove them.
         let mut replicas: Vec<NodeId> = self.config.voters().map(|voter| voter.node).collect();
         replicas.sort_unstable();
         let version = Version { term: self.replica.status().term, epoch };

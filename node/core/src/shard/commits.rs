@@ -28,7 +28,7 @@ pub(super) struct Commits {
     queued: Vec<Queued>,
     /// Proposed commands, and the linearizable reads between them, in order.
     waiting: VecDeque<Waiting>,
-    /// The number of commands in `waiting` that follow another one in the same entry.
+    /// The number of commands in `waiting`, without the first command of each entry.
     further: usize,
     /// Actors with steps that are not on the disk yet.
     unpersisted: BTreeMap<ActorKey, UnpersistedSteps>,
@@ -37,13 +37,13 @@ pub(super) struct Commits {
     /// The last refused step of each actor. The actor builds further steps on it until it learns of the
     /// refusal.
     refused: BTreeMap<ActorKey, (ObjectId, Failure)>,
-    /// All refused steps, oldest first, to find those in `refused` that can be forgotten.
+    /// All refused steps, oldest first. This order decides which steps are removed from `refused`.
     refused_order: VecDeque<(ActorKey, ObjectId)>,
     /// The maximum size of `refused` between two proposals.
     refused_max: usize,
 }
 
-/// A command that is not proposed yet, or a linearizable read behind one.
+/// A command that is not proposed yet, or a linearizable read that waits behind such a command.
 #[expect(
     clippy::large_enum_variant,
     reason = "most are commands, and a box would cost each step an allocation"
@@ -95,7 +95,7 @@ impl Commits {
         }
     }
 
-    /// The reason why no more changes can wait. None if there is room.
+    /// Returns a failure if `waiting_max` changes and reads already wait. `None` if there is room.
     pub(super) fn why_full(&self, waiting_max: usize) -> Option<Failure> {
         (self.queued.len() + self.waiting.len() + self.further >= waiting_max).then(|| {
             let detail =
@@ -219,14 +219,14 @@ impl Commits {
     fn forget_refused(&mut self) {
         while self.refused.len() > self.refused_max || self.refused_order.len() > 2 * self.refused_max {
             let Some((actor, step)) = self.refused_order.pop_front() else { break };
-            // If a later step of the actor was refused, it has a later entry in the queue.
+            // If a later step of the actor was refused too, keep it: it has its own entry in `refused_order`.
             if self.refused.get(&actor).is_some_and(|(last, _)| *last == step) {
                 self.refused.remove(&actor);
             }
         }
     }
 
-    /// If a step builds on a refused one, returns the failure. The step must not be proposed.
+    /// If a step builds on a refused step, returns that step's failure. The new step must not be proposed.
     fn follows_refused(&mut self, command: &Command) -> Option<Failure> {
         let Command::Step(step) = command else { return None };
         let (before, failure) = self.refused.remove(&step.actor)?;
@@ -252,8 +252,8 @@ impl Commits {
         }
     }
 
-    /// The commands of the committed entry with this index and term, if this node has proposed it and still has
-    /// them. Otherwise the entry must be decoded.
+    /// Takes the commands of the committed entry with this index and term, if this node proposed the entry and
+    /// still has its commands. Otherwise the caller must decode the entry.
     pub(super) fn take_commands(&mut self, position: (u64, u64)) -> Option<Vec<Command>> {
         let next = self.waiting.iter_mut().find_map(|waiting| match waiting {
             Waiting::Proposed(entry) => Some(entry),
@@ -262,9 +262,9 @@ impl Commits {
         next?.take_commands(position)
     }
 
-    /// Returns the callbacks of the entry that was committed, and notifies the linearizable reads before it.
-    /// These reads need no lease: a majority has accepted an entry that this leader proposed after they
-    /// arrived, so it still led.
+    /// Returns the callbacks of the committed entry, and notifies the linearizable reads before it. These reads
+    /// need no lease. This node proposed the entry after they arrived, and a majority accepted it. That proves
+    /// that this node was still the leader.
     pub(super) fn next_proposed(&mut self, out: &mut Effects) -> Vec<Proposed> {
         while let Some(waiting) = self.waiting.pop_front() {
             match waiting {
@@ -292,8 +292,8 @@ impl Commits {
         }
     }
 
-    /// Records that a step of an actor was committed or refused. `messages` is the number of messages that it
-    /// sends, and `applied_at` the entry that applied it, or 0.
+    /// Records that a step of an actor was committed or refused. `messages` is the number of the step's
+    /// messages. `applied_at` is the index of the log entry that applied the step, or 0.
     pub(super) fn decided(&mut self, actor: Option<&ActorKey>, messages: u64, applied_at: u64) {
         let Some(steps) = actor.and_then(|actor| self.unpersisted.get_mut(actor)) else { return };
         steps.undecided = steps.undecided.saturating_sub(1);
@@ -403,7 +403,7 @@ mod tests {
 
     use super::*;
 
-    /// Commits with a proposed entry of one command, behind a linearizable read.
+    /// Creates a `Commits` in which a proposed entry with one command waits behind a linearizable read.
     fn proposed(position: (u64, u64)) -> Commits {
         let mut commits = Commits::new(ShardId(0), 0, 1);
         let (mut out, proposing) = (Effects::new(), Proposing { entry_bytes: 1_000, answers_early: false });
@@ -430,7 +430,7 @@ mod tests {
         assert!(commits.take_commands((7, 3)).is_some());
     }
 
-    /// The step of an actor with this number, which builds on the one before.
+    /// Returns the actor's step with this number. It builds on the previous step.
     fn step(id: &str, number: u8) -> Command {
         let hash = |number| ObjectId::from_bytes([number; 32]);
         Command::Step(Box::new(StepCommand {
@@ -465,7 +465,7 @@ mod tests {
         proposed
     }
 
-    /// An actor with an undecided step is not loaded again.
+    /// A refused step must count as decided, because an actor with an undecided step cannot be loaded again.
     #[test]
     fn a_step_that_the_log_refuses_is_decided() {
         let mut commits = Commits::new(ShardId(0), 0, 1);

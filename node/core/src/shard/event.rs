@@ -45,7 +45,7 @@ pub(crate) enum ShardEvent {
     Delivered { message: Arc<PendingMessage>, result: Result<(), Failure> },
     /// The delivery of a reminder has ended.
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
-    /// A message from outside is not retried any more. The command replaces it by its dead letter.
+    /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
     GivenUp { message: Arc<PendingReminder>, letter: Command },
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
@@ -94,7 +94,7 @@ impl ShardEvent {
                 }
             }
             Self::Fired { reminder, result } => {
-                // Usually the step that has run a message from outside has also removed it.
+                // Usually the step that ran a message from outside has already removed the message.
                 let waits = result.is_ok() && shard.outputs().is_some_and(|it| it.is_waiting(&reminder));
                 let removal = if waits { reminder.removal_of_outside_message() } else { None };
                 fired(shard, &reminder, result, removal, context);
@@ -159,8 +159,8 @@ fn fired(
     }
 }
 
-/// Requests a plan for the next cut of an actor's history, if the cut is due by the shard's clock. This clock may be
-/// days behind the wall clock, and each plan would find nothing during that time.
+/// Requests a plan for the next cut of an actor's history, if the cut is due by the shard's clock. That clock may be
+/// days behind the wall clock. Without this check, the node would make empty plans during those days.
 fn begin_cut(
     shard: &mut Shard,
     (actor, steps): (ActorKey, u64),
@@ -186,7 +186,7 @@ fn begin_cut(
     }
 }
 
-/// Proposes a planned cut, if there is one. If it is not proposed, its callback is dropped.
+/// Proposes a planned cut, if there is one. If the cut is not proposed, its callback is dropped.
 fn cut_planned(
     shard: &mut Shard,
     (actor, plan): (&ActorKey, u64),

@@ -8,7 +8,7 @@
 //! same rows again.
 //!
 //! By default, no dead letter expires. A letter contains a message that the cluster has accepted and that has not taken
-//! effect. So only an operator can decide that time alone may delete it.
+//! effect. Deleting the letter loses that message, so an operator must enable the expiry.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::engine::effect::{Effect, Metric};
 use crate::engine::options::Options;
 
 /// How many times a leader scans all answers, or all letters, in one retention period. The next scan removes an
-/// expired row, so the row is kept too long by at most the interval between two scans and the duration of a scan.
+/// expired row. So a row outlives its expiry by at most the interval between two scans plus the duration of a scan.
 const ROUNDS: u32 = 24;
 
 /// If at least one in this many scanned answers has expired, the scan is behind, and continues at once.
@@ -78,7 +78,7 @@ fn expired_answers(
     (!keys.is_empty()).then_some((keys, is_behind))
 }
 
-/// The commands that delete some of the expired dead letters. They are the same as those of an operator.
+/// Returns commands that delete some of the expired dead letters. An operator drops letters with the same commands.
 fn expired_letters(
     shard: &mut Shard,
     now: Instant,
@@ -108,7 +108,7 @@ fn expired_letters(
         let from_actors = letters.len();
         letters.extend(outputs.expired_letters_from_outside(before_ms).take(rows));
         if letters.len() - from_actors == rows {
-            // There may be more of them, so the next round begins at once.
+            // More letters from outside may have expired, so the next scan begins at once.
             scan.next_round_at = now;
         }
     }

@@ -8,8 +8,8 @@ use crate::engine::context::Context;
 use crate::engine::effect::{Effect, Metric, Run};
 use crate::watcher::Mark;
 
-/// Performs the effects of a committed command. `own` says that this node has proposed it. A leader has no `outputs` until
-/// it serves the shard.
+/// Performs the effects of a committed command. `own` is true if this node proposed the command. `outputs` is `None`
+/// until the leader serves the shard.
 pub(super) fn perform(
     shard: ShardId,
     outputs: Option<&mut Outputs>,

@@ -25,8 +25,8 @@ pub(crate) struct Outputs {
     /// The rows that a new leader has not read from the disk yet.
     unread: Option<Unread>,
     limits: OutboxLimits,
-    /// The cuts of histories that are being planned. They take into account all steps that are proposed in
-    /// the meantime.
+    /// The history cuts that are being planned. Each plan must account for the steps that are proposed during
+    /// the planning.
     cuts: PlannedCuts,
 }
 
@@ -113,7 +113,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// Reads the older messages of a pair if they are not read yet. Delivery must know them before the new
+    /// Reads the older messages of a pair if they are not read yet. `Delivery` needs them before the new
     /// message, because it sends the messages of a pair in order.
     fn look_up_pair(
         &mut self,
@@ -174,7 +174,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// Passes to delivery the messages that it has requested.
+    /// Passes to `Delivery` the messages that it requested from the disk.
     pub(crate) fn handle_loaded(
         &mut self,
         pair: &PairName,
@@ -221,8 +221,8 @@ impl Outputs {
         self.reminders.handle_time(context.now, clock, &mut context.shared.reminders);
     }
 
-    /// Retries messages without a route at once, because leaders or connections have changed. `unrouted`
-    /// counts these messages over all shards of the node, so that the retries can be spread over time.
+    /// Retries the messages that had no route, because leaders or connections have changed. `unrouted` counts
+    /// these messages over all shards of the node, so that the retries can be spread over time.
     pub(crate) fn handle_routes(&mut self, unrouted: &mut usize, context: &mut Context<'_>) {
         self.delivery.handle_routes(context.now, unrouted, &mut context.shared.deliveries);
     }

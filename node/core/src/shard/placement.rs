@@ -12,7 +12,7 @@ use crate::watcher::Mark;
 /// second.
 ///
 /// If there is a learner but no target placement, the learner is removed after the same time, not at once. It
-/// may belong to a move that an earlier leader had begun, and it already has a part of the data. The new
+/// may belong to a move that an earlier leader began, and may already have a part of the data. The new
 /// leader gets the target of that move within a second.
 const TARGET_EXPIRES_AFTER: Duration = Duration::from_secs(10);
 
@@ -169,7 +169,7 @@ fn keep_voters(now: Instant, replica: &mut Replica, config: &Config) -> Step {
     }
 }
 
-/// The rare events that a change of the configuration includes. The simulator counts them.
+/// Returns the marks for a change of the configuration. The simulator counts these rare events.
 pub(super) fn marks_of(before: &Config, after: &Config) -> impl Iterator<Item = Mark> + use<> {
     let has_learner =
         |config: &Config| config.members.iter().any(|member| member.role == MemberRole::Learner);

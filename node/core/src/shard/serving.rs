@@ -76,7 +76,7 @@ struct Eviction {
 pub(crate) enum Admission {
     /// The call is delivered here.
     Deliver,
-    /// The call waits until its actor's last steps are on the disk, because the actor would be loaded from there.
+    /// The call waits until its actor's last steps are on the disk, because the actor is loaded from the disk.
     Unpersisted,
     /// The call waits until the shard is served, here or elsewhere.
     Moving,
@@ -139,8 +139,8 @@ impl Serving {
         self.phase = Phase::Activating;
     }
 
-    /// Records an applied log entry. After a failed transfer, steps from before may be committed while the shard is
-    /// about to be served again. Their messages and reminders are read from the disk, so they must be there first.
+    /// Records an applied log entry. After a failed transfer, earlier steps may commit while the shard is activating
+    /// again. Activation reads their messages and reminders from the disk, so it must wait until they are written.
     pub(super) fn handle_applied(&mut self, index: u64) {
         if self.phase == Phase::Activating {
             self.readable_from = index;
@@ -239,8 +239,8 @@ impl Serving {
         Some(transfer.to)
     }
 
-    /// Lets a transfer to the node `to` expire now, or a transfer to any node if `to` is none.
-    /// [`Self::expire_transfer`] then ends it.
+    /// Makes the transfer to the node `to` expire now. If `to` is `None`, any transfer expires.
+    /// [`Self::expire_transfer`] then cancels the transfer.
     pub(super) fn fail_transfer(&mut self, now: Instant, to: Option<NodeId>) {
         let failed = |transfer: &&mut LeadershipTransfer| to.is_none_or(|to| to == transfer.to);
         if let Some(transfer) = self.transfer.as_mut().filter(failed) {
@@ -248,8 +248,8 @@ impl Serving {
         }
     }
 
-    /// Cancels a transfer that was not completed in time, or that the replica has given up: it has begun, but
-    /// the replica `keeps_lead`. Returns whether there was one.
+    /// Cancels a transfer that has timed out, or that the replica has given up. The replica has given up if the
+    /// transfer has begun and `keeps_lead` is true. Returns whether a transfer was cancelled.
     pub(super) fn expire_transfer(&mut self, now: Instant, applied_to: u64, keeps_lead: bool) -> bool {
         let has_failed =
             |transfer: &mut LeadershipTransfer| transfer.until <= now || (transfer.begun && keeps_lead);
@@ -273,7 +273,7 @@ impl Serving {
         std::mem::replace(&mut self.lease, until) != until
     }
 
-    /// Records whether a leader is known. If there is one again, returns how long there was none.
+    /// Records whether a leader is known. When a leaderless period ends, returns its duration.
     pub(super) fn record_leader(&mut self, now: Instant, knows: bool) -> Option<Duration> {
         if !knows {
             self.leaderless_since.get_or_insert(now);

@@ -98,9 +98,9 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether a snapshot can be kept for this follower. If there are too many, drops the oldest one
-    /// whose follower no longer needs it. Snapshots stay for a while after use, but an old snapshot must not
-    /// prevent another follower from getting one.
+    /// Returns whether a snapshot can be kept for this follower. If there are too many snapshots, drops the
+    /// oldest that its follower no longer needs. Snapshots stay for a while after use, but they must not block
+    /// the snapshot for another follower.
     pub(super) fn make_room(
         &mut self,
         to: NodeId,

@@ -98,8 +98,8 @@ impl Tables {
         self.is_founded = true;
     }
 
-    /// The level to which this process must still raise a shard that it has founded. A new cluster has no release to go
-    /// back to, so it uses the newest format.
+    /// The format level to which this process must still raise a shard that it founded. A new cluster uses the newest
+    /// format, because it has no older release to roll back to.
     pub(super) fn due_level(&self) -> Option<u8> {
         (self.is_founded && self.level < self.supported_level).then_some(self.supported_level)
     }

@@ -16,9 +16,9 @@
 //! * **A restart continues from the last stored time.** Each node stores the time on its disk at intervals. The
 //!   period between the last store and the restart is not counted, nor is an outage of days: answers age only
 //!   while the shard can be called.
-//! * **A replica with answers has a stored time.** The first answer of the log is written in one batch with the
-//!   time. So is a snapshot from the leader, with the time of its newest answer. A shard without a stored time
-//!   therefore has no answers, and can start from the wall clock, right or wrong.
+//! * **A replica with answers has a stored time.** The batch that writes the first answer also stores the time. The
+//!   batch that installs a snapshot stores the time of the snapshot's newest answer. So a shard without a stored
+//!   time has no answers, and can start from the wall clock even if that clock is wrong.
 //! * **If the stored time is unreadable**, the time is unknown until the log contains a new answer. Until
 //!   then no answer expires.
 //! * **If the wall clocks of all nodes jump while all are down**, no answer expires early, as after any restart.
@@ -37,16 +37,16 @@ use bytes::Bytes;
 use gritmesh_runtime::{Change, Instant, Reads, ShardId, Table};
 use gritmesh_shard::{Command, IdempotencyRow, StepCommand, date_letter};
 
-/// The largest difference from the shard's clock, in milliseconds, at which an answer keeps the time that its
-/// actor gave it. This saves a copy of the row.
+/// An answer keeps the time from its actor if that time differs from the shard's clock by at most this many
+/// milliseconds. This avoids copying the row.
 const NEAR_MS: u64 = 1_000;
 
 /// How often the time of the shard's clock is stored within one retention period. A restart extends this
 /// period by at most the interval between two stores.
 const STORES: u32 = 24;
 
-/// The longest interval between two stores, in milliseconds. The clock never catches up with the time that a restart has
-/// lost, and histories may be kept for much less time than answers.
+/// The longest interval between two stores, in milliseconds. A restart sets the clock back to the last store, and the
+/// clock never catches up. The loss must stay small, because histories may be kept for much less time than answers.
 const UNSTORED_MS: u64 = 10_000;
 
 /// A shard's clock may start from a wall clock that is wrong. For at most this time after such a start, in
@@ -80,8 +80,8 @@ impl ShardTime {
         self.known.map(|(_, time)| time)
     }
 
-    /// Adopts the time of the answer in a committed step, unless this leader stamped it itself (`own`). If no
-    /// time is stored yet, returns a change that stores it and must be written together with the step.
+    /// Adopts the time of the answer in a committed step, unless this leader stamped the answer (`own`). If no
+    /// time is stored yet, returns a change that stores the time. The caller must write it with the step.
     #[must_use]
     pub(super) fn adopt_committed(
         &mut self,
@@ -137,8 +137,8 @@ impl ShardTime {
         }
     }
 
-    /// Dates a new dead letter by the shard's clock, if the letter has an earlier time. The clock of its node may be
-    /// behind, and the letter would otherwise expire at once.
+    /// Moves the time of a new dead letter forward to the shard's clock, if the letter's time is earlier. The node that
+    /// created the letter may have a clock that is behind, and the letter would then expire at once.
     pub(super) fn date_letter(
         &mut self,
         now: Instant,
@@ -166,11 +166,11 @@ impl ShardTime {
         self.advance(now, wall_ms)
     }
 
-    /// Whether the shard's clock has recently started from the wall clock, which may be wrong soon after a
-    /// node has started. The shard may already have steps, and a wrong time could make them expire too early.
-    /// It has no answers yet, because it would have a stored time then.
+    /// Whether the shard's clock recently started from the wall clock, which may be wrong soon after a node's
+    /// start. The shard may already have steps, and a wrong time could make them expire too early. Answers are
+    /// not at risk: a shard with answers has a stored time, and does not start from the wall clock.
     ///
-    /// Steps are kept for `age`. Once that time has passed since the start, all earlier steps are really that old.
+    /// Steps are kept for `age`. The doubt ends after `age` at the latest, when all earlier steps really are that old.
     pub(super) fn is_doubted(&self, now: Instant, age: Duration) -> bool {
         self.begun.is_some_and(|begun| (now - begun).as_millis() < DOUBTED_MS.min(age.as_millis()))
     }

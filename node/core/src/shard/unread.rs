@@ -22,9 +22,9 @@ use gritmesh_shard::{
 /// The progress of reading a shard's rows.
 #[derive(Debug, Default)]
 pub(super) struct Unread {
-    /// The next key to read in the outbox. None at its start and its end.
+    /// The next key to read in the outbox. `None` before the first page and after the last page.
     outbox: Option<Vec<u8>>,
-    /// The next key to read in the reminders. None at their start.
+    /// The next key to read in the reminders. `None` before the first page.
     reminders: Option<Vec<u8>>,
     outbox_is_read: bool,
     /// For each pair, the last sequence number pruned since this node became the leader.

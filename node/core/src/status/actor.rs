@@ -71,7 +71,8 @@ impl HistoryStatus {
 }
 
 impl LetterStatus {
-    /// The list travels in one frame. So the details of all failures share a quarter of a frame.
+    /// Returns the status of each letter. The list must fit into one frame, so the details of all failures
+    /// together are limited to a quarter of a frame.
     pub(crate) fn list(letters: &[StoredDeadLetter]) -> Vec<Self> {
         letters.iter().map(|letter| Self::of(letter, FRAME_BYTES_MAX / 4 / letters.len())).collect()
     }

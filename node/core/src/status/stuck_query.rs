@@ -17,7 +17,7 @@ pub struct StuckQuery {
     pub method: Option<String>,
     /// Only work whose last failure has this code.
     pub code: Option<String>,
-    /// Only work that was stuck at this time already, in milliseconds since 1970.
+    /// Only work that was already stuck at this time, in milliseconds since 1970.
     pub until_unix_ms: Option<u64>,
     /// Only work after this position: the position where the previous page ended.
     pub after: Option<StuckPosition>,
@@ -59,8 +59,8 @@ impl StuckStatus {
 impl StuckPage {
     /// Joins the pages of several nodes into one with at most `limit` entries.
     pub fn joined(pages: Vec<Self>, limit: usize) -> Self {
-        // A page may end before `limit`, because it must fit into one answer. After its end, the node may have
-        // entries that are older than those of other nodes.
+        // A node's page may end before `limit`, because it must fit into one answer. That node's next entries may
+        // be older than the entries of other nodes. So the joined page ends where the first incomplete page ends.
         let is_cut = |page: &&Self| (page.stuck.len() as u64) < page.total;
         let ends = pages.iter().filter(is_cut).filter_map(|page| page.stuck.last());
         let end = ends.map(StuckStatus::position).min();

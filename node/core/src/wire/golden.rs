@@ -28,7 +28,7 @@ fn envelopes_are_unchanged() {
     assert_recorded(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/envelopes.txt"), &samples);
 }
 
-/// A later release can put more in front of any envelope, such as the number of a snapshot.
+/// A later release can put extra bytes in front of any envelope, such as the number of a snapshot.
 #[test]
 fn bytes_in_front_of_an_envelope_are_ignored() {
     for (name, message) in messages() {
@@ -148,7 +148,7 @@ fn requests() -> Vec<NodeRequest> {
 }
 
 fn answers() -> Vec<NodeAnswer> {
-    // Each status takes the fields that it has. All values differ, so that no two fields can change places.
+    // Each status type reads its own fields from this JSON. The values differ, so the test notices swapped fields.
     let status = r#"{
         "node_id": "i", "name": "n", "readiness": { "ready": true, "waits_for": ["w"], "notes": ["o"] },
         "draining": true, "drained": false, "heirs": 3, "shards_led": 4, "replicas": 5, "actors": 6,

@@ -1,7 +1,7 @@
-//! Adds to a message of a durable actor which message is the first one that the sender still holds for the receiver,
-//! and up to which entry the sender's shard has applied its log.
+//! Adds two numbers to a message of a durable actor: the first sequence number that the sender still holds for the
+//! receiver, and the index of the last log entry that the sender's shard has applied.
 //!
-//! A node of an earlier release could not read a call with another field. So these numbers stand in front of the call,
+//! A node of an earlier release could not read a call with a new field. So these numbers are a prefix of the call,
 //! like the sender of other calls (see [`sender`](super::sender)): nodes read a call from its end, and every release
 //! ignores additional bytes at its beginning.
 //!
@@ -9,18 +9,19 @@
 //! 2 │ sequence number, u64 little-endian │ 4 │ index of the log, u64 little-endian │ call
 //! ```
 //!
-//! Other numbers may stand in front of them, each behind a mark of its own from 1 to 31. Without the sequence number, the
-//! sender holds all messages from the first one on. Without the index, the message counts as older than any purge.
+//! Other numbers may precede these two, each after its own marker byte from 1 to 31. A missing sequence number means
+//! 1: the sender still holds all its messages. Without the index, the message counts as older than any purge.
 
 use gritmesh_actor::InvocationSource;
 
-/// The first byte. Keys begin with the name of a tenant, which has no control characters.
+/// The marker byte of the sequence number. A call without a prefix cannot begin with this byte: it begins with the
+/// name of a tenant, which has no control characters.
 const MARK: u8 = 2;
 
-/// The byte in front of the index of the log. The mark 3 belongs to [`sender`](super::sender).
+/// The marker byte of the log index. [`sender`](super::sender) uses the marker 3.
 const LOG_INDEX: u8 = 4;
 
-/// The bytes in front of a call with this origin. Only messages need any.
+/// Returns the prefix for a call with this origin. Only messages have one.
 pub(crate) fn prefix(origin: &InvocationSource) -> Vec<u8> {
     let InvocationSource::Message { held_from, log_index, .. } = origin else { return Vec::new() };
     let numbers =

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each message names its shard, in a format that only the Raft code knows. An empty message reports that the
-//! sender's disk is full. Without one, the disk has room.
+//! sender's disk is full. An envelope without an empty message reports that the disk has room.
 
 use gritmesh_runtime::frame::FRAME_BYTES_MAX;
 

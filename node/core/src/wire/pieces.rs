@@ -1,4 +1,4 @@
-//! Questions about pieces of large objects, and their answers, as they are sent between nodes.
+//! The wire format of requests about pieces of large objects, and of their answers.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(crate) struct WireClaim {
 #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
 pub(crate) enum PieceAnswer {
     Stored,
-    /// For each offered piece the number of a [`Holding`].
+    /// One [`Holding`] for each offered piece, encoded as its index in `HOLDINGS`.
     Offered(Vec<u8>),
     Found(Vec<u8>),
     Missing,
@@ -121,7 +121,7 @@ impl From<&Answer> for PieceAnswer {
 }
 
 impl From<PieceAnswer> for Answer {
-    /// Computes the id of the bytes of a piece, which takes some microseconds.
+    /// Decodes an answer. If it contains a piece, computes the piece's id, which takes some microseconds.
     fn from(answer: PieceAnswer) -> Self {
         match answer {
             PieceAnswer::Stored => Self::Stored,

@@ -1,18 +1,19 @@
-//! Adds to a message how long ago its handler first refused it.
+//! Adds a duration to a message: the time since the handler first refused the message.
 //!
-//! A node of an earlier release could not read a call with another field. So this time stands in front of the
+//! A node of an earlier release could not read a call with a new field. So this time is a prefix of the
 //! call, like the sender of other calls (see [`sender`](super::sender)): nodes read a call from its end, and
-//! every release ignores additional bytes at its beginning. A message has no such sender, so the two never meet.
+//! every release ignores additional bytes at its beginning. A message has no sender prefix, so no call has both.
 //!
 //! ```text
 //! 1 │ milliseconds, u64 little-endian │ call
 //! ```
 //!
-//! The number of [`held_from`](super::held_from) may stand between the time and the call.
+//! The prefix of [`held_from`](super::held_from) may come between the time and the call.
 
 use std::time::Duration;
 
-/// The first byte. Keys begin with the name of a tenant, which has no control characters.
+/// The marker byte of the prefix. A call without a prefix cannot begin with this byte: it begins with the name of a
+/// tenant, which has no control characters.
 const MARK: u8 = 1;
 
 /// The bytes in front of a message that was refused.

@@ -19,24 +19,25 @@
 //! 0 │ 0, u16 │ 3 │ length of the principal, u16 little-endian │ principal │ call
 //! ```
 //!
-//! If a node passes on a call whose idempotency key it has bound to the request, the hash of the request comes last. The
-//! next node cannot compute it: the call now has this build's name of the method, and its default arguments.
+//! A node may forward a call after it has bound the idempotency key to the request. Then the prefix ends with the hash
+//! of the request. The next node cannot compute this hash, because the call now has the method name and the default
+//! arguments of the forwarding node's build.
 //!
 //! ```text
 //! 5 │ 32, u16 │ hash of the request, hexadecimal │ call
 //! ```
 //!
-//! Without these bytes, the caller is code next to a node. A node of an earlier release neither writes the
-//! bytes nor passes them on.
+//! If a call has no sender prefix, the caller is code in the process of a node. A node of an earlier release
+//! neither writes the prefix nor forwards it.
 
 use gritmesh_actor::{Caller, Header, InvocationSource, RequestHash};
 use gritmesh_runtime::{ActorAddress, AddressError};
 
-/// The first byte of the prefix. A call without a prefix begins with the key of its receiver. That is the name
-/// of a tenant, which has no control characters.
+/// The first byte of the prefix. A call without a prefix begins with the key of its receiver. That key begins
+/// with the name of a tenant, which has no control characters.
 const MARK: u8 = 0;
 
-/// The byte in front of a principal. No call begins with it, for the same reason.
+/// The byte in front of a principal. It is a control character, so no call without a prefix begins with it.
 const PRINCIPAL: u8 = 3;
 
 /// The byte in front of the hash of a request.
@@ -82,7 +83,7 @@ pub(crate) fn read(call: &[u8]) -> Result<Caller, AddressError> {
     }
 }
 
-/// Reads the request to which an earlier node has bound the call's idempotency key, if it has.
+/// Reads the hash of the request to which an earlier node bound the call's idempotency key, if any.
 pub(crate) fn read_request(mut call: &[u8]) -> Option<RequestHash> {
     for mark in [MARK, PRINCIPAL] {
         call = read_marked(mark, call).ok()?.map_or(call, |(_, rest)| rest);

@@ -11,7 +11,7 @@ use super::files::{BUNDLE_BYTES_MAX, BundleFiles, FILES_MAX};
 /// The bytes at the beginning of compressed data.
 const GZIP_START: &[u8] = &[0x1f, 0x8b];
 
-/// The position and the text that all current kinds of `tar` archives have in common.
+/// The offset and the magic bytes that identify all current `tar` formats.
 const TAR_MARK: (usize, &[u8]) = (257, b"ustar");
 
 /// Maximum size of an unpacked archive. Besides its content, each file needs at most four blocks of 512

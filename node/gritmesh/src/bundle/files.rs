@@ -51,7 +51,7 @@ impl BundleFiles {
         BUNDLE_BYTES_MAX - self.bytes
     }
 
-    /// Returns the path of the module at the top, if there is exactly one.
+    /// Returns the path of the module in the bundle's root folder, if there is exactly one.
     pub(super) fn only_module(&self) -> Result<String, BundleError> {
         let is_module = |path: &&String| path.ends_with(MODULE_ENDING) && !path.contains('/');
         let modules: Vec<&String> = self.files.keys().filter(is_module).collect();
@@ -84,7 +84,7 @@ impl BundleFiles {
     }
 }
 
-/// Returns a path in its only valid form. Refuses a path that leads out of the bundle.
+/// Returns the canonical form of a path. Refuses a path that leads out of the bundle.
 pub(super) fn checked(path: &str) -> Result<String, BundleError> {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let is_strange = |c: char| c.is_control() || c == '\\';

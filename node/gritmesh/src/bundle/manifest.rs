@@ -31,7 +31,7 @@ pub(super) struct Manifest {
     /// Variables that the handlers can read.
     #[serde(default)]
     pub(super) env: BTreeMap<String, String>,
-    /// The names of further variables, whose values each node has in a file. A bundle is an object that many can read.
+    /// The names of secret variables. Each node reads their values from files, because many clients can read a bundle.
     #[serde(default)]
     pub(super) secrets: Vec<String>,
     #[serde(default)]
@@ -45,19 +45,19 @@ pub(super) struct Manifest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TypeManifest {
-    /// Each of these limits replaces that of the bundle.
+    /// The limits for this type. Each overrides the corresponding limit of the bundle.
     pub(super) limits: BundleLimits,
 }
 
-/// The limits of one run of a handler. Those of the node apply, too.
+/// The limits of one run of a handler. The node's limits also apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct BundleLimits {
-    /// About the number of instructions.
+    /// The maximum work in points. A point is about one instruction.
     pub(super) points: Option<u64>,
     #[serde(deserialize_with = "size")]
     pub(super) memory: Option<Size>,
-    /// The answer or the error, together with the new plain fields.
+    /// The maximum size of the answer or the error, together with the new plain fields.
     #[serde(deserialize_with = "size")]
     pub(super) output: Option<Size>,
 }
@@ -75,7 +75,7 @@ fn size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Size>, D::E
     text.parse().map(Some).map_err(de::Error::custom)
 }
 
-/// Describes an error of the parser on one line. Its own text has several, with a copy of the wrong one.
+/// Describes a parser error in one line. The parser's own message has several lines and quotes the source.
 fn invalid(text: &str, error: &toml::de::Error) -> BundleError {
     let reason = error.message().replace('\n', ", ");
     let before = error.span().and_then(|span| text.get(..span.start));
@@ -104,7 +104,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Checks that a node allows the limits. It would silently apply its own, lower ones.
+    /// Checks that the limits do not exceed the node's limits. Otherwise the node would silently apply its lower ones.
     pub(super) fn check_limits(&self, node: &Limits) -> Result<(), BundleError> {
         for (prefix, limits) in self.all_limits() {
             if let Some(wanted) = limits.points.filter(|points| *points > node.guest_points) {
@@ -128,7 +128,7 @@ impl Manifest {
         [("limits.".to_owned(), &self.limits)].into_iter().chain(of_types)
     }
 
-    /// Checks the names of the variables. That of a secret is also the name of a file, so it must not be a path.
+    /// Checks the names of the variables. A secret's name is also a file name, so it must not be a path.
     fn check_variables(&self) -> Result<(), BundleError> {
         let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
         let is_name =

@@ -22,7 +22,7 @@ use crate::http_client::agent_settings;
 /// Timeout for the whole download, redirects included. The largest bundle takes this time at 10 Mbit/s.
 const DOWNLOAD_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum number of redirects. Hosts of releases usually need one or two.
+/// Maximum number of redirects. Sites that host release files usually need one or two.
 const REDIRECTS_MAX: u32 = 5;
 
 /// Why a download failed.

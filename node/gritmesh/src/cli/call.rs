@@ -50,7 +50,7 @@ pub(super) fn path(verb: &str, address: &ActorAddress, method: &str) -> String {
     )
 }
 
-/// The query of a request: a duration, if there is one, and the form of the arguments if they are named.
+/// Builds the query string of a request: the duration, if there is one, and `args=named` for named arguments.
 fn query(message: &MessageArguments, name: &str, duration: Option<Duration>) -> String {
     let duration = duration.map(|duration| {
         format!("{name}={}", percent_encode(&humantime::format_duration(duration).to_string()))
@@ -84,7 +84,7 @@ fn value(text: &str) -> Value {
     codec::read_json(text.as_bytes()).unwrap_or_else(|_| Value::from(text))
 }
 
-/// The text before the number of the rejected argument in the detail of a `bad_arguments` error.
+/// In the detail of a `bad_arguments` error, this text precedes the number of the rejected argument.
 const ARGUMENT: &str = "argument ";
 
 /// Adds a hint on quoting if the node rejected an argument that this program read as JSON and not as a text.

@@ -23,7 +23,7 @@ const DECISION_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long to wait for nodes that load a build slowly.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(10 * 60);
-/// The pause between two questions about a build that the nodes load.
+/// The pause between two status requests while the nodes load a build.
 const LOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// How often the spinner of a running command moves.
@@ -93,7 +93,7 @@ fn decide(
     Ok(())
 }
 
-/// Adds a hint to an error after which the request may have taken effect.
+/// Adds a hint to an error if the request may have taken effect despite the error.
 fn hint_if_unknown(error: CommandError, hint: &str) -> CommandError {
     match error {
         CommandError::Refused(api_error, None) if api_error.code() == "unknown_outcome" => {

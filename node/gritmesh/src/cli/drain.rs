@@ -63,7 +63,7 @@ pub(super) fn forget(arguments: &TargetArguments, output: &Output) -> Result<(),
     Ok(())
 }
 
-/// Names the nodes that have not confirmed that they forgot a member.
+/// Prints a note with the nodes that have not confirmed a `forget` request.
 pub(super) fn note_unreached(answer: &Value, output: &Output) {
     let unreached = answer["unreached"].as_array().map(Vec::as_slice).unwrap_or_default();
     let unreached: Vec<&str> = unreached.iter().filter_map(Value::as_str).collect();
@@ -142,8 +142,8 @@ impl DrainWait<'_> {
         loop {
             let (_, report) = read::<NodeReport>(self.client, &path)?;
             progress.show(&report);
-            // The only node that could take over may be slow and seem unreachable for a moment. So only
-            // successive reports without such a node count.
+            // The only node that could take over may be slow and seem unreachable for a moment. So the count
+            // restarts whenever a report shows a node that can take over.
             alone = if report.heirs == 0 { alone + 1 } else { 0 };
             let is_over = timeout.is_some_and(|timeout| begun.elapsed() >= timeout);
             // With `--force` and a timeout, the command waits until the timeout for another node to join.

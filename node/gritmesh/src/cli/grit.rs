@@ -95,7 +95,7 @@ fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
         return download(&client, &object, &mut io::stdout().lock(), unwritable);
     }
     match file.metadata().ok() {
-        // A device or a pipe must stay what it is.
+        // A device or a pipe is written directly, because a renamed temporary file would replace it.
         Some(existing) if !existing.is_file() => {
             let mut stream = File::options().write(true).open(file).map_err(unwritable)?;
             download(&client, &object, &mut stream, unwritable)?;
@@ -117,13 +117,13 @@ fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Creates a temporary file that can replace another one. `permissions` are those of that file, if it exists.
+/// Creates a temporary file that can replace `file`. `permissions` are the permissions of `file`, if it exists.
 fn part_beside(file: &Path, permissions: Option<Permissions>) -> io::Result<NamedTempFile> {
     let folder =
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     let first = permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
     let part = tempfile::Builder::new().permissions(first).tempfile_in(folder)?;
-    // The umask has removed some of them.
+    // Sets the permissions again, because the umask may have removed some of them.
     permissions.map_or(Ok(()), |permissions| part.as_file().set_permissions(permissions))?;
     Ok(part)
 }

@@ -13,9 +13,9 @@ use super::printable::one_row;
 use crate::config::{LogFilter, LogFormat};
 
 /// The highest level at which noisy libraries log if the filter does not name them. Their `info` lines are
-/// not meant for operators, and their `debug` lines are so many that all others are hard to find. The
-/// filter's part with the longest matching target applies. So these names are as short as possible, and any
-/// target in a user's filter overrides them.
+/// not meant for operators, and their many `debug` lines hide all other lines. In a filter, the directive with
+/// the longest matching target wins. These names are as short as possible, so that any target in a user's
+/// filter overrides them.
 ///
 /// `multistream_select` and `yamux` warn about every closed connection. These warnings are not needed,
 /// because a node itself logs which connections end, and why.

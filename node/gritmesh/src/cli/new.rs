@@ -17,7 +17,7 @@ mod template;
 /// The name of the actor in the templates.
 const TEMPLATE_TYPE: &str = "Cart";
 
-/// Maximum length of a project's name, which is also a name of files.
+/// Maximum length of a project's name, which is also used in file names.
 const NAME_BYTES_MAX: usize = 64;
 
 /// Names that Cargo or the templates already use.
@@ -102,7 +102,7 @@ fn library(folder: &Path, given: Option<&Path>) -> Result<String, CommandError> 
     Ok(relative(&project, &found))
 }
 
-/// The path from one folder to another, as manifests contain it. Both are absolute.
+/// The relative path from one folder to another, in the form for a manifest. `from` and `to` are absolute.
 fn relative(from: &Path, to: &Path) -> String {
     let (from, to): (Vec<Component<'_>>, Vec<Component<'_>>) =
         (from.components().collect(), to.components().collect());
@@ -184,7 +184,7 @@ mod tests {
         create(&arguments(folder, guest), "gritmesh", &output)
     }
 
-    /// Creates the only file of a clone that `new` looks for.
+    /// Fakes a clone of Gritmesh by creating the only file that `new` looks for.
     fn make_clone(folder: &Path) {
         let library = folder.join(LIBRARY);
         fs::create_dir_all(&library).unwrap();

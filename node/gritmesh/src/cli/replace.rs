@@ -1,8 +1,8 @@
-//! `node replace`: waits until other nodes have all data of a lost node, and then removes it from the cluster.
-//! `cluster redundancy` asks the same question once.
+//! `node replace`: waits until other nodes have all data of a lost node, and then removes that node from the cluster.
+//! `cluster redundancy` checks once whether all copies exist.
 //!
-//! The nodes restore the copies by themselves. The command only tells the operator when the next disk may go. So it can
-//! be interrupted and repeated at any time.
+//! The nodes restore the copies by themselves. The command only tells the operator when the cluster can survive the
+//! loss of another disk. So the operator can interrupt and repeat the command at any time.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,7 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 /// Interval between two progress lines.
 const LOG_PERIOD: Duration = Duration::from_secs(5);
 
-/// The shortest beginning of an id that names a node.
+/// The minimum number of digits of an id prefix that identifies a node.
 const ID_DIGITS_MIN: usize = 4;
 
 pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), CommandError> {
@@ -35,7 +35,7 @@ pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), C
         |name: &str, id: &str| name == target || (target.len() >= ID_DIGITS_MIN && id.starts_with(target));
     let (_, ClusterStatus { members, .. }) = read(&client, "/v1/cluster")?;
     let (_, RedundancyStatus { absent, .. }) = read(&client, PATH)?;
-    // The node may be up: the others have not noticed its loss yet, or its successor has the same name.
+    // The node may be listed as up: the cluster has not noticed its loss yet, or its successor has the same name.
     let is_known = members.iter().any(|member| is_meant(&member.name, &member.node_id))
         || absent.iter().any(|member| is_meant(&member.name, &member.node_id));
     if !is_known {

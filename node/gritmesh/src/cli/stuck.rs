@@ -275,7 +275,7 @@ fn run_for_all(
     missing.report(all, output)
 }
 
-/// Removes paused types and methods from a page. They are listed without the id of an actor. Returns their number.
+/// Removes paused types and methods from a page, and returns their number. Their entries have no actor id.
 fn remove_types(page: &mut Stuck) -> usize {
     let listed = page.stuck.len();
     page.stuck.retain(|one| one.actor.contains('/'));

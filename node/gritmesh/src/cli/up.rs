@@ -153,7 +153,7 @@ fn announce(node: &Node, output: &Output) {
     ));
 }
 
-/// Waits until the node is ready, and prints that. Until then, regularly logs what the node waits for. Never
+/// Waits until the node is ready, and announces it. Until then, regularly logs what the node waits for. Never
 /// returns.
 async fn announce_ready(node: &Node, output: &Output) {
     let started = Instant::now();

@@ -113,7 +113,7 @@ pub(super) fn path_of(object: &str, end: &str) -> String {
 
 /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
 pub(super) fn patiently<T>(request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
-    // The time counts from the first failure, because a request about a whole object may itself take longer.
+    // The retry period starts at the first failure, because one request about a whole object may outlast that period.
     let mut failed = None;
     loop {
         match request() {

@@ -7,8 +7,8 @@ use gritmesh_core::CopyRate;
 
 use super::units::{self, Size};
 
-/// The maximum amount of data per second that the node copies in each direction because a node lacks replicas
-/// or pieces of large objects.
+/// The maximum amount of data per second that the node sends or receives to restore missing replicas and
+/// pieces of large objects. Each direction has this limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyLimit {
     /// 8 MiB while the node serves calls, and any amount while it is idle.

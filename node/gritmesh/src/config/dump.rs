@@ -21,8 +21,8 @@ impl Settings {
         keys
     }
 
-    /// Returns the settings as a TOML file. Secret texts are redacted. All other settings are the same when
-    /// the file is loaded.
+    /// Returns the settings as a TOML file. Secret texts are redacted. Loading the file restores all other
+    /// settings.
     pub fn to_toml(&self) -> String {
         let mut toml = self.addresses_toml();
         toml.push_str(&self.node_toml());

@@ -15,7 +15,7 @@ use super::settings::Settings;
 
 /// The prefix of all environment variables that are settings.
 const PREFIX: &str = "GRITMESH_";
-/// Variables with this prefix that are not settings of a node. The command line or simulated tests use them.
+/// Variables that begin with `PREFIX` but are not settings of a node. The command line or simulated tests use them.
 const NOT_SETTINGS: [&str; 5] =
     ["GRITMESH_CONFIG", "GRITMESH_NODE", "GRITMESH_OPTIONS", "GRITMESH_SEED", "GRITMESH_SHRINK_SECONDS"];
 
@@ -118,7 +118,7 @@ impl Layers {
     }
 }
 
-/// The word for the layer in an error message if the layer is unknown.
+/// The name that an error message uses for an unknown layer.
 const UNPLACED: &str = "configuration";
 
 /// Why the settings cannot be loaded.

@@ -22,7 +22,7 @@ impl IpNetwork {
         let address = address.to_canonical();
         let (own, bits) = bits_of(self.address);
         let (other, other_bits) = bits_of(address);
-        // A shift by all 128 bits returns `None`. That is the prefix 0, whose network has all IPv6 addresses.
+        // With prefix length 0, the shift by 128 bits returns `None`. That network contains all IPv6 addresses.
         let differing = (own ^ other).checked_shr(u32::from(bits - self.prefix)).unwrap_or(0);
         bits == other_bits && differing == 0
     }

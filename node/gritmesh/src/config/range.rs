@@ -30,12 +30,12 @@ const HISTORY_AGE_MAX: Duration = Duration::from_secs(3_155_760_000);
 /// machine has.
 const MEMORY_MIN: Size = Size(16 << 20);
 const MEMORY_MAX: Size = Size(1 << 50);
-/// At the minimum, the check of a gigabyte takes more than ten days. No disk reaches the maximum.
+/// At the minimum rate, scrubbing a gigabyte takes more than ten days. No disk reaches the maximum rate.
 const SCRUB_MIN: Size = Size(1 << 10);
 const SCRUB_MAX: Size = Size(1 << 40);
-/// At the minimum, the copy of a terabyte takes twelve days.
+/// At the minimum rate, copying a terabyte takes twelve days.
 const COPY_MIN: Size = Size(1 << 20);
-/// At the minimum, a handler can just read its arguments. The maximum takes about half an hour.
+/// The minimum is just enough for a handler to read its arguments. The maximum lasts for about half an hour.
 const GUEST_POINTS_MIN: u64 = 100_000;
 const GUEST_POINTS_MAX: u64 = 1_000_000_000_000;
 /// A compiled module needs about a megabyte of memory to start. WebAssembly can address 4 GiB.
@@ -146,7 +146,7 @@ pub(crate) fn check_bundle_limits(
     memory.map_or(Ok(()), |size| within("limits.memory", size, GUEST_MEMORY_MIN, GUEST_MEMORY_MAX))
 }
 
-/// Checks that other nodes accept a name when this node connects.
+/// Checks that a name is valid, so that other nodes do not refuse it when this node connects.
 fn check_name(key: &'static str, name: &str) -> Result<(), RangeError> {
     let bytes = |number| Counted(number, "bytes");
     within(key, bytes(name.len()), bytes(0), bytes(NAME_BYTES_MAX))?;

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::de::{Deserializer, SeqAccess, Visitor};
 
-/// Maximum size of a file with secrets. All secrets that a node can have need at most half of this size.
+/// Maximum size of a file with secrets. It is at least twice the size of all secrets that a node can have.
 const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// A secret text, which is never printed. The value is empty, the text itself, or `@FILE` for the content of

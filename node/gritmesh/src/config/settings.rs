@@ -140,8 +140,8 @@ pub struct Limits {
     /// Maximum amount of stored data that the node checks for damage in one second. `None`: no checks.
     #[serde(deserialize_with = "units::size_or_off")]
     pub scrub: Option<Size>,
-    /// Maximum amount of data per second that the node sends to other nodes because they lack it. The same
-    /// limit applies to the data that this node lacks and receives.
+    /// Maximum amount of data per second that the node sends to restore missing copies on other nodes. The same
+    /// limit applies to the copies that this node receives.
     #[serde(deserialize_with = "units::text")]
     pub copy: CopyLimit,
     /// Maximum size of all large objects of one tenant together. `None`: no limit.

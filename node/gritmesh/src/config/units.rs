@@ -120,7 +120,7 @@ pub(super) fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Str
     deserializer.deserialize_any(List)
 }
 
-/// Reads a duration. The attributes of actors are read by the same parser, so all accept the same units.
+/// Parses a duration. Actor attributes use the same parser, so settings and attributes accept the same units.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let wrong =
         |error| format!("`{text}` is not a duration ({error}): write it as `500ms`, `30s`, `5m` or `7d`");

@@ -117,8 +117,8 @@ fn authorize(state: &AppState, from: SocketAddr, headers: &HeaderMap) -> Result<
     }
 }
 
-/// Checks that a request comes from this machine. A token does not replace this check, because the request is
-/// about files of this machine.
+/// Checks that a request comes from this machine. A token does not replace this check, because the request
+/// accesses local files.
 pub(super) fn check_local(from: SocketAddr, headers: &HeaderMap) -> Result<(), Problem> {
     let is_local = from.ip().to_canonical().is_loopback() && proxy_header(headers).is_none();
     match is_local && !headers.contains_key(ORIGIN) {

@@ -39,8 +39,8 @@ const BODY_BYTES_TRUSTED: usize = 64 * 1024;
 /// How many times a body may be polled without new data before it counts as awaited.
 const POLLS_MAX: u32 = 2;
 
-/// Maximum size and time for reading the rest of a refused body. It is read so that the sender can receive
-/// the refusal.
+/// Maximum size and time for reading the rest of a refused body. The node reads the rest so that the sender
+/// can receive the refusal.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -159,7 +159,7 @@ struct Awaited {
 struct AwaitedBody {
     from: IpAddr,
     bytes: usize,
-    /// Nothing is ever sent. When the body is evicted, this sender is dropped, and the request notices that.
+    /// Signals the eviction: dropping this sender wakes the request. No value is ever sent.
     _on_eviction: oneshot::Sender<()>,
 }
 

@@ -19,7 +19,7 @@ const FORMS: &str = "`source` is a URL: `file:///PATH` on the node's machine, `h
 /// Number of hexadecimal digits of a SHA-256 hash.
 const SHA256_DIGITS: usize = 64;
 
-/// Where a bundle is.
+/// The location of a bundle.
 #[derive(Debug)]
 pub(super) enum BundleSource {
     /// A module, an archive or a folder on this machine.

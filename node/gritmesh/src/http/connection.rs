@@ -37,7 +37,7 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// Creates a connector. Its clients may close their sending half after a request, and still get the
+    /// Creates a connector. A client may half-close its connection after a request, and still gets the
     /// answer.
     pub(super) fn new(router: Router, keep_alive: Duration) -> Self {
         let mut http = http1::Builder::new();

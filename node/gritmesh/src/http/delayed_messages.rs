@@ -1,4 +1,4 @@
-//! Delayed messages to volatile actors. They wait in memory: a node that stops loses them, and logs that.
+//! Delayed messages to volatile actors. They wait in memory: a node that stops loses them, and logs the loss.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -10,7 +10,7 @@ use super::origin::{FETCH_MODE, FETCH_SITE};
 use super::problem::{Problem, bad_request};
 use super::request::{TENANT, check_single};
 
-/// All headers whose values this API reads from every client.
+/// The headers that may occur only once: all headers whose values this API reads from every client.
 const SINGLE: [&str; 14] = [
     "authorization",
     "content-length",

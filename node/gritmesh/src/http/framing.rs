@@ -138,8 +138,8 @@ impl RequestParser {
                     let end = bytes.iter().position(|byte| *byte == b'\n');
                     let part = &bytes[..end.unwrap_or(bytes.len())];
                     if self.line.len() + part.len() > HEAD_BYTES_MAX {
-                        // The server might accept such a line. But a request that cannot be checked must not
-                        // be served.
+                        // The line is too long to check. The HTTP library might accept it, but an unchecked
+                        // request must not be served.
                         self.position = Position::End;
                         return true;
                     }
@@ -176,7 +176,7 @@ impl Head {
             self.has_encoding = true;
         } else if name.eq_ignore_ascii_case(b"content-length") {
             let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-            // An invalid number counts as a length, too. The server itself refuses it.
+            // An invalid number counts as a length, too. The HTTP library refuses such a request.
             self.length = Some(number.unwrap_or(u64::MAX));
         }
     }

@@ -7,9 +7,9 @@
 //! **Design.** A browser sends the requested host (`Host`) and, except for plain links and images, the page
 //! that sent the request (`Origin`, `Sec-Fetch-Site`). A page cannot change these headers. So a node refuses
 //! requests for unknown hosts, and requests from pages that it did not serve itself. A body must be declared
-//! as JSON. This makes a browser send a preflight request first, which has an `Origin`, so the node refuses
-//! it. Clients that are not browsers are not affected. The content of a large object may also have no type, but only if
-//! a browser would have sent a preflight request, or if the client is no browser.
+//! as JSON, which makes a browser send a preflight request first. The node refuses the preflight because of its
+//! `Origin`. Clients that are not browsers are not affected. The upload of a large object may omit `Content-Type`,
+//! but only if a browser would have sent a preflight request anyway, or if the client is not a browser.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +31,7 @@ const BYTES: &str = "application/octet-stream";
 /// The prefix of the routes whose request bodies may be bytes instead of JSON.
 const LARGE_OBJECTS: &str = "/v1/grit/";
 
-/// The beginning of the name that every browser gives itself. A page cannot change the name without a preflight
+/// The prefix of every browser's `User-Agent`. A page cannot change this header without a preflight
 /// request.
 const BROWSER: &[u8] = b"Mozilla/";
 
@@ -182,8 +182,8 @@ fn refuse_other_types(request: &Request) -> Result<(), Problem> {
     Err(Problem::new(HttpCode::UnsupportedMediaType, detail))
 }
 
-/// Whether the body is the content of a large object that needs no type, for example from `curl -T`. A browser sends a
-/// preflight request before each `PUT`, but not before a `POST` without a type.
+/// Whether the request uploads a large object and may omit `Content-Type`, as `curl -T` does. A `PUT` may, because a
+/// browser sends a preflight request first. An untyped `POST` has no preflight, so it must not come from a browser.
 fn is_untyped_content(request: &Request) -> bool {
     let path = request.uri().path();
     if request.method() == Method::PUT {

@@ -1,4 +1,4 @@
-//! Rules for parameters in paths and queries that the HTTP library does not have.
+//! Parsing rules for path and query parameters, in addition to the rules of the HTTP library.
 
 use axum::http::Uri;
 use serde::de::Error;

@@ -27,7 +27,7 @@ const REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// Minimum interval between two log lines of the same kind.
 const LOG_PERIOD: Duration = Duration::from_secs(10);
 
-/// Refuses connections, and logs that at a limited rate.
+/// Refuses connections, and logs the refusals at a limited rate.
 pub(super) struct RefusedConnections {
     state: SharedState,
     connections_max: usize,

@@ -26,7 +26,7 @@ pub(super) fn router(setup: HttpOptions) -> (Router, SharedState) {
     let description = Bytes::from(description.to_json().expect("the API description can be written as JSON"));
     let router = router
         .route(api::PATH, get(async move || ([(CONTENT_TYPE, "application/json")], description)))
-        // The description lists these routes once, with the prefix `/v1`.
+        // Aliases without the prefix `/v1`. The API description lists only the routes with the prefix.
         .route("/activate", post(deployments::activate))
         .route("/prune", post(deployments::prune))
         .route("/deployments", get(deployments::deployments))

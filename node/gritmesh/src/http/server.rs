@@ -151,8 +151,8 @@ async fn accept(
             // the new connection needs.
             connections.join_next().await;
         }
-        // Clients wait for small answers, so these are sent without delay. If this call fails, answers are
-        // only slower.
+        // Disables Nagle's algorithm, because clients wait for small answers. If this call fails, answers
+        // are only slower.
         let _ = stream.set_nodelay(true);
         let tracker = idle_connections.register(peer.ip());
         let connection = graceful.watch(connector.serve(stream, peer, Arc::clone(&tracker)));

@@ -15,11 +15,11 @@ use super::token::Token;
 use crate::config::{IpNetwork, Limits};
 
 /// Number of concurrent requests that are allowed above the limit `Limits::http_requests`. Calls and messages
-/// cannot use them, so an operator can reach a node that is busy with calls.
+/// cannot use this reserve, so an operator can reach a node that is busy with calls.
 const RESERVED_REQUESTS: usize = 32;
 
-/// Number of bundles that a node reads at the same time. Each may need several times the largest size of a
-/// bundle. Further requests wait.
+/// Number of bundles that a node reads at the same time. Each read may need several times the maximum bundle
+/// size in memory. Further requests wait.
 const BUNDLES_READ: usize = 2;
 
 /// The settings and services of the node that the handlers of HTTP requests use.

@@ -14,7 +14,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::idle_connections::ConnectionTracker;
 
-/// How long a client may accept no bytes. Networks with packet loss recover within this time.
+/// How long a write may stall because the client reads nothing. Networks with packet loss recover within this time.
 pub(super) const STALL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// A connection that observes its writes.

@@ -48,7 +48,7 @@ impl HttpClient {
     }
 }
 
-/// Converts an error after which the request may have run, so that the client still tries the next node.
+/// Treats an unanswered request as one that never reached the node, so that the client tries the next node.
 fn repeated(error: RequestError) -> RequestError {
     match error {
         RequestError::Unanswered(why) => RequestError::Unreached(why),

@@ -21,8 +21,8 @@ impl Target {
         format!("{}://{}{path}", self.scheme, self.rest)
     }
 
-    /// Whether this is a node's address for peers, where libp2p answers. It closes a connection with HTTP without
-    /// an answer, like a node that dies during a request.
+    /// Whether the target is a node's peer address, where libp2p answers. libp2p closes an HTTP connection without
+    /// an answer, which looks like a node that died during the request.
     pub(super) fn is_for_peers(&self) -> bool {
         self.greet().is_ok_and(|answer| answer == GREETING)
     }

@@ -11,8 +11,8 @@ use crate::keys::{self, ActorKey};
 use crate::loose_object;
 
 /// Deletes the oldest steps of an actor, and objects that no kept step needs. This is a compare-and-set: nothing
-/// changes unless the history still begins with the step number `from`, ends at `newest` or earlier, and has the first of
-/// the `remainders`.
+/// changes unless the history still begins at step number `from` and ends at `newest` or earlier, and the head's
+/// `remainder` equals `remainders.0`.
 ///
 /// The command names every row that changes. So all replicas get the same rows, whatever is on their disks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,12 +32,12 @@ pub struct CutCommand {
     pub time_unix_ms: u64,
     /// Why the steps are deleted.
     pub reason: CutReason,
-    /// The objects of the deleted steps that have a location row. Each comes with a kept step whose pack also
-    /// has the object, if there is one.
+    /// The objects of the deleted steps that have a location row. Each is paired with a kept step whose pack
+    /// also contains the object, or with `None` if no kept pack does.
     pub located: Vec<(ObjectId, Option<ObjectId>)>,
     /// The loose objects that change. If the actor was deleted, all its other loose objects are deleted, too.
     pub loose: Vec<LooseEntry>,
-    /// The first page of the list of objects that are still to be deleted, before and after the command.
+    /// The first page in the list of objects that later commands must delete: before this command, and after it.
     pub remainders: (Option<ObjectId>, Option<ObjectId>),
 }
 
@@ -48,7 +48,7 @@ pub struct LooseEntry {
     pub id: ObjectId,
     /// How often the object occurs in the state after the oldest kept step. At zero, it is deleted.
     pub occurrences: u64,
-    /// The row of the object, if it becomes a loose object by this cut.
+    /// The row of the object, if this cut turns it into a loose object.
     pub row: Option<Bytes>,
 }
 
@@ -66,11 +66,11 @@ impl CutCommand {
         Some(Horizon { oldest, number, previous, time_unix_ms: self.time_unix_ms, reason: self.reason })
     }
 
-    /// Adds a step that was made while the cut was planned. It precedes the command in the log, and its pack
-    /// may have an object that is otherwise only in deleted packs. Then the object's location row must name
+    /// Adds a step that was made while the cut was planned. The step precedes the command in the log. Its pack
+    /// may hold the last copy of an object from the deleted packs. Then the object's location row must name
     /// this step. `committed` is the step's id, or `None` if the step may still be refused. Returns false if
-    /// an object of a deleted pack is otherwise only in the pack of a step that may still be refused. The cut
-    /// must then be planned again. Steps must be added in order, the committed ones first.
+    /// the step holds such a last copy and may still be refused. The cut must then be planned again. Steps
+    /// must be added in order, the committed ones first.
     pub fn add_newer(&mut self, number: u64, committed: Option<ObjectId>, located: &[ObjectId]) -> bool {
         let mut is_found = true;
         for (id, step) in &mut self.located {
@@ -112,8 +112,8 @@ impl CutCommand {
                 None if *occurrences == 0 => rows.push(Change::delete(Table::Object, key)),
                 None => {}
             }
-            // A new loose object has no row with its number of occurrences yet, and needs none if it occurs
-            // once.
+            // A separate row stores the number of occurrences. A new loose object needs that row only if it
+            // occurs more than once.
             if row.is_none() || *occurrences > 1 {
                 rows.push(loose_object::put_occurrences(token, id, *occurrences));
             }

@@ -27,7 +27,8 @@ pub struct PurgeCommand {
     pub fences: Vec<Fence>,
 }
 
-/// The log entry of a shard from which on it holds no message that a purged actor has processed.
+/// A position in the log of a sender's shard. From this entry on, that shard holds no message that a purged actor
+/// has processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The first and the last token of the senders' shard.
@@ -37,15 +38,15 @@ pub struct Fence {
 }
 
 impl PurgeCommand {
-    /// The changes that delete the actor's rows. `number` is that of its only step. They name each pack, because a
-    /// replica may already have packs of later log entries, in which the actor begins again.
+    /// The changes that delete the actor's rows. `number` is the number of its only step. The changes name single keys
+    /// instead of the actor's whole range, because a replica may already have packs of a new history of the actor.
     pub(crate) fn rows(&self, number: u64) -> Vec<Change> {
         let token = self.actor.token();
         let objects = self.located.iter().chain([&self.head]).map(|id| keys::object(token, id));
         let objects = objects.chain([keys::indexed_step(token, number)]);
         let mut rows: Vec<Change> = objects.map(|key| Change::delete(Table::Object, key)).collect();
         rows.push(Change::delete(Table::Head, self.actor.as_bytes()));
-        // A deleted range slows down later reads, so an empty one is left out.
+        // A range deletion slows down later reads, so it is left out if the actor has no loose objects.
         if self.has_loose {
             let (from, to) = keys::loose_objects(token);
             rows.push(Change::DeleteRange { table: Table::Object, from, to });

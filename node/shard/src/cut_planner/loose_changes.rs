@@ -3,10 +3,10 @@
 //! **Problem.** A step can make millions of objects unnecessary, for example when it empties a collection. One
 //! command cannot name them all, and one search for them would need too much time and memory.
 //!
-//! **Design.** A command adds all objects that become loose, and deletes as many unnecessary ones as fit. The others are
-//! in [`RemovedPart`]s, each of which stands for an object with everything below it. The cut writes a list of these parts,
-//! and further commands continue with it. The list consists of *pages*, which are loose objects themselves. So replicas
-//! copy, check and repair them like all others. The head names the first page, and each page names the next one.
+//! **Design.** A command adds all objects that become loose, and deletes as many unnecessary objects as fit. The
+//! cut lists the rest as [`RemovedPart`]s, each of which stands for an object with everything below it. Later
+//! commands work through this list. The list is stored in *pages*, which are loose objects themselves, so replicas
+//! copy, check and repair pages like any other object. The head names the first page, and each page names the next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,9 +41,9 @@ pub(super) struct LooseChanges {
     changes: OccurrenceChanges,
     /// The rows of all objects that may become loose.
     rows: BTreeMap<ObjectId, Bytes>,
-    /// The page of removed parts that the search reads next. Earlier cuts have stored it.
+    /// The page of removed parts that the search reads next. An earlier cut stored this page.
     next_page: Option<ObjectId>,
-    /// The number of counted objects at which the search for unnecessary ones ends.
+    /// The search for unnecessary objects ends when `changes` has counts for this many objects.
     counted_max: usize,
 }
 
@@ -57,9 +57,9 @@ pub(super) struct LooseEntries {
 }
 
 impl LooseChanges {
-    /// Finds the changes of a cut after which the last of `steps` is the oldest one. The other steps are deleted. Without a
-    /// head, the command deletes all earlier loose objects, as if the history was never cut before. `None` if the new loose
-    /// objects need more than `room` bytes.
+    /// Finds the changes of a cut that keeps the last of `steps` as the oldest step and deletes the rest of `steps`.
+    /// If `head` is `None`, the command deletes all earlier loose objects, as if the history was never cut before.
+    /// Returns `None` if the new loose objects need more than `room` bytes.
     pub(super) fn find(
         reads: &dyn Reads,
         actor: &ActorKey,
@@ -85,9 +85,9 @@ impl LooseChanges {
         let explain = |error| after.explain(error);
         let Some(changes) = changes.map_err(explain)? else { return Ok(None) };
         let (mut rows, mut left) = (BTreeMap::new(), room);
-        // Every replica has the loose objects of the state before the cut. The command contains the rows of all others,
-        // even if this replica already has them. They may be left over from a repair or an interrupted transfer, and then
-        // the other replicas lack them.
+        // Every replica has the loose objects of the state before the cut. The command contains the rows of all other
+        // loose objects, even rows that this replica already has. Such a row may be left over from a repair or an
+        // interrupted transfer, and then the other replicas lack it.
         let is_lacking = |id: &ObjectId| before.is_none() || new.contains(id);
         for (id, (kind, change)) in &changes.counts {
             if *change <= 0 || !is_lacking(id) {

@@ -57,7 +57,7 @@ impl PendingMessage {
     }
 
     /// The message's origin, by which the receiver detects duplicates. `refusals` says how often the handler refused
-    /// it, and the other numbers are those of [`DeliveryEffect::Send`].
+    /// the message. `held_from` and `log_index` come from [`DeliveryEffect::Send`].
     pub fn origin(&self, refusals: u32, (held_from, log_index): (u64, u64)) -> InvocationSource {
         InvocationSource::Message {
             from: self.sender.clone(),
@@ -103,7 +103,7 @@ pub enum DeliveryEffect {
         /// The last sequence number to remove. All earlier rows are removed too.
         up_to: u64,
     },
-    /// Read rows of the outbox, then call `handle_loaded`: without rows if the read has failed.
+    /// Read rows of the outbox and pass them to `handle_loaded`. Pass no rows if the read fails.
     Load {
         /// The shard of the sender.
         shard: ShardId,
@@ -114,7 +114,7 @@ pub enum DeliveryEffect {
         /// The maximum number of rows.
         limit: usize,
     },
-    /// The receiver's handler panicked on the message, or made a step that is too large. The receiver should
+    /// The message is poison: for example, the receiver's handler panicked or trapped. The receiver should
     /// be paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
     Failing {
         /// The shard of the sender.
@@ -125,8 +125,7 @@ pub enum DeliveryEffect {
         sequence: u64,
         /// The method of the message. Empty if the message is no longer in memory.
         method: Arc<str>,
-        /// How many times the handler has failed in this way, since it last processed a message of the pair
-        /// or was paused.
+        /// The number of such failures since the receiver last processed a message of the pair or was paused.
         attempts: u32,
         /// The failure of the last attempt.
         failure: Failure,

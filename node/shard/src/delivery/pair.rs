@@ -43,7 +43,7 @@ pub(super) struct Pair {
     resend_at: Option<Instant>,
     pruning: Pruning,
     pub(super) loading: Option<Loading>,
-    /// How many pending messages of this pair the sender's total includes.
+    /// This pair's share of the sender's total of pending messages.
     pub(super) counted: u64,
     /// The pair's key in the queue of pairs that need a load.
     pub(super) load_ticket: Option<u64>,
@@ -106,8 +106,8 @@ impl Pair {
         }
     }
 
-    /// Adds a pending message. Its body stays in memory if there is room and it directly follows the other bodies
-    /// there.
+    /// Adds a pending message. Its body stays in memory if there is room and the message directly follows the
+    /// last message whose body is in memory.
     pub(super) fn insert(&mut self, now: Instant, message: PendingMessage, budget: &mut Budget) {
         self.extend_to(now, message.sequence);
         if message.sequence == self.bodies_end()
@@ -209,8 +209,8 @@ impl Pair {
         (hash, limits): (u64, &BackoffLimits),
         budget: &mut Budget,
     ) -> Refusal {
-        // A message that overtook its predecessor has reset `next`. The predecessor's failure may still
-        // arrive, so the failure of any message that was sent counts.
+        // An out-of-order refusal has reset `next`, but the failure of the overtaken message may still
+        // arrive. So during that wait, the failure of any message that was ever sent counts.
         let sent = if matches!(self.wait, Wait::OutOfOrder { .. }) { self.sent_end } else { self.next };
         if !(self.first..sent).contains(&sequence) {
             return Refusal::Stale;
@@ -294,7 +294,7 @@ impl Pair {
         timed_out
     }
 
-    /// Ends a wait for a route at `route_until` at the latest, and resets its backoff.
+    /// Resets the backoff for an unreachable receiver, and ends such a wait no later than `route_until`.
     pub(super) fn route_may_exist(&mut self, route_until: Instant) {
         self.streak.unrouted = 0;
         if let Wait::Backoff { until, unrouted: true } = self.wait {
@@ -365,7 +365,7 @@ impl Pair {
         self.end - self.first
     }
 
-    /// The first unacknowledged message, or the next message of the pair if there is none.
+    /// The sequence number of the first unacknowledged message, or of the next new message if none is pending.
     pub(super) const fn first(&self) -> u64 {
         self.first
     }

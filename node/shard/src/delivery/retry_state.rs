@@ -22,7 +22,7 @@ pub(super) enum Wait {
 /// Failures since the last acknowledgement. Each kind has its own count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Streak {
-    /// Attempts that did not reach the receiver. Reset by an attempt that does, and by a change of routes.
+    /// Attempts that did not reach the receiver. Reset when an attempt reaches it, and when routes change.
     pub(super) unrouted: u32,
     /// Attempts that reached the receiver, which refused or failed.
     pub(super) failures: u32,

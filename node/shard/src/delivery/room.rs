@@ -2,7 +2,7 @@
 //!
 //! **Problem.** A receiver that processes nothing must not let the outboxes of its senders grow until their
 //! disks are full. But if every step at the limit were refused, two actors with full outboxes could wait for
-//! each other forever: to process a message of the other, each may have to send an answer.
+//! each other forever: each actor may have to send an answer when it processes a message from its peer.
 //!
 //! **Design.** A step is refused before it is proposed if its messages exceed the limit. The limit depends on
 //! the cause of the step:
@@ -19,16 +19,16 @@
 //! the limit. At least one of the two actors can always answer.
 //!
 //! Three actors that send messages around a cycle can still fill all their outboxes, if other durable actors
-//! send to them, too. So can two actors whose leaders ran an earlier version, which has no limits. Nobody can
+//! send to them, too. So can two actors whose leaders ran an earlier release without limits. A leader cannot
 //! tell such a cycle from a receiver that is stuck. So now and then, a step that handles a message of a
-//! durable actor may exceed all limits. That lets a cycle continue, and costs little space otherwise.
+//! durable actor may exceed all limits. This exception lets a cycle continue, and otherwise costs little space.
 //!
 //! A step that sends nothing is never refused, and neither is one whose sender has no waiting messages. So a
 //! limit that is smaller than the number of messages in one step delays the step and does not block it.
 //!
-//! **Deliberately absent.** An exact limit per receiver. It does not apply while a pair is not in memory:
-//! before the first of its new messages is committed, and on a new leader until the pair's rows in the outbox
-//! are read.
+//! **Deliberately absent.** An exact limit per receiver. The limit applies only while the pair is in memory.
+//! A pair is not in memory before the first of its new messages is committed, nor on a new leader that has
+//! not read the pair's outbox rows yet.
 
 use std::time::Duration;
 
@@ -42,8 +42,8 @@ use crate::keys::ActorKey;
 limits! {
     /// Limits of the outbox.
     pub struct OutboxLimits in "outbox" {
-        /// Unacknowledged messages from one sender to one receiver. A receiver that works needs at most a few
-        /// seconds for them. With more, it is slower than its sender, or stuck.
+        /// Unacknowledged messages from one sender to one receiver. A healthy receiver processes this many in a few
+        /// seconds at most. If more are waiting, the receiver is stuck or slower than its sender.
         per_pair: u64 = 10_000, small ["1", "4"];
         /// Unacknowledged messages of one sender to all receivers. Messages are usually shorter than a
         /// kilobyte, so one actor occupies at most some hundred megabytes of each replica's disk.
@@ -184,7 +184,7 @@ mod tests {
             Self { now: Instant::ZERO, delivery, pairs: BTreeMap::new(), uncommitted: 0 }
         }
 
-        /// Commits a step of an actor that sends one message to each of the others, if there is room.
+        /// Commits a step in which actor `from` sends one message to each actor in `to`, if there is room.
         fn step(&mut self, from: u64, to: &[u64], caused_by: Option<u64>) -> Result<(), Failure> {
             let mut pairs = self.pairs.clone();
             let number = |to: &u64| {
@@ -235,7 +235,7 @@ mod tests {
             self.pairs.get(&pair(from, to)).map_or(0, |(last, acknowledged)| last - acknowledged)
         }
 
-        /// Lets an actor answer the next message of another one. Returns whether it could.
+        /// Makes `actor` answer the next message from `other`. Returns whether an answer was sent.
         fn answer(&mut self, actor: u64, other: u64) -> bool {
             let answered = self.waiting(other, actor) > 0 && self.step(actor, &[other], Some(other)).is_ok();
             if answered {

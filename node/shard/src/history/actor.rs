@@ -222,8 +222,8 @@ impl ActorHistory {
     }
 }
 
-/// The failure for work that builds on a refused step and therefore does not take effect either. Codes that
-/// tell callers when to retry are kept.
+/// The failure for work that builds on a refused step and therefore does not take effect either. The failure
+/// keeps the refused step's code `before` if that code tells callers when to retry.
 fn aborted(before: FailureCode) -> Failure {
     let code = match before {
         FailureCode::Overloaded | FailureCode::NoQuorum | FailureCode::DiskFull => before,
@@ -286,7 +286,7 @@ impl Persistence for ActorHistory {
             state: self.state.clone(),
             // The reminders are loaded now, because later steps change their rows.
             reminders: self.reminders().clone().into(),
-            // The answer to a query waits for the same steps, and fails if one of them is refused.
+            // The snapshot shares this flag, because the answer to a query must fail if an earlier step is refused.
             broken: Arc::clone(&self.broken),
             undecided: Arc::clone(&self.undecided),
             // A snapshot makes no steps, so it does not need the other fields.

@@ -66,8 +66,9 @@ impl TreeCollection {
         Ok(found)
     }
 
-    /// Applies the changes to the tree. A long value that its key already has is left out. Otherwise the step's pack
-    /// would have the blob without the unchanged leaf that refers to it, and such a pack counts as damaged.
+    /// Applies the changes to the tree. Skips a change that sets a key to the long value that it already has.
+    /// Otherwise the step's pack would contain the value's blob but not the unchanged leaf that refers to the blob,
+    /// and such a pack counts as damaged.
     fn edit(&self) -> Result<Edited, GritError> {
         let (tree, mut changes) = (self.tree(), Changes::new());
         for (key, value) in &self.changes {
@@ -92,7 +93,7 @@ impl TreeCollection {
     }
 }
 
-/// Moves the changed entries below a key, or all remaining ones, to `found`, until it has `limit` entries.
+/// Moves changed entries to `found` until `found` has `limit` entries. Stops at the key `below`, if given.
 fn take_changes<'c>(
     changes: &mut Peekable<impl Iterator<Item = (&'c Vec<u8>, &'c Option<Vec<u8>>)>>,
     below: Option<&[u8]>,
@@ -126,7 +127,7 @@ impl Collection for TreeCollection {
     fn len(&self) -> u64 {
         let tree = self.tree();
         self.changes.iter().fold(self.written, |len, (key, change)| {
-            // If a node cannot be read here, the flush fails too, so a wrong length is never stored.
+            // If a tree node cannot be read here, the flush fails too, so a wrong length is never stored.
             match (tree.get(key), change) {
                 (Ok(Some(_)), None) => len.saturating_sub(1),
                 (Ok(None), Some(_)) => len + 1,

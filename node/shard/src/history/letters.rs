@@ -8,7 +8,7 @@
 //! limited. If the actor has no room for another letter, the refused message keeps waiting in its sender's outbox, or
 //! among the actor's reminders. The letters are counted on disk before the first new one, and again when a limit is
 //! reached, because operators may have replayed or dropped some. A count would miss letters that are not on disk yet,
-//! so it waits for them.
+//! so the count is postponed until all new letters are on disk.
 //!
 //! A step that replays a letter also deletes it. The letter is still on disk for a moment, so the actor remembers that
 //! it is gone.
@@ -24,8 +24,8 @@ use crate::page::{ReadLimits, bytes_of, read_page};
 use crate::replay::{LetterDeletion, ReplayedLetter};
 use crate::state::read_head;
 
-/// The time in milliseconds in which the letters are counted only once. Each count reads all letters of the actor, and
-/// each message that waits for room needs a count.
+/// The minimum time between two counts of the letters, in milliseconds. Each count reads all letters of the actor,
+/// and each message that waits for room asks for a count.
 const COUNT_TIME_MS: u64 = 5_000;
 
 /// The dead letters of one actor.

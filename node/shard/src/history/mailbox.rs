@@ -20,7 +20,8 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    /// Whether a message is the next one of its sender, by this inbox. `held_from` and `log_index` come with the delivery.
+    /// Checks against this inbox whether a message is the next one from its sender. The sender supplies `held_from`
+    /// and `log_index` with each delivery.
     pub(super) fn deduplicate(
         &mut self,
         pool: &ObjectPool,
@@ -29,12 +30,12 @@ impl Mailbox {
         (held_from, log_index): (u64, u64),
     ) -> Result<DedupResult, Failure> {
         let last = self.last(pool, from)?;
-        // An earlier actor with this address may have processed the message. If not, the sender repeats it.
+        // A purged actor with this address may have processed the message. If not, the sender sends it again.
         if last.is_none() && pool.purges()?.is_some_and(|purges| purges.is_fenced(from.token(), log_index)) {
             return Ok(DedupResult::OutOfOrder);
         }
-        // The actor waits only for messages that can still arrive. Those before `first` were processed, some
-        // of them perhaps by a build in which the actor's type is volatile and has no cursor.
+        // The actor waits only for messages that can still arrive. All messages before `first` were processed,
+        // even if the cursor is behind: in an earlier build, the type may have been volatile, without a cursor.
         let first = held_from.clamp(1, sequence.max(1));
         let last = last.map_or(0, |(sequence, _)| sequence).max(first - 1);
         Ok(match sequence {

@@ -97,9 +97,9 @@ impl ObjectPool {
         }
     }
 
-    /// Drops the objects of steps that are on disk. The head shows which steps these are, because it is
-    /// written in the same batch as their location rows. A pack does not show it, because it is written
-    /// earlier. Nor does the head's number, because a step of another activation may have taken it.
+    /// Drops the objects of steps that are on disk. The id in the stored head identifies these steps, because the
+    /// head is written in the same batch as their location rows. A stored pack proves nothing, because packs are
+    /// written earlier. Nor does the head's number, because a step of another activation may have the same number.
     fn drop_persisted(&self, memory: &mut InMemory) {
         let head = read_head(&self.actor, &*self.reads);
         let place = |head: HeadRow| memory.steps.iter().position(|(step, _)| *step == head.id);
@@ -132,8 +132,8 @@ impl ObjectPool {
         Ok(self.purges()?.map_or(0, |purges| purges.sequence()) + 1)
     }
 
-    /// Whether another step is the newest one on disk. Then the objects of a snapshot may be gone, because the
-    /// history was cut.
+    /// Whether this pool belongs to a snapshot whose step is not the head on disk. If so, a cut may have deleted
+    /// the snapshot's objects.
     fn is_outdated(&self) -> bool {
         self.snapshot_of.is_some_and(|step| {
             let head = read_head(&self.actor, &*self.reads).ok().flatten();

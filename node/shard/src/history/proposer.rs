@@ -1,4 +1,4 @@
-//! What a history gets from its node: a way into the log, the clock, and a place for reports of damage.
+//! The services that a history gets from its node: proposals to the log, the clock, and damage reports.
 
 use gritmesh_actor::{OnCommit, Outgoing};
 use gritmesh_runtime::{ActorAddress, Failure, Token};
@@ -23,7 +23,7 @@ pub trait Proposer: Send + Sync {
         None
     }
 
-    /// Whether the steps of a method lead to the deletion of other data, so that a full disk must still accept them.
+    /// Whether the steps of a method lead to the deletion of other data. Even a full disk must accept such steps.
     fn frees_space(&self, _actor: &ActorAddress, _method: &str) -> bool {
         false
     }

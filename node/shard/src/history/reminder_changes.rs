@@ -120,8 +120,8 @@ impl ChangedReminders {
         let mut entries = Vec::with_capacity(self.rows.len());
         for (name, row) in self.rows {
             let key = Bytes::copy_from_slice(name.as_bytes());
-            // The retry of a firing is the same invocation for the handler, so it keeps the step that set the
-            // recurring reminder.
+            // To the handler, the retry of a firing is the same invocation as the firing. So the retry's row
+            // keeps the `set_by` of the recurring reminder.
             let is_retry = RetriedFiring::read(&name).is_some();
             let row = row.map(|row| if is_retry { row } else { ReminderRow { set_by: step, ..row } });
             entries.push(ReminderEntry { name: key, row: row.as_ref().map(|row| row.encode().into()) });

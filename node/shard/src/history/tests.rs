@@ -434,7 +434,7 @@ fn a_message_that_cannot_be_processed_becomes_a_dead_letter() {
     assert_eq!(shard.open(BOB).deduplicate(&message(ALICE, 1)), DedupResult::Duplicate);
 }
 
-/// `docs/format.md` says so, and the id of a step depends on it.
+/// `docs/format.md` specifies this threshold, and the id of a step depends on it.
 #[test]
 fn only_a_state_of_more_than_one_kibibyte_is_an_object_of_its_own() {
     for (length, objects) in [(1_024, 0), (1_025, 1)] {
@@ -507,7 +507,7 @@ fn a_history_is_not_verified_if_its_newest_step_lacks_an_object() {
     shard.commit_proposals();
     let verify = || crate::verify_actor(&*shard.replica.tables, &address(ALICE), u64::MAX);
     assert_eq!(verify().unwrap().steps, 2);
-    // Both packs stay intact. But the state is in the first one, and only a location row says so.
+    // Both packs stay intact. But the state is in the first pack, and only a location row points to that pack.
     shard.replica.tables.alter(|rows| {
         rows.retain(|(table, _), row| *table != Table::Object || row.len() != keys::ID_BYTES);
     });

@@ -1,11 +1,11 @@
-//! Dead letters from outside: messages from clients that their actor has refused for good.
+//! Dead letters from outside: client messages that the receiving actor has permanently refused.
 //!
 //! **Problem.** The key of any other dead letter names the actor that sent the message, but a client is not
 //! an actor. Replicas of the previous release must store the letter too, although they refuse log entries
 //! with commands that they do not know.
 //!
-//! **Design.** The letter replaces the message's own row in the table Reminder, by the command that also
-//! stores and deletes messages from outside. The row is never due, so an older release keeps it and does
+//! **Design.** The letter replaces the message's own row in the table Reminder. The command for this is the one
+//! that stores and deletes messages from outside. The row is never due, so an older release keeps it and does
 //! nothing with it:
 //!
 //! ```text
@@ -98,8 +98,8 @@ impl OutsideLetter {
     }
 }
 
-/// The reason why a message waits although its actor has refused it for good, or why the actor gets no further
-/// messages: it has as many dead letters as it may have.
+/// The failure that says that an actor has reached its limit of dead letters. It explains why a permanently
+/// refused message still waits, or why the actor gets no further messages.
 pub fn letters_full(actor: &ActorAddress) -> Failure {
     let detail = format!(
         "{actor} has no room for another dead letter: replay or drop some of those that \
@@ -195,7 +195,7 @@ pub(super) fn row_of(message: &PendingReminder, failure: &Failure, now_unix_ms: 
     }
 }
 
-/// The row as a leader keeps it in memory: a dead letter loses the arguments of its message.
+/// The row as a leader keeps it in memory. For a dead letter, the result omits the arguments of the message.
 pub(crate) fn without_arguments(row: ReminderRow, name: &[u8]) -> Result<ReminderRow, StateError> {
     if !row.is_dead_letter(name) {
         return Ok(row);

@@ -14,15 +14,15 @@ pub(crate) const MARK: char = '\0';
 /// arrival.
 pub(super) const ORDER_DIGITS: usize = 16;
 
-/// The character before and after the client's principal in front of the idempotency key. Neither the
-/// principal nor the key contains this character.
+/// The delimiter around the client's principal, which precedes the idempotency key. Neither the principal nor
+/// the key contains this character.
 const PRINCIPAL: char = '\u{1}';
 
-/// Nanoseconds in a microsecond. The number of a message is the microsecond of its arrival. Programs that
-/// treat numbers as 64-bit floats still read it exactly.
+/// Nanoseconds in a microsecond. The number of a message is its arrival time in microseconds, which is small
+/// enough for programs that read numbers as 64-bit floats.
 pub(super) const NS_PER_NUMBER: u64 = 1_000;
 
-/// The `set_by` in the row of a message from outside that waits. No step has set this row.
+/// The value of `set_by` in the row of a waiting message from outside, because no step has set that row.
 pub(super) const NO_STEP: ObjectId = ObjectId::from_bytes([0; 32]);
 
 /// The misfire policy that marks the row of a message from outside without a delay.
@@ -35,8 +35,8 @@ impl ReminderRow {
     }
 }
 
-/// The origin of the message from outside that has this name. `refusals` says how often the handler refused it.
-/// `None` if it is the name of another reminder.
+/// The origin of the message from outside that has this name. `refusals` says how often the handler refused the
+/// message. Returns `None` if the name belongs to an ordinary reminder.
 pub fn outside_origin(name: Arc<str>, refusals: u32) -> Option<InvocationSource> {
     let (principal, key) = client_and_key(&name)?;
     let (key, principal) = (key.as_bytes().into(), principal.and_then(|name| name.parse().ok()));
@@ -59,8 +59,8 @@ pub(super) fn split_principal(key: &str) -> (Option<&str>, &str) {
     parts.map_or((None, key), |(principal, key)| (Some(principal), key))
 }
 
-/// The number by which operators name a message from outside: the microsecond of its arrival, counted from 1970.
-/// Messages that arrive in the same microsecond share their number. `None` if it is the name of another reminder.
+/// The number by which operators name a message from outside: its arrival time in microseconds since 1970. Messages
+/// that arrive in the same microsecond share their number. `None` if the name belongs to an ordinary reminder.
 pub fn outside_number(name: &str) -> Option<u64> {
     number_of(name.as_bytes())
 }

@@ -29,7 +29,7 @@ fn shard() -> Shard {
     shard
 }
 
-/// Commits a step. Each has another time, like those of a real node.
+/// Commits a step. Each step gets a different time, as on a real node.
 fn commit(shard: &mut Shard, actor: &str, draft: Draft) -> Outcome {
     shard.node.now.fetch_add(1, Ordering::Relaxed);
     shard.open(actor).commit(Some(draft), on_commit().0);
@@ -107,7 +107,7 @@ fn an_actor_that_deletes_itself_in_its_first_step_is_purged() {
     commit(&mut shard, ALICE, Draft { deletes: true, ..Draft::new("end".into(), message(1, 1, 0)) });
     purge_now(&mut shard, ALICE);
     assert_eq!(rows(&shard.replica.tables).len(), 1);
-    // Replicas of the release before must get the same head.
+    // At the first level, the head must equal the head that a replica of the previous release computes.
     shard.replica.state.set_level(FIRST_LEVEL);
     commit(&mut shard, BOB, deletion());
     assert_eq!(read_head(&key(BOB), &*shard.replica.tables).unwrap().unwrap().deleted, 0);
@@ -228,8 +228,7 @@ fn the_log_of_a_purged_actor_can_be_read_and_followed() {
     assert!(read(stubs.last().unwrap()).is_err(), "a pack of the new actor is missing");
 }
 
-/// Brings a disk towards the state of another one, with at most this number of chunks. Returns the transfer if it is
-/// not complete.
+/// Transfers at most this number of chunks from one disk to another. Returns the transfer if it is not complete.
 fn transfer(
     (from, to): (&MemoryDisk, &MemoryDisk),
     mut assembly: SnapshotAssembly,
@@ -260,7 +259,7 @@ fn change(shard: &mut Shard, (actor, kind): (u8, u8)) {
     }
 }
 
-/// The rows that all replicas have alike. They may have further packs, and other locations of objects.
+/// The rows that are equal on all replicas. Packs and location rows are left out, because they may differ.
 fn common_rows(tables: &MemoryDisk) -> BTreeMap<(Table, Vec<u8>), Vec<u8>> {
     let is_pack =
         |table, key: &[u8]| table == Table::Object && key.len() == keys::TOKEN_BYTES + keys::ID_BYTES;

@@ -28,7 +28,7 @@ pub fn stored_actors(
     limit: usize,
 ) -> Result<Vec<(ActorKey, ActorAddress, u64)>, StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
-    // No actor's key is a prefix of another, so a zero byte leads past this actor and to the next one.
+    // No actor's key is a prefix of another, so this key plus a zero byte sorts before the next actor.
     let behind = after.map(|after| after.with(&[0])).filter(|behind| *behind > range.start);
     let from = behind.unwrap_or(range.start);
     if from >= range.end {
@@ -73,8 +73,8 @@ pub fn letter_from_actor(
     Ok(StoredDeadLetter { receiver, sender, sequence, row })
 }
 
-/// Lists at most `limit` dead letters of all actors of a range of tokens, except for those from outside. The
-/// leader of a shard has those in memory, see [`Reminders::dead_letters`](crate::Reminders::dead_letters).
+/// Lists at most `limit` dead letters of the actors in a token range. Dead letters of messages from outside are
+/// left out. The shard's leader has them in memory, see [`Reminders::dead_letters`](crate::Reminders::dead_letters).
 ///
 /// # Errors
 /// If the disk cannot be read, or a row is damaged.

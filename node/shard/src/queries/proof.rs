@@ -28,7 +28,7 @@ pub struct HistoryProof {
 /// Checks the history of an actor, either back to its first step or for a limited number of steps. Every object must
 /// match its id and have its canonical encoding. Step numbers must have no gap, epochs must never decrease, and
 /// every step must belong to this actor. All objects that the newest step refers to must exist. If steps were cut, the
-/// same is true of the oldest one that was kept, and it must fit the [`Horizon`](crate::Horizon).
+/// objects of the oldest kept step must exist too, and that step must match the [`Horizon`](crate::Horizon).
 ///
 /// A history may be long, so the caller checks it in portions and may pause between them.
 #[derive(Debug)]

@@ -25,7 +25,7 @@ pub fn next_due(row: &ReminderRow, fired_due: u64, now_unix_ms: u64) -> Option<u
     fired_due.checked_add(periods.checked_mul(every)?)
 }
 
-/// Whether the reminder is so late for `row.due_unix_ms` that its handler does not run. A step is still made: it
+/// Whether the firing for `row.due_unix_ms` is so late that the handler does not run. A step is still made: it
 /// moves the reminder to [`next_due`], or removes it.
 pub fn is_skipped(row: &ReminderRow, now_unix_ms: u64) -> bool {
     let tolerance_ms = row.every_ms.unwrap_or(0).max(SKIP_AFTER_MS);

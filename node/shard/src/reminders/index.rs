@@ -53,8 +53,8 @@ pub(super) struct ReminderIndex {
     firing_of: BTreeMap<ActorAddress, usize>,
     /// The number of firings in flight that are retries.
     retrying: usize,
-    /// Reminders that were cancelled since this node became leader. Needed until all rows are read, because their
-    /// rows may still arrive. `None` afterwards.
+    /// Reminders that were cancelled since this node became leader, so that their old rows are ignored when they
+    /// arrive from disk. `None` after all rows have been read.
     gone: Option<BTreeSet<ReminderName>>,
 }
 
@@ -220,7 +220,7 @@ impl ReminderIndex {
         };
         let mut first = self.due.first()?;
         while is_busy(&first.1) {
-            // An actor may have a thousand messages from outside. They are adjacent in `due`, so one step
+            // An actor may have a thousand messages from outside. They are adjacent in `due`, so one lookup
             // skips them all.
             let (due, name) = first;
             let end = ReminderName { actor: name.actor.clone(), name: "\u{1}".into() };

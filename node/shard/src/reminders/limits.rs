@@ -17,8 +17,8 @@ limits! {
         /// Maximum number of firings in flight for one shard that are retries, so that failing reminders
         /// leave room for others.
         retries_per_shard: usize = 32, small ["1"];
-        /// Dead letters from outside of one shard. A leader reads them all, and keeps up to five kilobytes of
-        /// each in memory until an operator handles it.
+        /// Maximum number of dead letters from outside in one shard. A leader reads them all, and keeps up to five
+        /// kilobytes of each in memory until an operator handles the letter.
         letters_per_shard: usize = 10_000, small ["1", "3"];
         /// Timeout after which an unanswered firing is retried. If the first attempt did run, the actor detects the
         /// duplicate. The timeout is longer than the deadline of a call, so it rarely expires.

@@ -60,8 +60,8 @@ impl PendingReminder {
         InvocationSource::Reminder { name, due_unix_ms, set_by, skip, refusals }
     }
 
-    /// The refusals of the firing before this reminder was set. A reminder that retries the firing of another one
-    /// was set by the first refusal.
+    /// The refusals from before this reminder was set. A reminder that retries a firing of another reminder starts
+    /// with one refusal, because the first refusal of that firing created it.
     pub(super) fn earlier_refusals(&self, now: Instant) -> Refusals {
         let mut refusals = Refusals::default();
         if !self.is_from_outside() && RetriedFiring::read(&self.name).is_some() {
@@ -89,7 +89,7 @@ pub enum ReminderEffect {
         /// How often the handler has refused this firing.
         refusals: Refusals,
     },
-    /// The handler panicked on the firing, or made a step that is too large. The actor should be paused after
+    /// The firing is poison: for example, its handler panicked or trapped. The actor should be paused after
     /// [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
     Failing {
         /// The shard of the actor that set the reminder.

@@ -65,7 +65,7 @@ pub(super) struct World {
     offset: u64,
     rows: BTreeMap<ReminderName, PendingReminder>,
     steps: u64,
-    /// For each time that a reminder was set: the last due time for which it has fired.
+    /// The last due time that has fired, separately for each `set` of each reminder.
     fired: BTreeMap<(ReminderName, u64), u64>,
     /// How often each reminder was set.
     settings: BTreeMap<ReminderName, u64>,
@@ -106,7 +106,7 @@ impl World {
         }
         self.advance(HEALING);
         self.timeline.result()?;
-        // A firing may be in flight at this moment, so only older ones are violations.
+        // A firing may be in flight at this moment, so only a reminder that is a second overdue is a violation.
         let unix_ms = self.unix_ms();
         match self.rows.values().find(|it| it.row.due_unix_ms + 1_000 < unix_ms) {
             Some(row) => Err(format!("{row:?} should have fired by {unix_ms}")),
@@ -166,7 +166,7 @@ impl World {
     fn lead(&mut self) {
         let skipped = usize::from(self.defect == Defect::LosesRow);
         let mut rows: Vec<_> = self.rows.values().skip(skipped).cloned().collect();
-        // Some rows are added at once. The others are added later as they are now, and may be outdated by then.
+        // Some rows are added at once. The rest are copied now and added later, when they may be outdated.
         let later = rows.split_off(self.rng.below(rows.len() as u64 + 1) as usize);
         let (limits, backoff) = (ReminderLimits::PRODUCTION, BackoffLimits::PRODUCTION);
         self.machine = Some(Reminders::new(SHARD, limits, backoff, self.clock));

@@ -72,7 +72,7 @@ pub enum Outcome {
     HistoryCut {
         /// The actor whose history was cut.
         actor: ActorKey,
-        /// The number of deleted steps. `None` if the history has changed in another way than expected. Then
+        /// The number of deleted steps. `None` if the history is not the one that the command expects. Then
         /// nothing was changed.
         steps: Option<u64>,
     },

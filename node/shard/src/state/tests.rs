@@ -74,7 +74,7 @@ enum Choice {
     Resume(u8),
     ExpireIdempotencyRecords(u8),
     DropDeadLetter(u8, u8),
-    /// A cut of a few steps. It is refused if it comes too early, or if it does not know all steps.
+    /// A cut of a few steps. It is refused if the history is too short, or has a newer step than the cut expects.
     Cut(u8, u8),
     /// A message from outside is stored, becomes a dead letter, or is removed, depending on the second number.
     Outside(u8, u8),

@@ -29,7 +29,8 @@ pub struct SnapshotAssembly {
     cursor: Option<Cursor>,
     /// The actor whose packs are arriving.
     current: Option<IncomingActor>,
-    /// The heads, each followed by the changes of objects that must be written together with it, and their size.
+    /// The received heads, each followed by the changes of objects that must be written together with it.
+    /// `heads_bytes` is their size.
     heads: Vec<Change>,
     heads_bytes: usize,
     rows: RowReplacement,
@@ -95,8 +96,8 @@ impl SnapshotAssembly {
                     }
                     last = key;
                 }
-                // A change of the table Object waits here for the batch at the end of the transfer, which is
-                // never written now. So the actor is transferred again.
+                // This change of the table Object was waiting for the final batch, which the restart discards.
+                // So the change's actor must be transferred again.
                 _ => drop(complete_heads.remove(&last)),
             }
         }
@@ -214,7 +215,8 @@ impl SnapshotAssembly {
         self.newest_answer_ms
     }
 
-    /// Whether the next chunk contains rows, after a [restart](Self::restart). Unlike packs, rows are all sent again.
+    /// Whether the transfer had a [restart](Self::restart) and the next chunk contains rows. Unlike packs, all rows
+    /// are sent again after a restart.
     pub const fn repeats_rows(&self) -> bool {
         self.is_restarted && matches!(self.cursor, Some(Cursor::Rows { .. }))
     }
@@ -225,8 +227,8 @@ impl SnapshotAssembly {
     }
 
     /// Takes the received rows of all tables except Head and Object, as changes for one batch. They replace a range
-    /// of the replica's own rows. The batch must precede that of [`Self::finish`], those of a
-    /// [restart](Self::restart), and the changes of any further log entry.
+    /// of the replica's own rows. The caller must write this batch before the batch of [`Self::finish`], before any
+    /// batch after a [restart](Self::restart), and before the changes of any further log entry.
     pub fn take_rows(&mut self) -> Vec<Change> {
         self.rows.take()
     }
@@ -245,7 +247,7 @@ impl SnapshotAssembly {
 
     fn purges(&mut self, record: &[u8], reads: &dyn Reads) -> Result<(), StateError> {
         let record = PurgeRecord::decode(record)?;
-        // After a head, the search would take the objects of that head for leftovers.
+        // The record must precede all heads. Otherwise the objects of earlier heads would count as leftovers.
         if record.tokens() != self.tokens || self.last.is_some() {
             return Err(StateError::Malformed { what: "the place of the record of purged actors" });
         }
@@ -278,7 +280,7 @@ impl SnapshotAssembly {
         Ok(())
     }
 
-    /// Ends the packs of the last actor.
+    /// Completes the current actor after all its packs have arrived.
     fn end_packs(&mut self, written: &mut Vec<Change>) -> Result<(), StateError> {
         let Some(current) = self.current.take() else { return Ok(()) };
         let rows = current.end(written)?;

@@ -21,8 +21,8 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// Puts the shard's format level before everything that depends on it. The first level is omitted,
-    /// because releases that know only this level cannot decode the item.
+    /// Puts the shard's format level at the start of the chunk, before all items that depend on it. Level 1 is
+    /// omitted, because releases that know only level 1 cannot decode the item.
     #[must_use]
     pub fn with_level(mut self, level: u8) -> Self {
         if level > FIRST_LEVEL {
@@ -34,7 +34,7 @@ impl Chunk {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item {
-    /// A head. Its packs follow. `is_new` says that the replica's history of the actor is that of a purged one.
+    /// A head. Its packs follow. `is_new` says that the replica's history under this address belongs to a purged actor.
     Head { actor: ActorKey, row: Bytes, is_new: bool },
     /// A pack of the actor whose head was sent last.
     Pack(Bytes),

@@ -86,7 +86,8 @@ struct ChunkBuilder<'a> {
     limits: &'a TransferLimits,
     /// Whether packs are compared with their ids.
     verify: bool,
-    /// Whether the shard has purged actors, so that the replica may have other histories under the same addresses.
+    /// Whether the shard has purged actors. If so, a history on the replica may belong to a purged actor whose
+    /// address is in use again.
     has_purged: bool,
     /// The head that was added last.
     head: Option<HeadRow>,
@@ -188,8 +189,8 @@ impl ChunkBuilder<'_> {
         Ok(listed.filter(|_| is_own))
     }
 
-    /// The history that the request lists for an actor. `None` if it begins with a step of another number, because
-    /// the replica may then lack loose objects, too.
+    /// The history that the request lists for an actor. `None` if its oldest step has a different number than the
+    /// leader's oldest step, because the replica may then lack loose objects, too.
     fn listed(&self, actor: &ActorKey, head: &HeadRow) -> Option<KnownHistory> {
         let heads = &self.request.heads;
         let at = heads.binary_search_by(|(known, _)| known.cmp(actor)).ok()?;
@@ -227,7 +228,8 @@ impl ChunkBuilder<'_> {
         })
     }
 
-    /// Adds the packs from a step back to the known head, or to the oldest one. Returns the first one that did not fit.
+    /// Adds the packs from a step back to the replica's head, or to the oldest step. Returns the first step whose
+    /// pack did not fit.
     fn walk(
         &mut self,
         actor: &ActorKey,

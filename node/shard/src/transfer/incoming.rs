@@ -28,14 +28,15 @@ pub(super) struct IncomingActor {
     pub(super) actor: ActorKey,
     head: HeadRow,
     expected: ExpectedPacks,
-    /// Whether the replica has no history, or one with another horizon. It then gets the whole history.
+    /// Whether the replica gets the whole history, because it has no history or one with a different horizon.
     is_whole: bool,
     /// The keys of the local rows that the leader has not sent yet. At the end, the rows that are left are
     /// deleted.
     stale: BTreeSet<Vec<u8>>,
     /// The steps in the local index by number, if the replica gets the whole history.
     local_steps: BTreeMap<u64, ObjectId>,
-    /// Further changes for the end, such as the numbers of occurrences of loose objects, which change with each cut.
+    /// Further changes for the end of the transfer, such as the occurrence counts of loose objects, which change
+    /// with each cut.
     last_changes: Vec<Change>,
 }
 
@@ -51,8 +52,9 @@ enum ExpectedPacks {
 }
 
 impl IncomingActor {
-    /// The actor of a head, with the `usable` part of its history that this replica has. Without one, `may_have_stale`
-    /// says whether the replica may have rows of the actor that the leader does not have.
+    /// Starts to receive the actor of a head. `usable` is the part of its history that this replica has and can keep.
+    /// If `usable` is `None`, `may_have_stale` says whether the replica may have rows of the actor that the
+    /// leader lacks.
     pub(super) fn new(
         actor: ActorKey,
         head: HeadRow,
@@ -72,7 +74,8 @@ impl IncomingActor {
             if has_stale { local_rows(reads, actor.token(), limits)? } else { LocalRows::default() };
         let mut last_changes = Vec::new();
         if is_full(&stale, limits) {
-            // The list is incomplete. Rows of a purged actor must not stay in the index as steps after the head.
+            // The list of stale rows is incomplete, so it may miss index rows of a purged actor. Delete all index
+            // rows after the head, where they would look like newer steps.
             let [from, to] =
                 [head.number.saturating_add(1), u64::MAX].map(|it| keys::indexed_step(actor.token(), it));
             last_changes.push(Change::DeleteRange { table: Table::Object, from, to });
@@ -166,8 +169,8 @@ impl IncomingActor {
         Ok(stale.chain(self.last_changes).collect())
     }
 
-    /// Adds the steps from the head back to the oldest one to the index. Returns false if one is missing. The search
-    /// ends, because hashes cannot form a cycle.
+    /// Adds all steps to the index, walking from the head back to the oldest step. Returns false if a step is missing.
+    /// The walk ends, because hashes cannot form a cycle.
     fn index_chain(
         &mut self,
         steps: &BTreeMap<ObjectId, (Option<ObjectId>, IndexedStep)>,
@@ -183,8 +186,8 @@ impl IncomingActor {
         true
     }
 
-    /// Adds a step to the index. If a step of a purged actor has its number, the row waits for the end of the transfer.
-    /// Otherwise a second attempt could not find the old pack, which must be deleted.
+    /// Adds a step to the index. If the local index has a purged actor's step under the same number, the new row waits
+    /// for the end of the transfer. Otherwise a retry of the transfer could not find the old pack to delete it.
     fn index(&mut self, step: &IndexedStep, written: &mut Vec<Change>) {
         let token = self.actor.token();
         if self.local_steps.get(&step.number).is_some_and(|local| *local != step.id) {
@@ -246,8 +249,8 @@ fn local_rows(reads: &dyn Reads, token: Token, limits: &TransferLimits) -> Resul
     }
 }
 
-/// The list of local rows is limited, so that it needs little memory. Of a longer history, some old packs stay on the
-/// disk.
+/// Whether the list of local rows has reached its limit, which bounds its memory. If a history has more rows, some
+/// of its old packs stay on the disk.
 fn is_full(rows: &BTreeSet<Vec<u8>>, limits: &TransferLimits) -> bool {
     rows.len() as u64 >= 4 * limits.scanned_steps
 }

@@ -1,4 +1,4 @@
-//! The objects that a replica still has of actors that were [purged](crate::PurgeRecord) while it was away.
+//! Deletes a replica's leftovers: objects of actors that were [purged](crate::PurgeRecord) while the replica was away.
 //!
 //! The leader sends no head for such an actor. So the replica deletes all objects whose tokens lie between two
 //! received heads. That includes the packs of an interrupted transfer, to which no head leads.
@@ -32,7 +32,7 @@ impl Leftovers {
         Ok(Self { record, may_exist, next: Some(first), deletions: Vec::new() })
     }
 
-    /// Whether the replica may have objects of an earlier actor with the address of a received one.
+    /// Whether the replica may have objects of a purged actor, also under the address of a received head.
     pub(super) const fn may_exist(&self) -> bool {
         self.may_exist
     }
@@ -53,7 +53,7 @@ impl Leftovers {
 
     fn search_up_to(&mut self, last: Token, reads: &dyn Reads) -> Result<(), StateError> {
         let Some(first) = self.next.filter(|first| self.may_exist && *first <= last) else { return Ok(()) };
-        // A deleted range slows down later reads, so empty ones are left out.
+        // A range deletion slows down later reads, so ranges without objects are skipped.
         if has_objects(first, last, reads)? {
             let range = token_range(first, last);
             self.deletions.push(Change::DeleteRange {

@@ -33,6 +33,6 @@ limits! {
 pub const CHUNK_BYTES_LIMIT: usize = COMMANDS_BYTES_MAX + 64 * 1024;
 /// Maximum number of heads in a request. They have about 100 KiB.
 pub const WINDOW_HEADS_MAX: usize = 1024;
-/// Maximum size of the heads that a replica keeps in memory until the end of a transfer: those of several million
-/// actors. With more, the transfer fails. Nothing keeps a shard below this limit, so `docs/actors.md` names it.
+/// Maximum size of the heads that a replica keeps in memory until the end of a transfer. It suffices for several
+/// million actors. With more, the transfer fails. Nothing keeps a shard below this limit, so `docs/actors.md` names it.
 pub const HEADS_BYTES_MAX: usize = 1024 * 1024 * 1024;

@@ -20,7 +20,7 @@ pub enum Cursor {
         actor: ActorKey,
         /// The actor's newest step in the snapshot.
         head: ObjectId,
-        /// The next pack: a step on the way back, or a position in the table Object.
+        /// The next pack to send: a step in the walk back through the history, or a position in the table Object.
         next: NextPack,
     },
     /// The transfer continues with the rows of another table, starting at this key.
@@ -38,8 +38,8 @@ impl Cursor {
         Self::Heads { from: token_range(tokens.0, tokens.1).start }
     }
 
-    /// The table and the token at which the transfer continues. Heads travel with the table Object. The tables
-    /// follow each other in their own order.
+    /// The table and the token at which the transfer continues. Heads and packs both count as the table Object.
+    /// The transfer sends the tables in the sort order of `Table`.
     pub fn place(&self) -> (Table, Token) {
         let (table, key) = match self {
             Self::Heads { from } => (Table::Object, from.as_slice()),
@@ -67,13 +67,14 @@ pub enum NextPack {
 pub struct KnownHistory {
     /// The newest step that the replica has.
     pub head: ObjectId,
-    /// The number of the oldest step. Zero if the replica may have other loose objects than the leader.
+    /// The number of the oldest step. Zero if the replica's loose objects may differ from the leader's.
     pub oldest: u64,
 }
 
 impl KnownHistory {
-    /// While a cut history still has objects that no step needs, commands delete some of them and keep the oldest step.
-    /// So the number of that step does not show which of these objects the replica has.
+    /// The known history for a head. `oldest` is zero while a cut has left unneeded objects. Later commands
+    /// delete these objects without changing the oldest step, so that step's number does not show which of the
+    /// objects the replica has.
     pub(super) fn of(head: &HeadRow) -> Self {
         Self { head: head.id, oldest: if head.remainder.is_some() { 0 } else { head.oldest() } }
     }

@@ -363,7 +363,7 @@ fn loose_objects_may_follow_only_for_a_cut_history_that_the_replica_lacks() {
     let actor = ActorKey::of(&"account/alice".parse().unwrap());
     let object = Object::new(ObjectKind::Blob, b"long".as_slice().into());
     let (id, row) = (object.id(), crate::loose_object::encode(actor.token(), &object));
-    // Whether the replica accepts the position of a loose object, and the object itself.
+    // Returns whether the replica accepts a cursor that points at a loose object, and whether it accepts the object.
     let accepts = |leader: &MemoryDisk, replica: &MemoryDisk| {
         let head = crate::state::read_head(&actor, leader).unwrap().unwrap();
         let first = Item::Head { actor: actor.clone(), row: head.encode().into(), is_new: false };

@@ -10,10 +10,10 @@
 //! * Every read of an activation or a query equals the model, and so does every verdict about a duplicate.
 //! * A step or a cut takes effect exactly if the model says so, on both replicas.
 //! * A query is answered only after the step that it has read is committed.
-//! * A cut deletes only steps that may go. Repeated cuts delete all of them.
+//! * A cut deletes only steps that the history need not keep. Repeated cuts delete all such steps.
 //! * Every kept step has all its objects, and every history passes its verification.
 //! * A disk has no other rows, apart from packs that no history names.
-//! * Both replicas have equal rows after the same entry, by the log or by a transfer.
+//! * Both replicas have equal rows after the same entry, whether they got there by the log or by a transfer.
 //!
 //! **Deliberately absent.** Damaged disks, messages from outside, and actors that share a token. Unit tests cover them.
 
@@ -67,7 +67,7 @@ enum WorldEvent {
     ChangeLeader,
 }
 
-/// The weights of each event. A run uses one of them.
+/// Three possible weights for each kind of event. A run picks one of the three.
 const WEIGHTS: [(WorldEvent, [usize; 3]); 14] = [
     (WorldEvent::Turn, [30, 40, 60]),
     (WorldEvent::Unload, [1, 2, 6]),
@@ -185,8 +185,8 @@ impl World {
         Ok(())
     }
 
-    /// Lets a second activation compete. Half of the time, it takes the place of a step that is refused. The next step
-    /// of the first activation then has the right number, but the wrong predecessor.
+    /// Makes a second activation compete. Half of the time, its step replaces a refused step of the first activation.
+    /// The next step of the first activation then has the right number, but the wrong predecessor.
     fn rival(&mut self, actor: usize) -> Checked {
         if self.rng.chance(0.5) {
             return Activation::rival(actor, &mut self.leader);
@@ -199,7 +199,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets the leader crash. The follower takes over, and the old leader follows with what is on its disk.
+    /// Crashes the leader. The follower takes over, and the old leader becomes the follower, with only its disk.
     fn change_leader(&mut self) -> Checked {
         self.follower.catch_up(&mut self.rng, &self.leader)?;
         self.leader.hand_over(&mut self.follower.store);
@@ -217,7 +217,7 @@ impl World {
         check_disk(&self.leader.store, self.leader.written())?;
         self.follower.catch_up(&mut self.rng, &self.leader)?;
         check_equal(&self.leader.store, &self.follower.store)?;
-        // The follower may stop between two parts of a cut, and get the others by a transfer.
+        // The follower may stop between two commands of a cut, and catch up with the rest by a transfer.
         (0..ACTORS).try_for_each(|actor| self.cuts.cut_once(actor, &mut self.leader).map(drop))?;
         self.follower.follow(pick(&mut self.rng, &[0, ACTORS, ACTORS]), &self.leader)?;
         (0..ACTORS).try_for_each(|actor| self.cuts.cut_all(actor, &mut self.leader))?;

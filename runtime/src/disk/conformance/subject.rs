@@ -1,4 +1,4 @@
-//! A disk under test, and short forms of what the tests do with it.
+//! A disk under test, and helper functions for the tests.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -15,7 +15,8 @@ const ACTS_MAX: u64 = 30;
 /// Time after the last fault within which every table must become correct.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(60);
 
-/// The longest absence for which no node may be replaced: less than [`super::Options::replace_after`].
+/// The longest downtime of a node that must not cause its replacement: less than
+/// [`super::Options::replace_after`].
 const AWAY_MAX_MS: u64 = 25_000;
 
 /// Simulates one run of six nodes.

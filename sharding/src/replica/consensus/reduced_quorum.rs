@@ -7,8 +7,8 @@
 //! **Design.** A voter reports its quarantine only after it has durably recorded that it will never vote or
 //! acknowledge again, see [`quarantine`](super::super::quarantine). From then on, *half of an even number of
 //! voters is enough*, if that half consists of intact voters. Such a half shares a voter with every majority
-//! that ever decided anything. It also shares a voter with every other such half, because fewer than all
-//! voters are intact. An odd number of voters still needs a majority of intact voters.
+//! that ever decided anything. It also shares a voter with every other such half: two disjoint halves would
+//! include the damaged voter. With an odd number of voters, the intact voters must still form a majority.
 //!
 //! This argument holds for decisions of one set of voters. A candidate with an old configuration could lack
 //! decisions of newer voters. So if the log contains configuration changes that are not yet applied, the
@@ -55,7 +55,7 @@ impl Consensus {
         self.step(message, false);
     }
 
-    /// Makes all decisions that are possible without the quarantined voters.
+    /// Decides elections and commits entries, as far as that is possible without the quarantined voters.
     pub(crate) fn act_for_quarantined(&mut self) {
         if self.members.quarantined().is_empty() {
             return;

@@ -4,9 +4,9 @@ use super::super::bytes::{FormatError, Reader, Writer};
 use super::super::member::{Config, Reconfiguration};
 use super::super::options::NUMBER_MAX;
 
-/// Identifies a heartbeat round of a leader. A leadership transfer contains the last round before it: a
-/// replica that has seen a newer round knows that the transfer failed and that the leader may hold a lease
-/// again.
+/// Identifies a heartbeat round of a leader. A leadership transfer names the leader's last round before the
+/// transfer. A replica that has seen a newer round knows that the transfer failed, and that the leader may
+/// hold a lease again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HeartbeatRound {
     pub(crate) term: u64,
@@ -164,7 +164,7 @@ impl Body {
         }
     }
 
-    /// The approximate encoded size, to allocate only once.
+    /// The approximate encoded size, so that the encoder allocates its buffer only once.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Append { entries, .. } => {

@@ -311,7 +311,7 @@ fn a_snapshot_with_an_impossible_index_or_term_is_malformed() {
     }
 }
 
-/// Otherwise a short message could make the replica allocate memory for many entries.
+/// Without this check, a short message could make the replica allocate memory for many entries.
 #[test]
 fn the_number_of_entries_is_checked_before_they_are_read() {
     let entries = vec![LogEntry { term: 1, is_change: false, bytes: Vec::new() }; 3];
@@ -347,7 +347,7 @@ fn a_destroyed_replica_does_not_join_again() {
 
 #[test]
 fn formats_are_pinned() {
-    // If this changes, the format has changed and needs a new version number.
+    // If the expected bytes change, the format has changed and needs a new version number.
     let config = Config::bootstrap(node(0), SHARD);
     let message = Message::new(
         SHARD,

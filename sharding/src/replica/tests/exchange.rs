@@ -246,7 +246,7 @@ fn a_leadership_transfer_waits_until_the_log_is_durable() {
     assert_eq!(follower.replica.status().term, 2);
 }
 
-/// A newer round may have given the leader a new lease, so the leader has given up the transfer.
+/// A newer heartbeat round shows that the leader has given up the transfer, and may hold a lease again.
 #[test]
 fn a_leadership_transfer_from_before_the_newest_heartbeat_is_ignored() {
     let mut follower = Fixture::following(ReplicaLimits::default());

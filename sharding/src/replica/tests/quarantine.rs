@@ -101,8 +101,8 @@ fn a_removed_voter_decides_nothing_alone() {
     }
 }
 
-/// A voter returns with an old configuration. Only its log contains the change that added another voter. It
-/// must ask that voter, which may have committed entries together with the damaged one.
+/// A voter returns with an old configuration. Its log contains a change that added another voter, but the change
+/// is not applied. It must ask the added voter, which may have committed entries together with the damaged voter.
 #[test]
 fn voters_added_after_the_last_applied_entry_must_agree() {
     let (bad, old, newer) = (0, 1, 2);

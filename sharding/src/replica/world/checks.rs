@@ -117,8 +117,8 @@ impl World {
         });
     }
 
-    /// Checks a replica that has just handled a message: it gives no vote while a leader may rely on its promise. The
-    /// promises follow from the messages alone, so they outlast a restart of the replica.
+    /// Checks that a replica, which has just handled a message, has not voted while a leader may rely on its promise.
+    /// The check derives the promises from the messages alone, so it still knows them after the replica restarts.
     pub(super) fn check_vote(&mut self, at: usize, bytes: &[u8]) {
         let (Some(replica), Ok(message)) = (&self.nodes[at].replica, Message::decode(bytes)) else { return };
         let (raft, sender, now) = (replica.consensus.raft(), message.header.from.0, self.now(at));
@@ -133,7 +133,7 @@ impl World {
             }
             Body::Vote { pre: false, transfer, .. } if raft.vote == sender => {
                 let Some((round, until)) = self.seen.promises.get(&replica.id()).copied() else { return };
-                // A promise to the candidate itself follows a vote that is only repeated now.
+                // A promise in the candidate's own term goes to the elected candidate. It allows a repeated vote.
                 let is_released =
                     round.term >= message.term || transfer.is_some_and(|transfer| transfer >= round);
                 self.timeline.demand(is_released || now >= until, || {
@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Checks that a new leader is the only one of its term, and has applied the commands of all earlier terms.
-    /// `applying` are the commands that it gets together with its role.
+    /// `applying` contains the commands in the `Progress` that reports the new role.
     pub(super) fn check_leader(&mut self, at: usize, term: u64, applying: &[Committed]) {
         let leader = *self.seen.leaders.entry(term).or_insert(at);
         self.timeline.demand(leader == at, || format!("nodes {leader} and {at} lead in term {term}"));
@@ -170,8 +170,8 @@ impl World {
         self.timeline.demand(first == config, || format!("node {at} applies {config:?}, others {first:?}"));
     }
 
-    /// Checks a leader that has accepted a command. Its successor's election would drop the command, so the successor
-    /// must have had a whole election timeout.
+    /// Checks that a leader accepts no command within an election timeout after it has told a successor to take
+    /// over. The successor's election would drop the command.
     pub(super) fn check_accepted(&mut self, at: usize, term: u64) {
         let Some(waited) = self.seen.transfers.get(&term).map(|told| self.now(at) - *told) else { return };
         self.timeline.demand(waited >= self.plan.options.election_timeout(), || {

@@ -52,8 +52,8 @@ impl World {
         }
     }
 
-    /// May stall the receiver of a message that tells it to take over. It then begins its election when the leader
-    /// has given up the transfer.
+    /// May stall the receiver of a `TimeoutNow` message. The receiver may then begin its election only after the
+    /// leader has given up the transfer.
     pub(super) fn maybe_stall_successor(&mut self, to: usize, bytes: &[u8]) {
         let is_transfer =
             || matches!(Message::decode(bytes), Ok(Message { body: Body::TimeoutNow { .. }, .. }));
@@ -197,8 +197,8 @@ impl World {
         }
     }
 
-    /// Crashes and restarts a node. It keeps its whole log, but its applied state is the older one in
-    /// `since`. It does not know which later entries are committed.
+    /// Crashes and restarts a node. The node keeps its whole log, but its applied state is reset to the older
+    /// state on the disk `since`. The node does not know which later entries are committed.
     pub(in crate::replica) fn lose_state(&mut self, at: usize, since: &MemoryDisk) {
         self.crash(at);
         damage::restore_state(&self.nodes[at].durable, since);

@@ -37,8 +37,8 @@ pub fn play(seed: u64) -> Result<(), String> {
         },
         limits,
         latency,
-        // A fetch of one second is so long that the follower lacks many entries afterwards. So this is only
-        // possible if the log keeps many entries.
+        // During a fetch of one second, the follower falls many entries behind. So only runs whose log keeps
+        // many entries have such slow fetches.
         fetch: match is_narrow && kept_entries >= 1000 {
             true => Duration::from_secs(1),
             false => Plan::default().fetch,
@@ -98,7 +98,7 @@ pub(super) fn recover(world: &mut World) {
     let is_led = world.run_until(patience, World::is_led).is_some();
     world.timeline.demand(is_led, || "no leader after all faults have ended".into());
     if !world.rebalances {
-        // Placement may want nothing from the new leader, so it must finish a change of the voters by itself.
+        // Placement may send the new leader no request, so the leader must leave a joint configuration by itself.
         let is_joint = |world: &World| {
             world.leader().and_then(|at| world.replica(at)).is_none_or(|it| it.status().config.joint)
         };
@@ -116,7 +116,8 @@ pub(super) fn recover(world: &mut World) {
 fn check_transfer(world: &mut World) {
     world.rebalances = false;
     world.advance(Duration::from_secs(1));
-    // The events that a stall has put off still come at its planned end, so a leader may be silent until then.
+    // Events that a stall has postponed still arrive at the stall's planned end, even if the faults ended
+    // earlier. A leader may be silent until then.
     let is_followed = |world: &World| {
         let leader = world.leader().map(super::node);
         // A voter in quarantine has no replica.

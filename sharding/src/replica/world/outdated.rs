@@ -1,6 +1,6 @@
 //! A run in which a voter restarts with an outdated configuration, and meets only former voters.
 //!
-//! The run needs four faults in the right order, so random faults almost never cause it. The usual checks judge it.
+//! This scenario needs four faults in the right order, so random faults almost never cause it. The usual checks apply.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(in crate::replica) fn simulate_outdated_voter(seed: u64) -> World {
     world.flush();
     let older = world.image(outdated);
 
-    // One of two voters cannot miss a change, because the change needs its acknowledgement.
+    // With only two voters, no voter can miss a change, because the change needs both acknowledgements.
     world.isolate(outdated, voters > 2);
     world.target = vec![first, outdated, added];
     wait_for(&mut world, "the voters did not change", World::has_target_members);
@@ -68,7 +68,7 @@ fn has_log_of(world: &World, at: usize, other: usize) -> bool {
     last(at) == last(other) && world.replica(at).is_some_and(Replica::is_persisted)
 }
 
-/// Runs until a condition holds. The steps are shorter than a sync, so the run stops before the next one ends.
+/// Runs until a condition holds. Each step is shorter than a disk sync, so the run stops before another sync ends.
 fn wait_for(world: &mut World, otherwise: &str, holds: impl Fn(&World) -> bool) {
     let has_held = (0..10_000).any(|_| {
         world.advance(Duration::from_micros(900));

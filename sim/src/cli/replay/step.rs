@@ -195,7 +195,7 @@ fn is_of(line: &Line, node: Option<NodeIndex>) -> bool {
     node.is_none() || line.record.node == node
 }
 
-/// The lines of a state that contain a text, however many spaces are between its words.
+/// Keeps only the lines of a state that contain `text`. Consecutive spaces in a line count as one space.
 fn with_text(state: &ClusterState, text: &str) -> ClusterState {
     let has_text = |line: &(&String, &String)| {
         let words: Vec<&str> = line.0.split_whitespace().chain(line.1.split_whitespace()).collect();

@@ -1,5 +1,5 @@
-//! The world of the table of builds: operators make requests in any order, while nodes load builds at any speed. No
-//! actor may change its build unless a request explains it.
+//! Simulates the table of builds by itself: operators make requests in any order, while nodes load builds at any
+//! speed. No actor may change its build unless a request explains the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ const NODES: u32 = 3;
 const ACTORS: usize = 10;
 const EVENTS: u64 = 60;
 
-/// What operators and nodes know without the table. A build is named by its object.
+/// What operators and nodes know without the table. The id of its large object identifies a build.
 #[derive(Default)]
 struct Model {
     /// The times of the first and of the last request for each build.
@@ -96,7 +96,8 @@ impl Model {
         }
     }
 
-    /// Why an event must not move an actor between two builds. `subject` is `None` if the table has refused the event.
+    /// Returns the reason why an event must not move an actor from one build to another, if there is a reason.
+    /// `subject` is the build that the table has answered with, or `None` if the table has refused the event.
     fn objection(
         &self,
         event: &DeploymentEvent,

@@ -32,8 +32,8 @@ const ATTEMPTS: u32 = 3;
 /// Timeout of each attempt. A node loads a build in less time, and keeps the answer for longer than all attempts take.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Time between two attempts of an order, or of a change of a pause. It is longer than a node waits until it tries
-/// again to fetch a bundle.
+/// Time between two attempts to order from a cart or to resume the carts. It is longer than a node's delay between
+/// two attempts to fetch a bundle.
 const RETRY_AFTER: Duration = Duration::from_millis(1500);
 
 /// How long the carts stay paused.
@@ -176,7 +176,7 @@ fn pause(caller: &CallerNode<'_>) {
             environment.spawn.sleep_until(environment.clock.now() + PAUSED_FOR).await;
         }
         for _ in 0..RESUMES {
-            // A late attempt would end the pause that the run makes without faults.
+            // The attempts stop when the faults end. A late attempt would undo the pause that the run tests afterwards.
             let is_over = history.lock().carts.as_ref().is_none_or(|carts| carts.all_load);
             if is_over || node.resume_type(CART, None).await.is_ok() {
                 return;

@@ -93,7 +93,7 @@ pub(crate) fn answer_now(
     begin(caller, number, operation, CallStyle::Typed, timeout)
 }
 
-/// An operation whose key was used recently. Nodes may have deleted the answers of older ones.
+/// Chooses an operation whose key was used recently. Nodes may have deleted the answers of older operations.
 fn recently_keyed(caller: &CallerNode<'_>, rng: &mut Rng) -> Option<u64> {
     let now = caller.notes.now();
     let history = caller.history.lock();

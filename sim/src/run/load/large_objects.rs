@@ -33,7 +33,7 @@ const TENANTS: [&str; 2] = ["default", "twin"];
 /// How long a client waits. The pieces of an upload expire much later.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Share of the reads by the tenant to which the object does not belong.
+/// Share of the reads that are made as a tenant that does not own the object.
 const FOREIGN: f64 = 0.2;
 
 /// Number of objects that count as the newest. These are read most often, because their shards may still move.
@@ -71,7 +71,7 @@ fn content(number: usize) -> Vec<u8> {
     content
 }
 
-/// Cuts a content into pieces. Returns them with the id of the object.
+/// Splits content into pieces. Returns the id of the object, and the pieces.
 pub(super) fn cut(content: &[u8]) -> (ObjectId, Vec<Object>) {
     let mut writer = BlobWriter::plain();
     let mut pieces = writer.push(content).expect("the content is short");
@@ -250,8 +250,8 @@ async fn download(
     Ok(found)
 }
 
-/// Reads a range that begins and ends near the boundary of a piece, or of the object. Returns what is wrong with the
-/// bytes. The read may fail.
+/// Reads a range that begins and ends near the boundary of a piece, or of the object. Returns a description if the
+/// bytes are wrong. A failed read is allowed.
 pub(crate) async fn read_range(objects: &LargeObjects, number: usize, rng: &mut Rng) -> Option<String> {
     let content = content(number);
     let mut near =

@@ -1,4 +1,4 @@
-//! A crash after any write leaves records from which each replica can start.
+//! Checks that a crash after any write leaves records from which each replica can start.
 //!
 //! A run has only a few crashes, and a wrong state of the disk may last for a millisecond. So this check looks at the
 //! disk after every write, as a restart would. It is not among the other checkers, which read the history after the run.
@@ -22,7 +22,7 @@ pub(super) fn shards_of(changes: &[Change]) -> BTreeSet<ShardId> {
     changes.iter().filter_map(shard).map(|number| ShardId(u32::from_be_bytes(number))).collect()
 }
 
-/// Reports records that contradict each other. Damaged records are injected faults, and no findings.
+/// Reports records that contradict each other. Ignores damaged records, because they are injected faults.
 pub(super) fn check(state: &mut State, node: NodeIndex, shards: BTreeSet<ShardId>) {
     for shard in shards {
         let checked = Stored::check_positions(&**state.host(node).disk.tables.now(), shard);

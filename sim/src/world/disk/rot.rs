@@ -1,7 +1,7 @@
-//! Data that rots: single bits flip in records that nobody writes.
+//! Bit rot: single bits flip in stored records, without a write.
 //!
 //! Only packs of steps and pieces of large objects rot. A reader finds the damage by their hashes, and another node has
-//! an intact copy. The damage of other records is detected by the database, as if the bit had flipped in a write.
+//! an intact copy. The database would detect rot in other records, just as it detects a bit that flips in a write.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use super::tables::Records;
 use crate::trace::{Kind, digest};
 use crate::world::{NodeIndex, World};
 
-/// The length of the keys of packs in the table Object. Rows that only name the step of another object have keys of the
-/// same length, but their values have [`LOCATION_BYTES`].
+/// The length of the keys of packs in the table Object. Location rows, which name the step that contains an object,
+/// have keys of the same length, but their values are only [`LOCATION_BYTES`] long.
 const PACK_KEY_BYTES: usize = 40;
 const LOCATION_BYTES: usize = 32;
 
-/// Whether a record is a pack or a piece. The claims on pieces have no value.
+/// Whether a record is a pack or a piece. Claims are in the same table as pieces, but their values are empty.
 fn can_rot(table: Table, key: &[u8], value: &[u8]) -> bool {
     match table {
         Table::Object => key.len() == PACK_KEY_BYTES && value.len() > LOCATION_BYTES,

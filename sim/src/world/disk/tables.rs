@@ -128,7 +128,7 @@ impl Tables {
         &self.now
     }
 
-    /// The number of changes of a table so far. While it stays the same, so does the table.
+    /// The number of changes of a table so far. If the number is unchanged, the table is unchanged.
     pub(super) fn version(&self, table: Table) -> u64 {
         self.versions[table as usize]
     }

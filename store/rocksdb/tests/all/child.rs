@@ -16,7 +16,7 @@ pub(crate) fn command(role: &str, directory: &Path) -> Command {
     command
 }
 
-/// The directory, if this process has the role.
+/// The directory that the parent process has passed. `None` unless this process is a child with the given role.
 pub(crate) fn role(role: &str) -> Option<std::path::PathBuf> {
     let asked = std::env::var(ROLE).is_ok_and(|asked| asked == role);
     asked.then(|| std::env::var_os(DIRECTORY).expect("a role has a directory").into())

@@ -98,7 +98,7 @@ fn a_flipped_bit_before_the_last_sync_is_reported_when_opening() {
         assert!(matches!(error, OpenError::Journal { .. }), "{error:?}");
         assert_eq!(error.to_string().lines().count(), 1);
     };
-    // The first attempt must not hide the damage from the second one.
+    // The directory is opened twice, because the first attempt must not hide the damage from the second.
     (0..2).for_each(refused);
     fs::remove_file(folder.path().join("database/synced")).unwrap();
     let found = open(folder.path()).scan(Table::Head, &[]..&[0xff], usize::MAX).unwrap();

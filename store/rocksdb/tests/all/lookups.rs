@@ -8,7 +8,7 @@ use gritmesh_runtime::{Change, Disk, Reads, Table};
 
 use crate::{open, put};
 
-/// The filter of this many keys has 750 KB, and a shard of the small cache has 512 KiB.
+/// Number of keys. Their bloom filter takes 750 KB, more than the 512 KiB of one shard of the small block cache.
 const KEYS: u32 = 600_000;
 const LOOKUPS: u32 = 200;
 

@@ -86,7 +86,8 @@ fn the_last_owner_can_be_a_completion() {
     );
     drop(disk);
     wait.recv().unwrap();
-    // The writer's thread closes the database after the completion. The process must not end while it does.
+    // The writer's thread closes the database after the completion. The test waits, so that the process does not
+    // end during the close.
     while RocksDisk::open(folder.path(), SMALL).is_err() {
         std::thread::yield_now();
     }

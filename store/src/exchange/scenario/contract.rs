@@ -2,8 +2,8 @@
 //!
 //! **Problem.** A check for known bugs overlooks the unknown ones.
 //!
-//! **Design.** Each operation has a [`Promise`], which derives from the events which effects are owed. The exchange
-//! must produce exactly these effects, in any order. So everything that no rule demands is a violation.
+//! **Design.** Each operation has a [`Promise`], a model that computes the required effects of each event. The
+//! exchange must produce exactly these effects, in any order. Any other effect is a violation.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,10 +15,10 @@ use crate::exchange::{Effect, Event, ExchangeLimits, Operation, Question};
 
 pub(super) struct Contract {
     limits: ExchangeLimits,
-    /// The running reads and offers. They never wait for a place.
+    /// The running reads and offers. Unlike writes, they have no concurrency limit.
     others: BTreeMap<u64, Box<dyn Promise>>,
     writes: BTreeMap<u64, Box<dyn Promise>>,
-    /// The writes that wait for a place, in the order of their arrival.
+    /// The writes that wait because of the concurrency limit, in the order of their arrival.
     waiting: VecDeque<(u64, WritePromise)>,
 }
 
@@ -27,7 +27,7 @@ impl Contract {
         Self { limits, others: BTreeMap::new(), writes: BTreeMap::new(), waiting: VecDeque::new() }
     }
 
-    /// Checks that an event has exactly the effects that the promises owe.
+    /// Checks that an event has exactly the effects that the promises require.
     pub(super) fn check_effects(
         &mut self,
         now: Instant,
@@ -46,7 +46,8 @@ impl Contract {
         rest.first().map_or(Ok(()), |effect| Err(format!("no rule allows {effect:?}")))
     }
 
-    /// Checks that a timer is armed in time for everything that waits, and that ticks make progress.
+    /// Checks that the timer fires no later than any running operation needs, and that a tick advances the
+    /// deadline.
     pub(super) fn check_deadline(
         &self,
         now: Instant,
@@ -104,7 +105,7 @@ impl Contract {
                 }
             }
         }
-        // The running writes never exceed their limit, and no write waits while a place is free.
+        // The running writes never exceed their limit, and no write waits while they are below the limit.
         while self.writes.len() < self.limits.writes
             && let Some((number, promise)) = self.waiting.pop_front()
         {

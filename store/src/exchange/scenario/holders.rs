@@ -29,7 +29,7 @@ pub(super) struct Holders {
     full: BTreeSet<NodeId>,
     /// The nodes that never answer in the rough phase.
     down: BTreeSet<NodeId>,
-    /// The share of the other answers of the rough phase that have a fault.
+    /// The probability that a node that is not down answers with a fault in the rough phase.
     fault_rate: f64,
 }
 
@@ -69,7 +69,7 @@ impl Holders {
         }
     }
 
-    /// An answer that need not fit its question.
+    /// A random answer, which may not match the request.
     pub(super) fn any_answer(&mut self) -> Answer {
         match self.rng.below(6) {
             0 => Answer::Stored,
@@ -96,7 +96,7 @@ impl Holders {
         }
     }
 
-    /// The answers of a node to a question, each with its delay.
+    /// The answers of a node to a request, each with its delay.
     pub(super) fn ask(
         &mut self,
         node: NodeId,
@@ -129,7 +129,7 @@ impl Holders {
         }
     }
 
-    /// The true answer of a node.
+    /// The answer that a node gives if no fault occurs.
     fn answer(&mut self, node: NodeId, question: &Question) -> Answer {
         match question {
             Question::Store { .. } if self.full.contains(&node) => Answer::Full,
@@ -157,7 +157,7 @@ impl Holders {
         self.pieces.iter().find(|(claim, _)| claim.piece == *piece).map(|(_, bytes)| bytes)
     }
 
-    /// Whether the disks explain the outcome of an operation that has met no fault.
+    /// Whether the outcome of an operation without faults is consistent with the content of the disks.
     pub(super) fn agree_with(&self, operation: &Operation, outcome: &Outcome) -> bool {
         match (operation, outcome) {
             (Operation::Write { claim, to, quorum, .. }, Outcome::Written) => {

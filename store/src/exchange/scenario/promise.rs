@@ -1,4 +1,4 @@
-//! What an operation promises its caller and the nodes that it asks, and the promises of reads and offers.
+//! The trait for the effects that an operation must produce, and its implementations for reads and offers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::exchange::{Answer, Claim, Effect, ExchangeError, ExchangeLimits, Outc
 pub(super) struct Owed {
     pub(super) now: Instant,
     pub(super) limits: ExchangeLimits,
-    /// The operation whose promise adds effects at present.
+    /// The number of the operation whose promise is currently adding effects.
     pub(super) number: u64,
     pub(super) effects: Vec<(Effect, &'static str)>,
 }
@@ -40,9 +40,9 @@ pub(super) trait Promise {
 pub(super) struct ReadPromise {
     piece: Piece,
     from: Vec<NodeId>,
-    /// The answer of each node whose turn is over. It is `None` if the node was lost or late.
+    /// The answer of each node that the read no longer waits for. `None` after a lost connection or a timeout.
     turns: Vec<Option<Answer>>,
-    /// The end of the current turn.
+    /// The time by which the node that was asked last must answer.
     until: Instant,
     is_found: bool,
 }
@@ -113,7 +113,7 @@ impl Promise for ReadPromise {
 pub(super) struct OfferPromise {
     claims: Arc<[Claim]>,
     to: Vec<NodeId>,
-    /// The first answer of each node. It is `None` if the node was lost or late.
+    /// The first answer of each node. `None` after a lost connection or a timeout.
     first: BTreeMap<NodeId, Option<Answer>>,
     until: Instant,
 }

@@ -11,7 +11,7 @@ pub(super) struct WritePromise {
     question: Question,
     to: Vec<NodeId>,
     quorum: usize,
-    /// The holders that lack the piece and were not given up, each with its next step and the time of this step.
+    /// The holders that lack the piece and that the write still tries, each with its next action and due time.
     open: BTreeMap<NodeId, (Next, Instant)>,
     /// The holders that have confirmed the piece. No later event takes a confirmation back.
     stored: BTreeSet<NodeId>,
@@ -49,7 +49,7 @@ impl WritePromise {
         owed.done(Outcome::Failed(error), rule);
     }
 
-    /// Records that an answer will not come. A holder may be given up only after the quorum.
+    /// Records that an answer will not come. The write may give up on a holder only when a quorum has the piece.
     fn miss_answer(&mut self, node: NodeId, owed: &Owed) {
         self.full.remove(&node);
         if self.is_written() {
@@ -61,14 +61,14 @@ impl WritePromise {
 
     fn judge(&mut self, owed: &mut Owed) {
         if self.is_written() {
-            // The write keeps its place while a holder with room lacks the piece.
+            // The write keeps running while a holder with free disk space lacks the piece.
             self.has_ended = self.open.keys().all(|node| self.full.contains(node));
         } else if self.to.len() - self.full.len() < self.quorum {
             self.fail(ExchangeError::Full, owed, "a write fails as soon as too many disks are full");
         }
     }
 
-    /// The holders for which this step is due.
+    /// The holders for which the action `step` is due.
     fn due_for(&self, step: Next, now: Instant) -> Vec<NodeId> {
         self.open
             .iter()

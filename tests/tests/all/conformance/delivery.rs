@@ -6,8 +6,7 @@ use gritmesh_runtime::{NodeId, SendError, Tag, TrafficClass};
 use super::steps::{pair, receive, send, send_patiently, two};
 use super::subject::{Event, Setup, TestNetwork};
 
-/// The number of envelopes of each class in the test of their order. So many envelopes do not fit into a
-/// queue.
+/// The number of envelopes of each class in the ordering test. It exceeds the capacity of a queue.
 const ORDERED: u64 = 25_000;
 
 /// The number of envelopes that the test of batches sends at once.

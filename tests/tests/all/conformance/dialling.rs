@@ -33,7 +33,7 @@ pub(super) fn ignores_a_dial_to_a_connected_peer(net: &mut dyn TestNetwork) {
     for (from, to) in [(a, b), (b, a)] {
         net.network(from).dial(&net.info(to).peer_address.to_string());
     }
-    // This dial fails only after the earlier ones have finished.
+    // Waits for the earlier dials: a dial to a closed port fails only after they have finished.
     for end in [a, b] {
         net.network(end).dial("127.0.0.1:1");
         assert!(matches!(net.next_event(end), Event::DialFailed(..)));

@@ -94,8 +94,8 @@ impl TestNetwork for SocketNetwork {
 impl Drop for SocketNetwork {
     fn drop(&mut self) {
         for endpoint in &mut self.endpoints {
-            // Replacing the channel unblocks the endpoint's threads that wait for room in it. If they stayed
-            // blocked, the runtime could not shut down.
+            // Replacing the channel unblocks the endpoint's threads that wait for room in the old channel. If they
+            // stayed blocked, the runtime could not shut down.
             endpoint.events = sync_channel(0).1;
             if let Some(runtime) = endpoint.runtime.take() {
                 runtime.shutdown_background();

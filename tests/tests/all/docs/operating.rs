@@ -62,7 +62,7 @@ fn every_metric_is_documented() {
     cluster.nodes[0].start();
     cluster.until_whole();
     cluster.add_one(0, "counter/alice");
-    // Metrics with the label `reason` exist only after the first event.
+    // Metrics with the label `reason` appear only after their first event, so the test causes a refusal.
     let seeds = ["--secret", "the wrong secret of all", "--seeds", &cluster.nodes[0].peers.clone()];
     let mut stranger = Node::new(cluster.folder.path(), "stranger", &mut Ports::new(), &seeds);
     stranger.start();

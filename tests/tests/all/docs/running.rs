@@ -133,8 +133,8 @@ const TEST_MODES: &[(&str, TestMode)] = &[
     ("gritmesh sim sweep", TestMode::ParsedOnly("a sweep takes minutes; it is a part of `./run verify`")),
 ];
 
-/// A nested command, and the text that replaces it. The nested command cannot run in a source archive, which
-/// has no Git history.
+/// A command substitution in the documents, and the text that replaces it. The command cannot run in a source
+/// archive, which has no Git history.
 const COMMIT: (&str, &str) = ("$(git rev-parse HEAD)", "3f2c1a9be5d04786");
 
 /// The HTTP addresses of nodes in the documents. The tests replace them by real ones.

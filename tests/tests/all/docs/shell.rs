@@ -12,7 +12,7 @@ use crate::process::{Finished, Process};
 /// A shell that behaves like a reader's terminal.
 pub(crate) struct Shell {
     folder: TempDir,
-    /// The directory of programs at the front of the path.
+    /// The directory of programs at the front of `PATH`.
     programs: PathBuf,
     /// The node that commands use if they name none.
     node: String,

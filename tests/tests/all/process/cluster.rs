@@ -14,8 +14,8 @@ use super::{Ports, Process, Web, gritmesh, until, until_equal};
 /// keep their connections open until the node closes them.
 const LAME_DUCK: &str = "100ms";
 
-/// Returns the command that starts one node. If `by` is not empty, the command runs the program that `by`
-/// names, which then starts the node's program.
+/// Returns the command that starts one node. If `by` is not empty, it contains a wrapper program and its
+/// arguments. The wrapper then starts the node's program.
 fn up(program: &Path, by: &[String], data: &Path, listen: &str, http: &str) -> Command {
     let mut command = match by {
         [] => Command::new(program),
@@ -29,7 +29,7 @@ fn up(program: &Path, by: &[String], data: &Path, listen: &str, http: &str) -> C
     command
 }
 
-/// One node, which may run or not. It keeps its ports and its data across restarts.
+/// One node, running or stopped. It keeps its ports and its data across restarts.
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) data: PathBuf,
@@ -66,7 +66,7 @@ impl Node {
         }
     }
 
-    /// Makes the node start through another program, which must replace itself by the node's program.
+    /// Makes the node start through a wrapper program, which must `exec` the node's program.
     pub(crate) fn started_by(&mut self, program: &[&str]) {
         self.by = program.iter().map(|word| (*word).to_owned()).collect();
     }
@@ -163,12 +163,12 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name).expect("the host is one of the nodes")
     }
 
-    /// The codes of temporary failures, for example after the death of a node. A call with an idempotency key
-    /// is repeated after them.
+    /// The codes of temporary failures, for example after a node has crashed. After such a failure, the tests
+    /// retry a call that has an idempotency key.
     pub(crate) const PASSING: [&str; 6] =
         ["not_delivered", "no_leader", "no_quorum", "overloaded", "unknown_outcome", "no answer"];
 
-    /// Adds one to a counter through a node. Repeats the call with the same idempotency key, so it runs once.
+    /// Adds one to a counter through a node. Retries use the same idempotency key, so the call runs only once.
     #[track_caller]
     pub(crate) fn add_one(&self, through: usize, actor: &str) -> Value {
         let key = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos().to_string();

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-/// These ports lie below the range from which the system chooses ports for outgoing connections. So no
+/// The first port that the tests use. Their ports lie below the system's ephemeral range, so no outgoing
 /// connection takes a node's port while the node restarts.
 const FIRST: u32 = 20_000;
 const COUNT: u32 = 12_000;

@@ -16,7 +16,7 @@ struct Application {
     shell: Shell,
     /// The addresses in the comment, each with the real address that replaces it.
     ports: Vec<(String, String)>,
-    /// The commands after those that start nodes.
+    /// The commands of the module comment that follow the commands that start the nodes.
     rest: Vec<String>,
     nodes: Vec<Process>,
 }

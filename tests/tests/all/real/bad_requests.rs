@@ -51,8 +51,8 @@ fn a_path_that_is_too_long_is_refused_and_the_node_goes_on() {
     let cluster = Cluster::start(1);
     let web = &cluster.nodes[0].web;
     let long = |bytes: usize| format!("/v1/call/counter/{}/add", "x".repeat(bytes));
-    // The head of this request fits into the node's buffer, so the node reads it and refuses the long
-    // address. A head that does not fit is refused as a whole.
+    // The HTTP head of this request fits into the node's buffer, so the node parses it and refuses the long
+    // address. The node refuses a larger head as a whole.
     refused(web, &long(40_000), "[1]", 400, "bad_address");
     let answer = web.post(&long(200_000), "[1]");
     assert!(answer.as_ref().is_none_or(|answer| [414, 431].contains(&answer.status)), "{answer:?}");

@@ -165,7 +165,7 @@ fn a_start_that_fails_is_a_json_line_if_the_log_has_json_lines() {
     }
 }
 
-/// The names of new machines may appear late in DNS, so a node waits for them. SIGTERM ends the wait.
+/// The host name of a new machine may appear late in DNS, so a node waits for it. SIGTERM ends the wait.
 #[test]
 fn a_name_to_advertise_that_is_not_known_yet_is_tried_again() {
     let folder = tempfile::tempdir().unwrap();
@@ -180,7 +180,7 @@ fn a_name_to_advertise_that_is_not_known_yet_is_tried_again() {
 }
 
 /// The cluster has only one node, so no other node has copies of its replicas. With a new key, the node
-/// cannot use them, and waits for its old key.
+/// cannot use its replicas, and waits until the old key is restored.
 #[test]
 fn a_lost_key_is_named_with_the_remedy() {
     let mut cluster = Cluster::start(1);

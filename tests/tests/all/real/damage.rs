@@ -81,7 +81,8 @@ fn a_node_with_damaged_logs_comes_up_heals_and_votes_again() {
     }
 }
 
-/// The only replica of some shards is damaged. Their records stay, and all other shards are served.
+/// Some shards have a damaged log on their only replica. The node keeps their records, and serves all other
+/// shards.
 #[test]
 fn a_lone_node_with_a_damaged_log_serves_what_is_whole() {
     let mut cluster = Cluster::start(1);

@@ -30,7 +30,7 @@ fn push(cluster: &Cluster, node: usize, name: &str, version: &str) -> Value {
     deploy(cluster, node, &["push", &module(name), "--name", "counter", "--version", version])
 }
 
-/// Adds one to a counter again and again until it grows by `step`. Returns the codes of all failed calls.
+/// Calls `add(1)` on a counter until one call raises it by `step`. Returns the codes of all failed calls.
 fn call_until_grown_by(step: u64, web: &Web, actor: &str) -> Vec<String> {
     let (mut total, mut failures) = (None, Vec::new());
     until(&format!("{actor} grows by {step}"), || {
@@ -108,7 +108,7 @@ fn a_build_without_actors_answers_queries_on_stored_states() {
         web.post(&format!("/v1/builds/{build}/call/wcounter/a/{method}"), arguments)
             .expect("the node answers")
     };
-    // The leader's own tables contain a committed step only a moment after the answer.
+    // The leader writes a committed step to its tables shortly after the answer, so the test polls.
     until("the build reads the state", || {
         let answer = call("get", "[]");
         assert_eq!(answer.status, 200, "{}", answer.value());

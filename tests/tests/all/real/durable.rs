@@ -87,7 +87,7 @@ fn everything_acknowledged_survives_the_death_of_all_nodes() {
     }
 }
 
-/// Repeats a call with the same idempotency key until it is answered. So the call runs once.
+/// Repeats a call until it is answered. All attempts use the same idempotency key, so the call runs once.
 #[track_caller]
 fn keyed(cluster: &Cluster, through: usize, actor: &str, method: &str, arguments: &Value) -> Value {
     let key = format!("{actor} {method} {arguments}");

@@ -7,7 +7,7 @@ use crate::process::{Cluster, until, until_within};
 /// How long the other nodes may take to declare a killed node down. Their goal is 1 s.
 const DOWN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a node stalls. It must not declare the others dead when it continues.
+/// How long a node stalls. When it resumes, it must not declare the other nodes down.
 const STALL: Duration = Duration::from_secs(2);
 
 #[test]

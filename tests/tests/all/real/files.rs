@@ -37,7 +37,7 @@ fn a_node_that_may_have_too_few_files_says_how_many_it_needs() {
     assert!(said.contains("256 open files") && said.contains("ulimit"), "{said}");
 }
 
-/// New connections replace idle ones, so idle connections do not lock out other clients.
+/// New connections evict idle ones, so idle connections do not lock out other clients.
 #[test]
 fn idle_connections_lock_nobody_out() {
     let mut cluster = node_with(300, 300);
@@ -63,13 +63,13 @@ fn connections_do_not_take_the_files_of_the_disk() {
     let begin = |_| {
         let mut stream = TcpStream::connect(&address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        // This fails if the node has already replaced the connection.
+        // The write fails if the node has already evicted the connection.
         let _ = stream.write_all(BEGUN);
         stream
     };
     let mut begun: Vec<TcpStream> = (0..300).map(begin).collect();
-    // If a connection is replaced before its head is complete, it gets no answer. The test skips these
-    // connections.
+    // If the node evicts a connection before the request's head is complete, the node sends no answer. The
+    // test skips these connections.
     let gave_way = begun.drain(..100).filter_map(|mut stream| {
         let mut text = String::new();
         stream.read_to_string(&mut text).ok().filter(|read| *read > 0).map(|_| text)

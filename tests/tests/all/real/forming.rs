@@ -79,8 +79,8 @@ fn forward_to(target: String) -> String {
     address
 }
 
-/// A service address, a load balancer or a router may lead back to the node itself. The node must not take
-/// this for a second node with its identity.
+/// A service address, a load balancer or a router may lead back to the node itself. The node must not mistake
+/// such a connection for a second node with its identity.
 #[test]
 fn a_seed_that_leads_back_to_the_node_itself_is_no_copy_of_it() {
     let folder = tempfile::tempdir().unwrap();

@@ -86,8 +86,8 @@ fn a_disk_that_the_node_fills_refuses_changes_at_once_and_nothing_hangs() {
                 break;
             }
         }
-        // The database reserves the space for its log early, so the disk may take long to fill up. In this
-        // case, the test reduces the free space.
+        // The database preallocates the space for its log, so the disk may take long to fill up. After five
+        // seconds, the test reduces the free space.
         if started.elapsed() > Duration::from_secs(5) {
             mount.leave(126);
         }
@@ -103,7 +103,7 @@ fn a_disk_that_the_node_fills_refuses_changes_at_once_and_nothing_hangs() {
     assert!(readiness.status == 200 && readiness.text.contains("the disk is full"), "{readiness:?}");
     assert_eq!(web.metric("gritmesh_disk_full") as u64, 1);
     cluster.nodes[0].process().logs("the disk is full: changes are refused until there is free space");
-    // Changes that lead to free space still succeed.
+    // Changes that free disk space still succeed.
     run(&["grit", "rm", object.trim()]).succeeded();
     run(&["actor", "delete", "counter/b"]).succeeded();
     fs::remove_file(mount.ballast()).unwrap();

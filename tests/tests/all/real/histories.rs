@@ -23,7 +23,7 @@ fn a_log_is_shown_searched_and_proven() {
         cluster.add_one(0, "counter/alice");
     }
     let log = || typed(&cluster, &["actor", "log", "counter/alice", "--limit", "5"]).succeeded();
-    // Answered steps are committed, but the leader's own tables contain them only a moment later.
+    // Answered steps are committed, but the leader writes them to its tables shortly after the answer.
     let log = until("the log has all steps", || Some(log()).filter(|log| log.contains(" 12 ")));
     let lines: Vec<&str> = log.lines().collect();
     assert_eq!(lines.len(), 6, "{log}");

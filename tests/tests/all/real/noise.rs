@@ -8,11 +8,11 @@ use gritmesh_runtime::Seed;
 
 use crate::process::{Cluster, until};
 
-/// The maximum time until a node closes a stranger's connection. A node waits at most 30 s for the body of a
-/// request.
+/// The maximum time until a node closes a connection that sends noise. A node waits at most 30 s for the body
+/// of a request.
 const STRANGER_TIME_MAX: Duration = Duration::from_secs(50);
 
-/// Numbers of bytes around the buffer sizes of the protocols.
+/// The lengths of the noise in bytes. They are close to the buffer sizes of the protocols.
 const LENGTHS: [usize; 8] = [0, 1, 3, 4, 19, 100, 4096, 70_000];
 
 /// Writes the bytes, and reads until the other side closes the connection.

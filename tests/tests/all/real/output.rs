@@ -19,7 +19,7 @@ fn a_node_says_where_it_is_and_stops_when_asked() {
     assert_eq!(node.process().ended().code(), Some(0));
 }
 
-/// Waits for the JSON object with this member on standard output.
+/// Waits until standard output has a JSON object with the key `member`.
 fn announced(node: &mut Node, member: &str) -> Value {
     serde_json::from_str(&node.process().says(&format!("\"{member}\":"))).unwrap()
 }

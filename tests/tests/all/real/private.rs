@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use crate::process::Cluster;
 
-/// Returns `path` and everything below it to which other users have access, each with the permissions of
-/// these users.
+/// Returns the files and folders at or below `path` that other users can access, each with the permission
+/// bits for these users.
 fn exposed(path: &Path) -> Vec<(PathBuf, u32)> {
     let mode = fs::symlink_metadata(path).unwrap().permissions().mode() & 0o077;
     let mut found: Vec<_> = (mode != 0).then(|| (path.to_owned(), mode)).into_iter().collect();

@@ -1,5 +1,5 @@
-//! Checks the example `tickets`: the auditor's books are exact although all nodes get the next build, return to
-//! the first one, and are killed during the sale.
+//! Checks the example `tickets`. During the sale, all nodes are upgraded to the next build, rolled back to
+//! the first build, and killed. The auditor's totals must still be exact.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::process::{Cluster, Node, Web, example, until, until_equal, until_equal_within};
 
-/// How often all nodes get the other build in the suite. `TICKETS_ROLLS` overrides it; see
-/// `docs/contributing.md`.
+/// The number of rolling updates in the suite. Each switches all nodes to the other build. `TICKETS_ROLLS`
+/// overrides the number; see `docs/contributing.md`.
 const ROLLS: usize = 2;
 
 /// The number of customers that buy at the same time.
@@ -30,8 +30,8 @@ const PRICE: u64 = 4500;
 /// The number of carts that must be paid for after each restart and each kill.
 const SALES_EACH: u64 = 10;
 
-/// How long messages and reminders may still run after the sale. A reminder that no build can run is retried once
-/// a minute, so it may wait that long although a node has the next build.
+/// How long messages and reminders may still run after the sale. A reminder that no build can run is retried
+/// once a minute. So it may wait another minute after a node has got the next build.
 const SETTLING: Duration = Duration::from_secs(180);
 
 /// The state that all threads of the sale share.
@@ -123,7 +123,7 @@ fn update(cluster: &mut Cluster, index: usize, program: &Path) {
     cluster.until_whole();
 }
 
-/// Gives all nodes in turn another build. Kills one of them while both builds run.
+/// Restarts all nodes in turn with another build. Kills one node while both builds run.
 fn roll(cluster: &mut Cluster, sale: &Sale, number: usize, program: &Path) {
     for index in 0..cluster.nodes.len() {
         update(cluster, index, program);

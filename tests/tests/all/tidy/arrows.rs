@@ -91,8 +91,8 @@ const USED_ONLY_BY: &[(&str, &[&str])] = &[
 /// Packages that may use only the listed packages, and not the packages below these.
 const USES_ONLY: &[(&str, &[&str])] = &[("gritmesh-examples", &["gritmesh", "gritmesh-sim"])];
 
-/// Packages that may not have impure libraries as ordinary dependencies, because machines have no clock, no
-/// socket and no disk of their own. Their tests may run on tokio.
+/// Packages that must not have libraries for I/O or time as ordinary dependencies, because machines have no
+/// clock, no socket and no disk of their own. Their tests may run on tokio.
 const PURE: &[&str] = &[
     "gritmesh-membership",
     "gritmesh-sharding",
@@ -121,7 +121,7 @@ const NAMED_ONLY_BY: &[(&str, &[&str])] = &[
 /// Packages that must be absent from a package's dependency tree. The tree is that of the package alone,
 /// without its tests.
 const ABSENT_FROM_TREE: &[(&str, &[&str])] = &[
-    // Only tests and the simulator enable the features `worlds`, which need the test kit.
+    // Only tests and the simulator enable the `worlds` features, which need the test kit.
     ("gritmesh", &["gritmesh-sim", "gritmesh-testkit"]),
     // `gritmesh-sim-ambient` replaces functions of the C library, which is acceptable only in tests.
     ("gritmesh-daemon", &["gritmesh-sim-ambient"]),

@@ -7,7 +7,7 @@
 use super::source::{self, Source};
 use super::{Finding, assert_excused};
 
-/// Where the machines are.
+/// The path prefixes of the source files that contain machines.
 const MACHINES: [&str; 9] = [
     "membership/src/",
     "node/core/src/control",
@@ -39,8 +39,8 @@ fn unnamed_inputs(sources: &[Source]) -> Vec<Finding> {
         for at in source.words("fn") {
             let name = source.name_after(at + "fn".len());
             let arguments = source.code[at..].split_once('(').map_or("", |(_, rest)| rest.trim_start());
-            // A method that handles an event gets its content or the time. A method without arguments only
-            // reads.
+            // A method that handles an event takes `&mut self` and the event's content or the time. The check
+            // ignores all other methods.
             let takes_input = arguments.starts_with("&mut self,");
             let event = name.strip_prefix("on_").unwrap_or(name);
             if takes_input && is_report(event) && is_event(event) {

@@ -1,7 +1,7 @@
 //! Checks that limits are declared with `limits!`, so that simulated runs can lower them. The normal values
 //! are so high that a simulated run would never reach them.
 //!
-//! A constant counts as a limit if its name contains a certain word, or if it is a duration. [`CONSTANTS`]
+//! A constant counts as a limit if its name contains one of `WORDS`, or if it is a duration. [`CONSTANTS`]
 //! lists limits that are constants for a good reason.
 
 use std::collections::BTreeSet;

@@ -7,8 +7,8 @@ use super::source::{self, Source};
 use super::{Finding, assert_excused, modules};
 use crate::tree;
 
-/// The packages that use the operating system. Only these may have their own `clippy.toml`, because it
-/// replaces the stricter one at the root.
+/// The packages that use the operating system. Only these packages may have their own `clippy.toml`, because
+/// such a file replaces the stricter `clippy.toml` at the root.
 const RELAXED: [&str; 9] = [
     "bench",
     "examples",
@@ -68,7 +68,7 @@ fn unexplained_crate(source: &Source) -> Option<Finding> {
 }
 
 /// Whether a file is a test program that the compiler must reject. The expected error is in a file next to
-/// the program, and a separate test compares it.
+/// the program. A separate test compares this file with the compiler's output.
 fn is_misuse(path: &str, errors: &[String]) -> bool {
     path.strip_suffix(".rs").is_some_and(|stem| errors.contains(&format!("{stem}.stderr")))
 }

@@ -11,9 +11,9 @@ use super::source::{self, Source};
 use super::types::{end_of_product, package};
 use super::{Finding, assert_excused};
 
-/// Folders of packages that nobody reads beside the others. An example application names its types after its
-/// own subject. The library for guests has the same types as the one for applications, so that both compile
-/// the same actors.
+/// Folders of packages that may reuse type names, because people read them in isolation. An example
+/// application names its types after its own subject. The guest library has the same types as the library for
+/// native applications, so that both compile the same actors.
 const READ_ALONE: [&str; 3] = ["examples/", "wasm/guest/", "wasm/fixtures/"];
 
 #[test]
@@ -53,7 +53,7 @@ fn public_types(source: &Source) -> Vec<&str> {
         let declared = source.words(keyword).filter(is_public);
         names.extend(declared.map(|at| source.name_after(at + keyword.len())));
     }
-    // A macro declares `pub struct $name`.
+    // In a macro, `pub struct $name` yields an empty name.
     names.retain(|name| !name.is_empty());
     names
 }

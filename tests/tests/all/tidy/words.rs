@@ -57,8 +57,8 @@ fn banned_words(file: &TextFile, banned: &Banned<'_>) -> Vec<Finding> {
     found.map(|(line, what)| Finding::new(&file.path, line, what)).collect()
 }
 
-/// Returns the text of a Rust file in which spaces separate the words of the names in its code. Names in
-/// literals and comments stay whole.
+/// Returns the text of a Rust file with each `_` in its code replaced by a space. Names in literals and
+/// comments stay whole.
 fn with_split_names(source: &Source) -> String {
     let bytes = source.text.bytes().zip(source.code.bytes());
     let bytes = bytes.map(|(text, code)| if code == b'_' { b' ' } else { text }).collect();

@@ -21,7 +21,7 @@ pub struct Context<'a> {
     turn: &'a Turn,
 }
 
-/// One run of a handler, as the node describes it, and what the handler has decided about it.
+/// One run of a handler: the data from the node, and the handler's decisions about retry and deletion.
 pub(crate) struct Turn {
     address: ActorAddress,
     caller: Caller,
@@ -58,7 +58,7 @@ impl Turn {
         }
     }
 
-    /// Sets the time, which passes only while the handler waits.
+    /// Sets the current time. The time advances only while the handler waits.
     pub(crate) fn set_time(&self, now_ns: u64, now_unix_ms: u64) {
         self.now_ns.store(now_ns, Relaxed);
         self.now_unix_ms.store(now_unix_ms, Relaxed);

@@ -6,8 +6,8 @@ use crate::api::reference::ActorRef;
 use crate::call::address::{ActorAddress, AddressError};
 
 impl Context<'_> {
-    /// A reference to another actor of the same tenant. Calls through it end by the deadline of the call that
-    /// this handler answers, because no caller waits after that.
+    /// A reference to another actor of the same tenant. Calls through the reference time out no later than the
+    /// call that this handler answers, because its caller stops waiting at that deadline.
     ///
     /// # Panics
     /// If `id` is not a valid id; use [`Self::try_actor`] for ids that come from outside.

@@ -22,10 +22,10 @@ pub struct Method<A> {
 /// Decodes the arguments, runs the handler, and encodes its answer.
 pub(crate) type Run<A> = for<'a> fn(&'a mut A, Vec<u8>, &'a mut Context<'_>) -> Handling<'a>;
 
-/// A handler that runs.
+/// The future of a running handler.
 pub(crate) type Handling<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Refusal>> + 'a>>;
 
-/// Why an invocation has no answer.
+/// The reason why an invocation has no answer.
 #[derive(Debug)]
 pub(crate) enum Refusal {
     /// The handler has returned an error.

@@ -26,13 +26,13 @@ pub struct Attachments {
 /// A large object that belongs to an actor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
-    /// The id of the object, which follows from its content. Other programs can read the object by this id.
+    /// The id of the object, which is the hash of its content. Other programs can read the object by this id.
     pub id: String,
     /// The size of the object in bytes.
     pub bytes: u64,
 }
 
-/// Why a handler cannot use a large object. A handler may return this as its own error.
+/// An error of using a large object. A handler may return it as its own error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AttachmentError {
     /// The context does not belong to a running handler of a durable actor.
@@ -61,7 +61,7 @@ pub enum AttachmentError {
     Failed {
         /// The kind of failure. [`FailureCode::is_retryable`] says whether to try again.
         code: FailureCode,
-        /// One sentence for a person.
+        /// A human-readable description in one sentence.
         detail: String,
     },
 }
@@ -77,9 +77,9 @@ impl Attachments {
         Self { is_durable, is_query }
     }
 
-    /// Begins an object, whose content the handler writes part by part. At the end, the object gets its name,
-    /// and replaces an object with the same name. Its bytes cost points, so a handler with the default
-    /// limit writes only some 15 to 20 MB.
+    /// Begins an object, whose content the handler writes part by part. When the writer finishes, the object
+    /// gets its name and replaces any object with the same name. Writing costs points, so a handler with the
+    /// default limit can write only about 15 to 20 MB.
     ///
     /// # Errors
     /// If the handler cannot change the actor's objects.
@@ -177,15 +177,15 @@ impl Attachments {
     }
 }
 
-/// Waits until an object belongs to the actor.
+/// Waits for an operation that adds an object to the actor, and returns the attachment.
 async fn attachment(operation: Operation) -> Result<Attachment, AttachmentError> {
     Ok(node::decoded(&operation.await?)?)
 }
 
-/// A large object that a handler writes. If the writer is dropped before its end, nothing changes.
+/// A large object that a handler writes. If the writer is dropped before `finish`, nothing changes.
 #[derive(Debug)]
 pub struct AttachmentWriter {
-    /// A random number that tells this object from the others that the handler writes.
+    /// A random number that distinguishes this object from other objects that the handler writes.
     upload: u32,
     name: String,
     /// The bytes of the next part.

@@ -1,11 +1,11 @@
 //! How the state of a volatile actor survives between two calls.
 //!
-//! A node may drop a guest between two calls, and may run the next call in another one. So the node keeps the
-//! encoded state in its memory. An actor without fields needs no state, so it need not implement serde's
-//! traits.
+//! A node may drop a guest's instance between two calls, and may run the next call in another instance. So
+//! the node keeps the encoded state in its own memory. An actor without fields needs no state, so it need not
+//! implement serde's traits.
 //!
-//! The macro [`export!`](crate::export) finds out what a type implements by method resolution. It finds the
-//! method of [`WithState`] first, because the receiver of that method needs one reference less.
+//! The macro [`export!`](crate::export) detects these traits by autoref specialization. Method resolution
+//! prefers the method of [`WithState`], because its receiver needs one reference less.
 
 use std::fmt;
 

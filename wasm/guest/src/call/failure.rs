@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Why an operation of the node failed.
+/// The failure of an operation that the node performed for the guest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {detail}", code.as_str())]
 pub(crate) struct Failure {
     pub(crate) code: FailureCode,
-    /// One sentence for a person.
+    /// A human-readable description in one sentence.
     pub(crate) detail: String,
     /// For [`FailureCode::ActorError`], the application's error as MessagePack. Otherwise empty.
     pub(crate) data: Vec<u8>,
@@ -21,7 +21,7 @@ impl Failure {
     }
 }
 
-/// Declares the codes with their texts. The order is that of the crate `gritmesh-runtime`.
+/// Declares the codes with their texts, in the same order as in the crate `gritmesh-runtime`.
 macro_rules! codes {
     ($($(#[$attribute:meta])* $code:ident = $text:literal,)*) => {
         /// The kinds of failures.

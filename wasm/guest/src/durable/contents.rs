@@ -50,8 +50,8 @@ pub(crate) mod sealed {
 pub struct Contents {
     backing: Backing,
     values: ValueCodec,
-    /// Makes collections the only types of a state that are not `Unpin`, by which `#[actor]` recognises a
-    /// collection inside another value.
+    /// Makes collections the only types in a state that are not `Unpin`. `#[actor]` uses this property to
+    /// detect a collection inside another value.
     _pinned: PhantomPinned,
 }
 
@@ -149,9 +149,9 @@ impl Contents {
         Ok(())
     }
 
-    /// Attaches the collection to the store, where it has one of these names. Entries that the collection
-    /// already has in memory, from the actor's `Default`, are stored only if the stored collection is empty.
-    /// A query stores nothing, and reads such entries in memory.
+    /// Attaches the collection to the store, under one of `names`. The actor's `Default` may have put entries
+    /// into the collection. These entries are stored only if the stored collection is empty. A query does not
+    /// store them, and reads them from memory.
     pub(crate) fn attach(
         &mut self,
         names: &'static [&'static str],
@@ -174,8 +174,8 @@ impl Contents {
         Ok(())
     }
 
-    /// The entries of a collection that a handler has moved here from another field. They are read before any
-    /// collection is stored, because the other field may get new entries.
+    /// Reads the entries if a handler has moved this collection from another field. Call this before any
+    /// collection is stored, because storing the other field may overwrite these entries.
     pub(crate) fn moved(&self, names: &[&'static str]) -> Result<Option<Entries>, Failure> {
         match self.backing {
             Backing::Stored(name) if !names.contains(&name) => {

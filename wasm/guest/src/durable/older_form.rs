@@ -1,6 +1,6 @@
 //! A guest cannot store its state in the form of an older version, because the ABI has no field for that form.
 
-/// Lets the code that `#[handlers]` generates for `migrate_back` reach the error that explains this.
+/// A stub for the code that `#[handlers]` generates for `migrate_back`. `migrating_back` reports the error.
 #[derive(Debug)]
 pub struct OlderForm;
 

@@ -28,7 +28,7 @@ pub struct StateCodec<A> {
     version: u32,
     readable_from: u32,
     migrate: Option<Migrate<A>>,
-    /// The migration of the values in a collection, by its name.
+    /// Returns the migration for the values of a collection, given the collection's name.
     migrate_value: Option<fn(&str) -> Option<MigrateValue>>,
     shape: fn() -> Shape,
     /// The shapes of the fields of a struct.
@@ -137,7 +137,7 @@ impl<A> StateCodec<A> {
         self.migrate.is_some()
     }
 
-    /// Whether a state that this older or equal `version` has written must be migrated.
+    /// Whether a state written by `version` must be migrated. `version` is not newer than the type's version.
     pub(crate) const fn migrates(&self, version: u32) -> bool {
         self.migrate.is_some() && version < self.version
     }
@@ -269,7 +269,7 @@ struct CollectionInfo {
 }
 
 impl CollectionInfo {
-    /// The fields of the collection's values among fields such as `seats.price`.
+    /// Selects the paths that begin with this collection's name, and strips it: `seats.price` gives `price`.
     fn fields_among(self, fields: &[&'static str]) -> Vec<&'static str> {
         let of_collection = |field: &&'static str| {
             self.names.iter().find_map(|name| field.strip_prefix(name)?.strip_prefix('.'))

@@ -1,8 +1,8 @@
-//! Replaces the node when a guest's code runs outside of one, as in a test. Collections are in memory.
+//! A fake node for guest code that runs without a real node, as in a test. Collections are in memory.
 //! Messages and operations are recorded, and nobody answers them.
 //!
-//! The functions have the same results as those of a node. The state belongs to a thread, because each test
-//! has its own.
+//! The functions have the same results as those of a real node. The state is thread-local, because each test
+//! runs on its own thread.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

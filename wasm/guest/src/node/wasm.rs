@@ -41,7 +41,7 @@ mod raw {
         pub(super) fn abort(text: *const u8, len: usize) -> !;
     }
 
-    // A module that uses none of these functions runs on nodes without them, too.
+    // Later versions of the ABI add these functions. A module that calls none of them also runs on older nodes.
     #[link(wasm_import_module = "gritmesh_1.1")]
     unsafe extern "C" {
         pub(super) fn env(name: *const u8, len: usize) -> u64;

@@ -15,7 +15,7 @@ pub(super) fn env(mut env: Env<'_>, name: u32, name_len: u32) -> Status {
     finish(&mut env, found)
 }
 
-/// Returns the bytes of an asset from a position on, as many as a frame may have.
+/// Returns the bytes of an asset, starting at the offset `from`, up to the maximum size of a frame.
 pub(super) fn asset(mut env: Env<'_>, path: u32, path_len: u32, from: u32) -> Status {
     let path = text(&mut env, path, path_len)?;
     let part = env.data().environment.asset(&path).map(|content| {

@@ -47,7 +47,8 @@ impl ImportData {
         }
     }
 
-    /// Takes the access back. The next handler may belong to another actor, so it must not find a result of this one.
+    /// Takes the access back and clears the last result. The next handler may belong to another actor, and
+    /// must not see that result.
     pub(crate) fn end(&mut self) -> GuestAccess {
         self.result = Vec::new();
         self.access.take().expect("imports only borrow the access")
@@ -66,7 +67,7 @@ pub(crate) struct ImportedExports {
     pub(crate) points: Global,
 }
 
-/// Why an import ends the guest.
+/// The reason why an import stops the guest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stop {
     #[error("the points are used up")]
@@ -98,7 +99,7 @@ pub(super) fn pay(env: &mut Env<'_>, price: u64) -> Result<(), Stop> {
     set.map_err(|error| Stop::Misused(error.message()))
 }
 
-/// Ends a `start` function that calls an import. The node could not count the points of that call.
+/// The error for a module whose `start` function calls an import. The node cannot charge points that early.
 pub(super) fn too_early() -> Stop {
     Stop::Misused("it calls a function too early".to_owned())
 }
@@ -130,7 +131,8 @@ pub(super) fn frame<T: DeserializeOwned>(env: &mut Env<'_>, address: u32, len: u
     frames::decode(&bytes).map_err(|reason| Stop::Misused(format!("it passes a malformed frame: {reason}")))
 }
 
-/// Uses the access of the running handler. While the guest describes its types, there is none.
+/// Calls a function with the running handler's `GuestAccess`. No access exists while the guest describes its
+/// types.
 pub(super) fn with_access<T>(
     env: &mut Env<'_>,
     work: impl FnOnce(&mut GuestAccess) -> Result<T, Failure>,
@@ -144,7 +146,7 @@ pub(super) fn with_access<T>(
     }
 }
 
-/// The status of an import. Its result waits until the guest takes it.
+/// Returns the status of an import, and keeps the result until the guest takes it.
 pub(super) fn finish(env: &mut Env<'_>, result: Result<Option<Vec<u8>>, Failure>) -> Status {
     let (kind, bytes) = match result {
         Ok(Some(bytes)) => (0, bytes),
@@ -169,7 +171,7 @@ pub(super) fn finish_empty(env: &mut Env<'_>, result: Result<(), Failure>) -> St
     finish(env, result.map(|()| Some(Vec::new())))
 }
 
-/// The status of an import that starts an operation. Its number is that of the operation.
+/// Starts an operation. Returns the status of the import, which contains the number of the operation.
 pub(super) fn start_operation(env: &mut Env<'_>, operation: GuestOperation) -> Status {
     match with_access(env, |access| access.start(operation)) {
         Ok(number) => Ok(u64::from(number)),

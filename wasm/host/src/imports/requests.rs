@@ -13,7 +13,7 @@ use crate::frames;
 
 /// Maximum number of entries that a guest reads from a collection at once.
 const ENTRIES_MAX: usize = 10_000;
-/// A range ends early after the entry with which it reaches this size.
+/// The node returns no further entries of a range once the result has reached this many bytes.
 const RANGE_BYTES: usize = 1 << 20;
 /// Number of entries that the node reads at once. Each may have some megabytes.
 const PAGE: usize = 16;
@@ -83,7 +83,7 @@ pub(super) enum OperationFrame {
     AttachObject { name: String, id: String },
 }
 
-/// A [`MessageFrame`] with more keys.
+/// A call to another actor. It has the fields of a [`MessageFrame`] and some more.
 #[derive(Debug, Deserialize)]
 pub(super) struct CallFrame {
     #[serde(rename = "type")]
@@ -170,7 +170,7 @@ impl From<ReminderInfo> for ReminderFrame {
     }
 }
 
-/// What a guest does with its large objects without waiting.
+/// A request about the actor's large objects that the node answers at once.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ObjectRequest {

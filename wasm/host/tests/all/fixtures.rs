@@ -1,4 +1,4 @@
-//! Runs the guests of `wasm/fixtures`, which compilers have made of ordinary sources.
+//! Runs the guests of `wasm/fixtures`, which are compiled from ordinary source code.
 
 use gritmesh_runtime::FailureCode;
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::guest::Guest;
 use crate::settings;
 
-/// The number of cases, unless the variable `ABI_CASES` has another one.
+/// The number of cases. The environment variable `ABI_CASES` overrides it.
 const CASES: u64 = 5_000;
 /// The number of cases after which a new actor begins, so that its collection and its reminders stay small.
 const CASES_PER_ACTOR: u64 = 500;
@@ -158,7 +158,7 @@ impl Case {
             let frame = case.draw_parameter(Frame(endings), rng);
             packed([frame[0], frame[1]])
         });
-        // The host of a test has no answers for calls, so a guest that may have started one does not wait.
+        // The test host never answers calls, so a guest that may have started a call must not wait.
         if !case.data.windows(4).any(|bytes| bytes == b"call") && rng.chance(0.2) {
             case.results[0] = 0;
         }
@@ -233,7 +233,7 @@ fn vary(value: &mut Value, rng: &mut Rng) {
     }
 }
 
-/// Encodes a sample. Its arrays stand for `bytes`.
+/// Serializes a sample frame. Its JSON arrays become byte strings.
 struct WithBytes<'a>(&'a Value);
 
 impl Serialize for WithBytes<'_> {

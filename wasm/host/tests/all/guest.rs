@@ -11,7 +11,7 @@ pub(crate) struct Guest {
     pub(crate) body: String,
     /// The code of `gm_resume`, if the guest has it.
     pub(crate) resume: Option<String>,
-    /// The code of `gm_describe`, if it is unusual.
+    /// The code of `gm_describe`, if it differs from the default.
     pub(crate) describe: Option<String>,
     pub(crate) marker: &'static str,
     pub(crate) methods: Value,

@@ -65,12 +65,12 @@ fn one_instruction_cannot_do_endless_work() {
 #[test]
 fn a_guest_that_breaks_the_rules_is_trapped() {
     let outside = [
-        // A frame beyond the memory, and one that is no MessagePack.
+        // A frame outside of the memory, and a frame that is not MessagePack.
         "(i64.const 0x7fffffff00000010)",
         "(i64.const 0x0000000000000008)",
         "(i64.div_u (i64.const 1) (i64.const 0))",
         "(call $handle (i32.const 0) (i32.const 0))",
-        // It waits for nothing.
+        // The guest says that it waits, but it has started no operation.
         "(i64.const 0)",
     ];
     for body in outside {
@@ -197,7 +197,7 @@ fn of_bundle(limits: GuestLimits) -> GuestOptions {
 
 #[test]
 fn each_type_of_a_module_has_its_own_limits() {
-    // Grows the memory from two pages to five, unless it has them, and answers with eleven bytes.
+    // Grows the memory from two pages to five, unless it already has five. Returns a frame of eleven bytes.
     let mut guest = Guest::new(
         "(if (i32.lt_s (memory.grow (i32.sub (i32.const 5) (memory.size))) (i32.const 0)) (then unreachable)) \
          (i64.const 0x000008000000000b)",

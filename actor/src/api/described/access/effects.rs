@@ -1,4 +1,4 @@
-//! What a handler of a described type does to others: messages, reminders, calls and large objects.
+//! The effects of a handler of a described type: messages, reminders, calls and large objects.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -19,11 +19,11 @@ use crate::api::schedule::Schedule;
 use crate::call::codec;
 use crate::durable::at_most_once;
 
-/// Maximum number of bytes that an operation reads from a large object, as for the answer of a call.
+/// Maximum number of bytes that an operation reads from a large object. The answer of a call has the same limit.
 const READ_BYTES_MAX: usize = 4 << 20;
 
 impl GuestAccess {
-    /// Starts an operation, and returns its number. It runs while the handler waits.
+    /// Starts an operation, and returns its number. The operation runs while the handler waits.
     ///
     /// # Errors
     /// If the address or the method is invalid, or the handler has started too many operations.
@@ -115,8 +115,8 @@ impl GuestAccess {
         self.context().objects().remove(name).map_err(unavailable)
     }
 
-    /// The receiver of a call or message. A guest is not trusted, so it reaches neither the commands of operators nor
-    /// the actors of Gritmesh itself.
+    /// Checks a call or message, and returns its receiver. A guest is not trusted, so it can call neither the
+    /// methods for operators, such as `$delete`, nor Gritmesh's own actors.
     fn receiver(&self, message: &GuestMessage) -> Result<ActorAddress, Failure> {
         check_method(&message.method)?;
         if message.actor_type.starts_with(BUILT_IN) {

@@ -71,15 +71,15 @@ fn are_same_parts(old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>) 
     old.iter().all(|(name, was)| new.get(name).is_some_and(|is| are_same_keys(was, is)))
 }
 
-/// A field in data of the shape `was` that is lost when a build with the shape `is` writes the data again,
-/// because this build does not know the field.
+/// Finds a field of the shape `was` that the shape `is` lacks. A build with the shape `is` loses this field when it
+/// writes the data again.
 pub(super) fn lost_field(was: &Shape, is: &Shape) -> Option<String> {
-    // A field with several names may be stored under another one.
+    // A field with aliases is not reported, because `is` may know it under another of its names.
     missing_field(was, is, |field| !matches!(field, Shape::Aliased(_)))
 }
 
-/// A field in data of the new build that the old build does not know. The new name of a field with an alias counts,
-/// because serde writes that name.
+/// Finds a field in the new build's data that the old build does not know. A renamed field is reported even if it has
+/// an alias, because serde writes the new name.
 pub(super) fn ignored_field(new: &Shape, old: &Shape) -> Option<String> {
     missing_field(new, old, |_| true)
 }

@@ -18,7 +18,7 @@ impl Builds<'_> {
         self.new.version > self.old.version
     }
 
-    /// Whether the old build reads states of the new one, and changes them.
+    /// Whether the old build can load, and therefore change, the states that the new build writes.
     fn share_states(self) -> bool {
         !self.is_version_newer() || (1..=self.old.version).contains(&self.new.readable_from)
     }
@@ -115,7 +115,7 @@ impl Findings<'_> {
         }
     }
 
-    /// Finds migrations that the new build lacks. Actors that have not changed for long may still need them.
+    /// Finds migrations that the new build lacks. Actors that have not changed for a long time may still need them.
     fn of_lost_migrations(&mut self, Builds { old, new }: Builds<'_>) {
         let is_lost =
             |name: &&String| new.state.contains_key(*name) && !new.migrated_collections.contains(name);
@@ -160,7 +160,7 @@ impl Findings<'_> {
                           form as its own: copy the entries to a new collection, or remove `readable_from`";
             self.add(Impact::Breaks, name, detail);
         }
-        // A version between the two migrates the older form first, so it may have other fields.
+        // An old build that is newer than `readable_from` migrates the older form first, so its fields may differ.
         if old.version > new.readable_from && old.migrates {
             return;
         }
@@ -189,7 +189,7 @@ impl Findings<'_> {
         let old_keeps_fields = lists_fields_of(name, &builds.old.state);
         let new_keeps_fields = lists_fields_of(name, &builds.new.state);
         let (was, is) = match old_keeps_fields && new_keeps_fields {
-            // The fields are compared one by one.
+            // Both schemas list the inner fields, which are compared separately.
             true => (was.without_fields(), is.without_fields()),
             false => (was.clone(), is.clone()),
         };
@@ -299,8 +299,8 @@ fn parent_of<'a>(field: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a 
     state.contains_key(parent).then_some(parent)
 }
 
-/// Whether the schema lists the fields of a struct or of the values in a collection. If so, the build
-/// preserves the fields of this struct, or of these values, that it does not know.
+/// Whether the schema lists the fields of a struct or of the values in a collection. If so, the build also
+/// preserves the unknown fields of this struct or of these values.
 fn lists_fields_of(name: &str, state: &BTreeMap<String, Shape>) -> bool {
     state.keys().any(|field| parent_of(field, state) == Some(name))
 }

@@ -27,16 +27,16 @@ pub(super) struct SnapshotWrite {
 
 /// A part of a snapshot.
 pub(super) enum Part {
-    /// Objects need no order, so no commit waits for them.
+    /// Objects. The disk may write them in any order, so no commit waits for them.
     Objects(Arc<[Change]>),
-    /// A range of other rows. The disk writes it in order with the engine's batches, so it never overwrites the
-    /// changes of an entry that the replica applies after its transfer has ended.
+    /// A range of rows other than objects. The disk writes these rows in order with the engine's batches. So they never
+    /// overwrite the changes of an entry that the replica applies after its transfer has ended.
     Rows(Arc<Batch>),
 }
 
 impl SnapshotWrite {
-    /// Gives the part to the disk, or pauses. The disk would take a batch from its reserve, which the node's other
-    /// shards need. It refuses objects by itself.
+    /// Starts the write, but pauses a batch of rows if the disk is full. The batch would use up the
+    /// disk's reserve, which the node's other shards need. Objects need no check, because a full disk refuses them.
     fn attempt(&mut self, number: u64, context: &mut Context<'_>) {
         let engine = context.shared.options.index;
         let write = match &self.part {

@@ -48,19 +48,19 @@ pub(super) struct SnapshotReceiver {
     ask_at: Instant,
     /// The number of unanswered requests.
     asked: u32,
-    /// The largest number of requests after which a chunk has arrived. A busy leader sends chunks slowly. Without
-    /// this number, each of them would need as many requests as the first one.
+    /// The most timeouts that any chunk has needed so far. Each timeout doubles the next one. This number keeps the
+    /// longer timeout for later chunks, so that a busy leader does not cause the same retries for every chunk.
     patience: u32,
     /// The number of accepted chunks, in all streams.
     chunks: u64,
 }
 
-/// What was checked and is not being written yet.
+/// The checked objects and rows whose write has not started yet.
 #[derive(Default)]
 struct Held {
     /// Objects, and their size in bytes.
     objects: (Vec<Change>, usize),
-    /// The size of the other rows in bytes. The assembly has them.
+    /// The size of the other rows in bytes. The rows themselves are in the assembly.
     row_bytes: usize,
 }
 
@@ -115,7 +115,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Handles an offer of a leader: a later snapshot, or again the one that is being fetched.
+    /// Handles a leader's offer, which names either a later snapshot or the snapshot that is being fetched.
     pub(super) fn handle_offer(&mut self, from: NodeId, meta: SnapshotMeta, context: &mut Context<'_>) {
         if self.from != from || self.gone || self.meta.index < meta.index {
             self.newer = Some((from, meta));
@@ -291,8 +291,8 @@ impl SnapshotReceiver {
         Some((Part::Objects(objects.into()), bytes))
     }
 
-    /// Takes the other checked rows, if there are any, in order to write them. The last ones stay for the batch that
-    /// installs the snapshot, and those of a replaced snapshot are never written.
+    /// Takes the checked rows other than objects, if there are any, in order to write them. The last rows of a snapshot
+    /// stay for the batch that installs it. If the leader has offered a later snapshot, no more rows are written.
     pub(super) fn take_rows(&mut self) -> Option<(Part, usize)> {
         let is_needed = self.held.row_bytes > 0 && self.newer.is_none();
         let assembly = self.assembly.as_mut().filter(|assembly| is_needed && !assembly.is_complete())?;

@@ -123,8 +123,8 @@ fn size_hint(call: &Call<'_>) -> usize {
     call.key.len() + call.method.len() + call.arguments.len() + links + origin
 }
 
-/// The node through which a call is sent if this one cannot reach its destination. A call that was already
-/// relayed is not relayed again. One-way messages may be, because their hops are limited.
+/// The relay for a call whose destination this node cannot reach. A call that was already relayed is not
+/// relayed again. A one-way message may be relayed again, because its number of hops is limited.
 fn relay(call: &RoutedCall, to: NodeId, shared: &Shared) -> Option<NodeId> {
     let second = call.relayed && !call.envelope.header.one_way;
     if second || shared.options.sabotage.never_relays() {

@@ -318,7 +318,7 @@ fn a_full_outbox_refuses_steps_that_send_more_until_messages_are_acknowledged() 
         world.feed(0, [event(commit)]);
         assert_eq!(results(&accepted), [Ok(())]);
     }
-    // The actor does not know yet that its first step is refused when it makes the second.
+    // The actor makes its second step before it learns that its first step is refused.
     let ((first, one), (second, two)) = (writer.draft(sending(1)), writer.step(b"1"));
     world.feed(0, [first, second].map(event));
     assert_eq!([results(&one), results(&two)], [[Err(FailureCode::Overloaded)]; 2]);

@@ -60,8 +60,8 @@ fn a_wall_clock_that_is_wrong_at_first_makes_no_steps_old() {
     let mut world = World::alone(1);
     let mut writer = world.writer(0, "alice");
     write(&mut world, &mut writer, 0..5);
-    // The steps were made at 1,000 ms. The first wall clock makes them older than the limit, the second does
-    // not.
+    // The steps were made at 1,000 ms. By the first wall-clock time, they are older than the limit. By the
+    // second time, they are not.
     for (wall_ms, passed) in [(1_000 + 100 * HOUR.as_millis() as u64, 2 * HOUR), (1_000, HOUR)] {
         let (actor, kept) = (ActorKey::of(&writer.address), KeptHistory { steps: None, age: Some(HOUR) });
         world.feed(
@@ -92,7 +92,7 @@ fn a_cut_begins_only_when_it_is_due_by_the_shards_clock() {
     };
     assert_eq!(steps_after(&mut world, kept, 0, 1_000), 5, "this starts the shard's clock");
     world.now += Duration::from_secs(2 * 60 * 60);
-    // Any plan deletes steps now, so the steps show whether a plan was made.
+    // With this limit, every planned cut deletes steps. So the number of steps shows whether a cut was planned.
     let kept = KeptHistory { steps: Some(2), ..kept };
     assert_eq!(steps_after(&mut world, kept, DAY_MS, 9 * DAY_MS), 5, "only the wall clock is that far");
     assert_eq!(steps_after(&mut world, kept, DAY_MS / 24, 9 * DAY_MS), 2);

@@ -142,7 +142,7 @@ fn a_damaged_tombstone_costs_one_replica_id() {
     is_replaced(&mut world, 2, before);
 }
 
-/// The node has reported a replica as lost that it never started, and then forgets which one.
+/// The node has reported the loss of a replica that it never started. Then damage erases that replica's id.
 #[test]
 fn a_damaged_tombstone_and_a_damaged_promise_cost_only_replica_ids() {
     let (mut world, _) = written();

@@ -14,7 +14,7 @@ fn cut_off() -> World {
     world
 }
 
-/// An engine between two nodes: its peer cannot reach the third node, which leads the shard.
+/// An engine that can act as a relay: its peer cannot reach the third node, which leads the shard.
 fn between() -> World {
     let mut world = World::new(1, 1);
     world.led_by(1, THIRD);

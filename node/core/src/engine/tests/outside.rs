@@ -32,7 +32,7 @@ fn send(world: &mut World, arrived_us: u64) {
     world.feed(0, [Event::Shard(ZERO, ShardEvent::Commit(commit))]);
 }
 
-/// Reports that the only message that waits has failed permanently.
+/// Reports a permanent failure of the only waiting message.
 fn give_up(world: &mut World) {
     let [message] = <[PendingReminder; 1]>::try_from(waiting(world)).expect("one message waits");
     let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), 1_000);
@@ -40,7 +40,7 @@ fn give_up(world: &mut World) {
     world.feed(0, [Event::Shard(ZERO, given_up)]);
 }
 
-/// How often the leader has fired a message since the last call.
+/// The number of times that the leader has fired a message since the last call of this function.
 fn fired(world: &mut World) -> usize {
     world.take(0).into_iter().filter(|seen| matches!(seen, Seen::Fired(..))).count()
 }
@@ -74,7 +74,7 @@ fn a_message_waits_while_its_actor_has_no_room_for_another_dead_letter() {
     let last = OUTSIDE_LETTERS_MAX as u64;
     for arrived_us in 0..=last {
         assert_eq!(is_refused(&world), arrived_us == last, "after {arrived_us} letters");
-        // The last message was accepted before the last letter was made.
+        // The last message stands for a message that was accepted before the dead letters reached their limit.
         send(&mut world, arrived_us);
         give_up(&mut world);
     }

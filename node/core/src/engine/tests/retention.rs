@@ -64,7 +64,7 @@ fn answers_expire_after_the_retention_period_and_not_earlier() {
     assert_eq!((0..3).map(|site| answers(&world, site)).collect::<Vec<_>>(), [0, 0, 0]);
 }
 
-/// Makes dead letters of this number of messages.
+/// Creates `messages` dead letters.
 fn refuse(world: &mut World, messages: u64) {
     let mut writer = world.writer(0, "bob");
     for sequence in 1..=messages {
@@ -206,7 +206,7 @@ fn a_snapshot_contains_the_time_of_its_shard() {
     let mut world = World::three_with(ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() });
     world.crash(2);
     answer(&mut world, 0, "alice", 30);
-    // After these steps, the leader compacts its log, and the rest of it contains no answers.
+    // After these steps, the leader compacts its log, and the remaining entries contain no answers.
     let mut bob = world.writer(0, "bob");
     (0..100).for_each(|state| drop(world.commit(0, &mut bob, &[state])));
     world.advance_ms(1_000);

@@ -17,7 +17,7 @@ const FEWER_PAIRS: usize = 3_000;
 const REMINDERS: usize = 5_000;
 /// The sequence number of the messages in the backlog. It distinguishes them from other messages.
 const NUMBER: u64 = 9;
-/// The maximum number of rows read in ten milliseconds, which are two turns.
+/// The maximum number of rows that the engine may read in ten milliseconds, which is the time of two turns.
 const ROWS_IN_A_STEP: usize = 3_000;
 
 fn address(id: &str) -> ActorAddress {

@@ -10,7 +10,7 @@ use crate::engine::{Event, StreamId};
 use crate::shard::ShardEvent;
 use crate::wire::LogMessages;
 
-/// Logs that are compacted soon, so that lagging replicas need a snapshot.
+/// Limits that compact logs early, so that lagging replicas need a snapshot.
 fn short_logs() -> ReplicaLimits {
     ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() }
 }

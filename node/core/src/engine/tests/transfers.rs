@@ -12,7 +12,7 @@ use crate::engine::{Event, StreamId};
 use crate::shard::ShardEvent;
 use crate::wire::Bulk;
 
-/// The states of a few actors fill a chunk.
+/// The size of each state. It is so large that the states of a few actors fill a chunk.
 const STATE_BYTES: usize = 20_000;
 const ACTORS: usize = 100;
 
@@ -203,7 +203,7 @@ fn objects_written_after_the_removal_of_their_replica_are_deleted() {
     assert_eq!(rows(&world, 2), BTreeSet::new(), "otherwise they would never be deleted");
 }
 
-/// The size at which the third node of [`lagging_with_answers`] writes rows: less than one chunk.
+/// The size at which the third node of [`lagging_with_answers`] writes received rows. It is less than one chunk.
 const LOAD_BYTES: usize = 100_000;
 
 /// Three nodes. The third has just restarted, and lacks answers that fill many chunks. Its writes wait for the test.
@@ -230,8 +230,8 @@ fn answers_in(batch: &Batch) -> usize {
     batch.changes.iter().filter(is_answer).count()
 }
 
-/// Completes all writes until the next one of the third node contains answers. Returns their number, or `None` if no
-/// such write follows.
+/// Completes all writes until the third node's next write contains answers. Returns the number of these answers,
+/// or `None` if no such write follows.
 fn next_answers(world: &mut World) -> Option<usize> {
     for _ in 0..400 {
         for site in [0, 1] {
@@ -303,7 +303,7 @@ fn a_lost_chunk_of_rows_is_sent_again() {
     assert_arrived(&mut world);
     let chunks = u32::try_from(world.chunks).unwrap();
     let mut world = lagging_with_answers();
-    // The rows fill the last nine chunks. `chunks` also counts those that were sent when the shard got its replicas.
+    // The rows fill the last nine chunks. `chunks` includes the chunks that were sent when the shard got its replicas.
     world.lost_chunk = Some(chunks - 6);
     assert_arrived(&mut world);
     assert_eq!(world.lost_chunk, None, "the chunk was lost");

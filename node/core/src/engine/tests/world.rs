@@ -159,7 +159,7 @@ impl ActorWriter {
 /// One node, as its engine sees it.
 pub(super) struct Site {
     pub(super) engine: Engine,
-    /// The highest format level of the release with which the node starts next.
+    /// The highest format level that the node supports after its next start.
     pub(super) format_level: u8,
     pub(super) disk: MemoryDisk,
     /// Batches in flight to the disk.
@@ -203,7 +203,7 @@ pub(super) struct World {
     /// The first chunk with this number is lost.
     pub(super) lost_chunk: Option<u32>,
     packets: VecDeque<(usize, usize, Packet)>,
-    /// The limits with which a node starts next.
+    /// The limits that a node uses after its next start.
     pub(super) limits: NodeLimits,
 }
 
@@ -295,7 +295,7 @@ impl World {
         }
     }
 
-    /// Repeats the target placement to the leader of shard 0 until the shard has reached it.
+    /// Sends the target placement to the leader of shard 0 repeatedly, until the shard has this placement.
     pub(super) fn want(&mut self, voters: &[NodeId], leader: NodeId) {
         for _ in 0..100 {
             let Some(at) = self.leader() else {

@@ -3,7 +3,7 @@
 /// The divisor of the moving average. The average covers the last few seconds.
 const AVERAGED: u64 = 4;
 
-/// The totals at the last measurement, and its results.
+/// The totals at the last measurement, and the results of that measurement.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     calls: u64,

@@ -12,8 +12,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Reserves the time for a copy, and returns its beginning. Copies get their times in the order of the calls, so
-    /// that each of many shards makes progress. Without a rate, a copy begins at once.
+    /// Reserves a time slot for a copy, and returns its start. Slots are assigned first come, first served, so that
+    /// each of many shards makes progress. Without a rate, a copy starts at once.
     pub(super) fn reserve(&mut self, now: Instant, bytes: usize, bytes_per_second: Option<u64>) -> Instant {
         let Some(bytes_per_second) = bytes_per_second else { return now };
         let begins_at = self.free_at.max(now);

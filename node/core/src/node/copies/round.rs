@@ -1,8 +1,8 @@
 //! The progress of a round through the pieces of large objects.
 //!
 //! A round offers all pieces of this node to their holders, and learns only then what they lack. So it cannot know in
-//! advance how much it must send. But the ids of pieces are hashes, and a round goes through them in order. What it has
-//! found so far is a random sample of all pieces, from which the rest follows.
+//! advance how much it must send. But the ids of pieces are hashes, and a round goes through them in order. So the
+//! pieces offered so far are a random sample, from which the round estimates the remaining work.
 
 use gritmesh_runtime::Token;
 use gritmesh_store::LEAF_BYTES;
@@ -12,10 +12,10 @@ use gritmesh_store::LEAF_BYTES;
 pub(in crate::node) struct RoundProgress {
     /// The token of the last piece that the round has passed.
     passed: u64,
-    /// The number of copies that other nodes lacked of the pieces up to the token `passed`.
+    /// The number of missing copies among the pieces up to the token `passed`.
     sampled: u64,
-    /// The number of copies that other nodes lacked of all pieces so far, including the page of pieces that
-    /// is being offered.
+    /// The number of missing copies among all pieces so far, including the page of pieces that is being
+    /// offered.
     lacking: u64,
     sent: u64,
     sent_bytes: u64,
@@ -63,7 +63,7 @@ impl RoundProgress {
 pub(in crate::node) struct Confirmation {
     /// The hash of the holders in the last round. `None` if that round was incomplete.
     holders: Option<blake3::Hash>,
-    /// Whether somebody has asked without success, and so waits for another round.
+    /// Whether `ask` has returned false, which means that its caller waits for another round.
     is_awaited: bool,
 }
 
@@ -78,7 +78,7 @@ impl Confirmation {
         !self.is_awaited
     }
 
-    /// Whether somebody has asked without success since the last call.
+    /// Whether a caller of `ask` waits for another round. Resets the flag.
     pub(in crate::node) fn take_awaited(&mut self) -> bool {
         std::mem::take(&mut self.is_awaited)
     }

@@ -1,4 +1,4 @@
-//! What a node remembers about its copies.
+//! A node's state for the copies that it sends and receives in the background.
 
 use parking_lot::Mutex;
 

@@ -5,10 +5,11 @@ use gritmesh_actor::Actor;
 use crate::deployments::DeploymentActor;
 use crate::node::Node;
 
-/// Describes what this node still lacks. `None` if it lacks nothing, and from then on: the cluster itself waits until
-/// most nodes have loaded a later build. The node must know the other members before the first call.
+/// Describes the decision or the builds that this node still lacks. Once it lacks nothing, the result stays `None`,
+/// because the cluster itself waits until most nodes have loaded a later build. The node must know the other members
+/// before it first calls this function.
 ///
-/// A build that this node cannot load does not count, nor does a decision that no member tells it in time.
+/// Ignores a build that this node cannot load, and a decision that no member sends in time.
 pub(in crate::node) fn describe(node: &Node) -> Option<String> {
     let (builds, attempts) = (&node.hosting.builds, node.options.limits.deployments.fetches);
     let can_load =

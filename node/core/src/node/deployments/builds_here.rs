@@ -1,4 +1,4 @@
-//! The deployed builds on this node: the node's copy of the table, and the bundles that it has loaded.
+//! The deployed builds on this node: the node's copy of the build table, and the bundles that it has loaded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ pub(in crate::node) struct BuildsHere {
     state: Mutex<State>,
     /// The number of the last decision that this node knows.
     known: AtomicU64,
-    /// The highest number of a decision in the steps that this node has read.
+    /// The highest decision number in the steps that this node has read.
     met: AtomicU64,
-    /// Decisions in steps up to this number are ignored, because the deployment actor does not know them.
+    /// Steps may name decisions that the deployment actor does not know. Such decisions are ignored up to this number.
     ignored: AtomicU64,
     /// Whether this node is asking others for the newest table.
     asks: AtomicBool,
@@ -35,9 +35,9 @@ struct State {
     table: Arc<BuildTable>,
     /// The bundles by the id of their object.
     bundles: BTreeMap<String, Bundle>,
-    /// Whether this node completes activations.
+    /// Whether the task that completes the activation of builds is running.
     completes: bool,
-    /// Whether this node looks for unneeded builds.
+    /// Whether the task that looks for unneeded builds is running.
     prunes: bool,
     /// When this node next looks for unneeded builds, if it leads the deployment actor's shard.
     next_pruning: Instant,
@@ -105,8 +105,8 @@ impl BuildsHere {
         self.asks.store(false, Ordering::Release);
     }
 
-    /// Ignores the decisions in steps that the deployment actor does not know. There are such decisions if
-    /// the actor's state was restored from older data.
+    /// Ignores the decisions that steps name but the deployment actor does not know. Such decisions exist if
+    /// the deployment actor's state was restored from older data.
     pub(super) fn ignore_met(&self) {
         self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
     }
@@ -178,7 +178,7 @@ impl BuildsHere {
         begun
     }
 
-    /// Records the end of a load. `None` if the bundle must be fetched again later.
+    /// Records the end of a load. `bundle` is `None` if the bundle must be fetched again later.
     pub(super) fn end_load(&self, object: &str, bundle: Option<Bundle>) {
         let mut state = self.state.lock();
         // Without an entry, no build needs the bundle any more.
@@ -188,12 +188,13 @@ impl BuildsHere {
         }
     }
 
-    /// The bundle of a build, as far as this node has it.
+    /// The state of a build's bundle on this node, if the node has begun to load it.
     pub(super) fn bundle(&self, object: &str) -> Option<Bundle> {
         self.state.lock().bundles.get(object).cloned()
     }
 
-    /// Begins to complete activations. Returns false if there is none, or if this work is in progress.
+    /// Begins to complete the activation of builds. Returns false if no build is being activated, or if this work is
+    /// in progress.
     pub(super) fn begin_to_complete(&self) -> bool {
         let state = &mut *self.state.lock();
         let begins = !state.completes && state.table.builds().any(is_loading);
@@ -265,7 +266,7 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
                     }
                     changes.insert(name.clone(), of_type);
                 }
-                // Calls wait until the activation has ended.
+                // Calls wait until the build is activated.
                 None if is_coming && native.get(name).is_none() => {
                     selection.loading.insert(name.clone());
                 }
@@ -276,7 +277,7 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
             if of_type.is_some() || waits(ramping) {
                 selection.ramps.insert(name.clone(), TypeRamp { of_type, build: ramping.clone() });
             } else {
-                // This node cannot run the share of the new build, so other nodes must run all actors of the type.
+                // This node cannot run the new build's share, so other nodes must run all actors of the type.
                 selection.loading.remove(name);
                 changes.insert(name.clone(), None);
             }

@@ -1,4 +1,4 @@
-//! Calls to a given build, whichever build runs the actor for others.
+//! Calls that use the code of a given build, even if another build normally runs the actor.
 //!
 //! Such a call gets an activation of its own, which no other call can reach. It makes no steps, so the stored state of
 //! the actor stays as it is. Calls and messages of its handler reach other actors as usual.
@@ -83,8 +83,8 @@ fn check_leader(node: &Node, address: &ActorAddress) -> Result<(), Failure> {
     Err(Failure::new(FailureCode::NotDelivered, detail))
 }
 
-/// The node, as the activation of one such call sees it. Nothing that happens to the activation changes what the node
-/// knows of the actor, or finds another build for it.
+/// The host for the activation of a direct call. Nothing that happens to this activation changes the node's records
+/// of the actor, or starts a search for another build.
 struct DirectHost {
     node: Arc<Node>,
     /// The value of `node` as a host, so that methods can return a reference to it.
@@ -115,7 +115,8 @@ impl Host for DirectHost {
     }
 
     fn submit(self: Arc<Self>, envelope: Envelope) {
-        // The activation returns its call if it closes too early. The call must not run on another build.
+        // An activation that closes too early submits its call again. That call fails, because it must not run on
+        // another build.
         if envelope.header.address == self.actor && !envelope.header.one_way {
             let detail = "the actor left memory before the call ran";
             return envelope.payload.answer(Err(Failure::new(FailureCode::NotDelivered, detail)));

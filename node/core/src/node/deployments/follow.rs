@@ -1,4 +1,4 @@
-//! Follows the decisions: learns the newest table, loads the bundles that it names, and lets their code run.
+//! Follows deployment decisions: learns the newest build table, loads its bundles, and lets their code run.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::node::Node;
 /// The key of the table in the node's own records. A node without this record learns the table from other nodes.
 const RECORD: &[u8] = b"deployments";
 
-/// Continues with the table that this node knew before it stopped. So calls to deployed types wait until their code is
-/// loaded, instead of failing.
+/// Restores the table that this node knew before it stopped, so that calls to deployed types wait for their code
+/// instead of failing.
 pub(super) fn restore(node: &Node) {
     let record = node.environment.disk.get(Table::Node, RECORD).ok().flatten();
     if let Some(table) = record.and_then(|record| codec::decode(&record).ok()) {
@@ -67,7 +67,7 @@ pub(super) fn load_missing(node: &Node) {
     }
 }
 
-/// The actor types of a bundle. If this node does not have them, it loads the bundle only for the caller.
+/// The actor types of a bundle. If the bundle is not loaded, loads a temporary copy for the caller.
 pub(super) async fn loaded(node: &Arc<Node>, object: &str) -> Result<Arc<LoadedBuild>, Failure> {
     match node.hosting.builds.bundle(object) {
         Some(Bundle::Loaded(loaded)) => Ok(loaded),
@@ -122,7 +122,7 @@ fn apply(node: &Node) {
             build: selection.registry.build(),
             decision: node.hosting.builds.decision(),
         });
-        // Another thread may have announced its choice before this older one.
+        // If the selection has changed meanwhile, this announcement may have overwritten a newer one, and is repeated.
         if Arc::ptr_eq(&selection, &types.current()) {
             return;
         }

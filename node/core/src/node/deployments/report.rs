@@ -1,4 +1,4 @@
-//! What a node reports about the deployed builds, and how other nodes ask for it.
+//! A node's report about the deployed builds, and the requests for the reports of other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

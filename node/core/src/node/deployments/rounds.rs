@@ -1,4 +1,4 @@
-//! Completes activations, and prunes builds that nothing needs.
+//! Completes the activation of builds, and prunes builds that nothing needs.
 //!
 //! The node that leads the deployment actor's shard does this work. If the node crashes, the next leader
 //! continues, because the table contains all progress.
@@ -72,13 +72,13 @@ pub(super) fn begin(node: &Node) {
     }
 }
 
-/// Whether there was any decision. This reads the disk, because a call would activate the deployment actor.
+/// Whether the deployment actor has made any decision. Reads the disk, because a call would activate the actor.
 fn has_decided(node: &Node) -> bool {
     head(&*node.environment.disk, &decider()).is_ok_and(|head| head.is_some())
 }
 
-/// Sends an event to the deployment actor, and tells all nodes the decision. Returns when the nodes that
-/// answer in time know it.
+/// Sends an event to the deployment actor, and tells all nodes the decision. Returns when every node has
+/// learned the decision or has timed out.
 pub(super) async fn decide(node: &Arc<Node>, event: DeploymentEvent) -> Result<Build, Failure> {
     let decider = decider_of(Arc::<Node>::clone(node));
     let (build, table) = decider.decide(event).await.map_err(refused)?;
@@ -99,7 +99,7 @@ async fn complete(node: &Arc<Node>) {
     loop {
         let table = node.hosting.builds.table();
         let loading: Vec<&DeployedBuild> = table.builds().filter(|build| is_loading(build)).collect();
-        // A wait for the last nodes continues beyond the end, because the next round would begin it again.
+        // A wait for stragglers continues after `until`, because the next round would restart the wait.
         let is_over = node.environment.clock.now() >= until && waits_until.is_empty();
         if loading.is_empty() || is_over || node.lifecycle.is_leaving() {
             return;

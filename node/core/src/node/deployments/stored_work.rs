@@ -1,10 +1,10 @@
 //! Finds stored work that only a replaced build can do: states of idle actors, and reminders that are not due yet.
 //!
-//! Nobody has tried this work, so it is not stuck. The schemas of the two builds tell what to look for. If they are
-//! compatible, no actor is read.
+//! No node has attempted this work, so it is not listed as stuck. The schemas of the two builds show what to look for.
+//! If the schemas are compatible, no actor is read.
 //!
-//! **Deliberately absent.** States that the newer code cannot read although its version is the same. Nothing tells them
-//! from its own states until it loads them.
+//! **Deliberately absent.** A search for states that have the newer code's version, but that this code cannot read.
+//! Such a state looks like any other until the newer code loads it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub(super) fn is_only_in(old: &dyn ActorType, newer: Option<&dyn ActorType>, met
     has_it(old) && !newer.is_some_and(has_it)
 }
 
-/// The versions of the states that the old code can read, and the code that has replaced it cannot.
+/// The state versions that the old code can read but the newer code cannot.
 fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeInclusive<u32>> {
     let Some(newer) = newer else { return Some(0..=old.version) };
     if !newer.durable || newer.version == old.version {
@@ -103,7 +103,8 @@ async fn find_state(
     why_incomplete(node, members).await
 }
 
-/// A reason if some shard has no leader, because then a search has missed its actors.
+/// Returns a reason to keep the build if some shard has no leader, because the search has then missed the shard's
+/// actors.
 async fn why_incomplete(node: &Node, members: &[NodeId]) -> Result<Option<String>, NodeRequestError> {
     let mut shards = 0;
     for member in members {

@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::requests::NodeRequestError;
 use crate::status::{StoredQuery, StuckKind, StuckQuery, StuckStatus};
 
-/// Why a build is still needed. Empty if it can be pruned.
+/// The reasons why a build is still needed. Empty if the build can be pruned.
 pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<String> {
     let (table, object) = (node.hosting.builds.table(), &build.build.object);
     let mut reasons = table.why_needed(build);
@@ -50,8 +50,8 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
     reasons
 }
 
-/// Why a node that has not loaded a bundle cannot tell which work needs it. `None` if no node can load the bundle, so
-/// that it can do no work.
+/// Explains that this node cannot tell which work needs a bundle, because it has not loaded the bundle. `None` if no
+/// node can load the bundle, because such a bundle can do no work.
 fn why_not_known(node: &Node, object: &str, reports: &[DeploymentReport]) -> Option<String> {
     let (asked, fetches) = (&node.info.name, node.options.limits.deployments.fetches);
     if matches!(node.hosting.builds.bundle(object), Some(Bundle::Loading { failures, .. }) if failures < fetches)
@@ -93,8 +93,8 @@ async fn stuck_work(node: &Node, old: &LoadedBuild) -> Result<Vec<String>, NodeR
     Ok(reasons)
 }
 
-/// The number of actors whose state an earlier build cannot read, because a newer build has written it. Without an
-/// earlier build, the actors return to the code that the newer one has taken them from.
+/// The number of actors whose state the `earlier` build cannot read, because the `newer` build has written it. If
+/// `earlier` is `None`, checks the code that ran the actors before the newer build took them over.
 pub(super) async fn unreadable(
     node: &Arc<Node>,
     earlier: Option<&DeployedBuild>,
@@ -127,7 +127,7 @@ pub(super) async fn unreadable(
 
 /// Counts the actors of a type whose state has a newer version.
 async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, NodeRequestError> {
-    // The tables follow the log, so the newest steps are not in them yet.
+    // The tables lag behind the log, so the count waits until they contain the newest steps.
     let written_by = node.environment.clock.now() + node.options.tables_lag();
     node.environment.spawn.sleep_until(written_by).await;
     let expression = Expression::parse(&format!("state[\"#version\"] > {version}"));

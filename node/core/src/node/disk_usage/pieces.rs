@@ -16,7 +16,7 @@ use crate::objects::{claims_after, piece_key, read_claim};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PieceUsage {
     pub(super) bytes: u64,
-    /// The part of each tenant.
+    /// The space of each tenant's pieces.
     pub(super) tenants: BTreeMap<String, u64>,
     /// The number of positions that were examined; 0 if all pieces were read.
     pub(super) examined: u64,
@@ -64,8 +64,8 @@ fn first_pieces(disk: &dyn Disk) -> Vec<Piece> {
     pieces
 }
 
-/// The first piece at or after one of the evenly spaced positions. Claims are smaller than pieces, and in the
-/// same order.
+/// The first piece at or after one of the evenly spaced positions. The search reads claims, because they are
+/// smaller than pieces and have the same order.
 fn piece_at(disk: &dyn Disk, position: u64) -> Option<Piece> {
     let range = claims_after(None);
     let from = [&range.start[..], &(u64::MAX / POSITIONS * position).to_be_bytes()].concat();

@@ -1,7 +1,7 @@
 //! The tenants with the most data on this node's disk, for metrics.
 //!
 //! There may be thousands of tenants, and each metric costs memory in every system that collects it. So only the
-//! largest tenants have one.
+//! largest tenants have a metric.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

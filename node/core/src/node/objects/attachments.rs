@@ -3,8 +3,8 @@
 //! **Problem.** An object must exist as long as the newest committed state of an actor contains it. But the tenant's
 //! catalog, which decides how long an object stays, is another actor, and no step changes two actors.
 //!
-//! **Design.** The catalog learns of an attachment before any step can contain it, and of its removal only by a
-//! message of the step that has removed it. In between, the object stays:
+//! **Design.** The catalog learns of an attachment before any step can contain it. The step that removes the
+//! attachment sends the catalog a message. Until then, the object stays:
 //!
 //! ```text
 //!   handler ─► catalog: attach ─► step with the attachment ─► … ─► step without it ─► message ─► catalog: detach
@@ -71,7 +71,8 @@ impl ObjectAccess for ActorObjects {
     fn attach(&self, id: String) -> BoxFuture<'_, Result<Attachment, Failure>> {
         Box::pin(async move {
             let id = parse(id)?.to_string();
-            // Like the id of an upload, the key contains its time, so that the catalog can list the oldest ones.
+            // Like an upload id, the key contains its creation time, so that the catalog can list the oldest
+            // attachments.
             let key = self.objects.new_upload().to_string();
             let attached =
                 self.objects.catalog().attach(id.clone(), key.clone(), self.actor.to_string()).await;
@@ -112,7 +113,8 @@ impl ObjectDownload for ActorDownload {
     }
 }
 
-/// Asks the actors of old attachments whether they have them, unless this node does so now or has done so recently.
+/// Starts a review, which asks actors whether they still have their old attachments. Does nothing if a review of the
+/// tenant is running on this node or has ended recently.
 pub(super) fn begin_review(node: &Node, tenant: &Arc<str>) {
     let now = node.environment.clock.now();
     {

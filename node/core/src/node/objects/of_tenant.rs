@@ -28,7 +28,7 @@ pub struct LargeObjects {
 /// An object that is stored completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredObject {
-    /// The id, which follows from the content.
+    /// The id, which is derived from the content.
     pub id: ObjectId,
     /// The size of the object's content in bytes.
     pub bytes: u64,

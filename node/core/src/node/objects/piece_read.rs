@@ -27,7 +27,7 @@ enum Reading {
 pub(super) struct NotHeld {
     node: Arc<Node>,
     piece: Piece,
-    /// Whether so many holders lack the piece that it was never stored, or that its shard has moved.
+    /// Whether the piece is missing on so many holders that it was never stored, or its shard has moved.
     is_missing: bool,
 }
 

@@ -47,7 +47,7 @@ pub(super) fn other_nodes(node: &Node, piece: &Piece) -> Vec<NodeId> {
 
 /// Whether a member is up, and its release of Gritmesh supports large objects. Such a member hosts the type
 /// of the catalogs. A member whose types are unknown does not count, because it may have an earlier release,
-/// which cannot decode questions about pieces.
+/// which cannot decode requests about pieces.
 pub(super) fn can_hold(view: &View, node: NodeId) -> bool {
     let knows = |member: &Member| {
         member.types.as_ref().is_some_and(|types| types.iter().any(|name| name == Catalog::TYPE))

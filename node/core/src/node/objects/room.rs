@@ -11,7 +11,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Asks the catalog for the size, if there is a limit.
+    /// Asks the catalog for the size of the tenant's objects, if tenants have a limit.
     pub(super) async fn of(objects: &LargeObjects) -> Result<Self, LargeObjectError> {
         let Some(limit_bytes) = objects.node.options.tenant_objects_bytes else {
             return Ok(Self { used_bytes: 0, limit_bytes: u64::MAX });

@@ -32,7 +32,7 @@ use crate::node::{Node, copies, counts};
 use crate::objects::{CATALOG_ID, Catalog, CatalogRef, Event, claims_after, read_claim};
 use crate::watcher::ObjectMark;
 
-/// Which uploads the catalogs still need, as far as the current round has asked them.
+/// The answers that the current round has got from the catalogs about which uploads are still needed.
 #[derive(Default)]
 struct Asked {
     /// Whether old uploads are still needed, by tenant and upload.
@@ -40,8 +40,8 @@ struct Asked {
     /// Claims of uploads that are no longer needed. Many are deleted at once, because each deletion waits for the
     /// disk.
     expired: Vec<Claim>,
-    /// The tenants whose catalogs did not answer. This round does not ask them again, because no piece would
-    /// be copied while it waits for the timeout.
+    /// The tenants whose catalogs did not answer. The round does not ask these catalogs again, because it
+    /// would copy no pieces while it waits for the timeout.
     silent: BTreeSet<Arc<str>>,
 }
 
@@ -98,7 +98,7 @@ pub(in crate::node) fn has_pieces(node: &Node) -> bool {
     found.is_ok_and(|rows| !rows.is_empty())
 }
 
-/// Whether this node has pieces, and no complete round has offered them to the holders that they have now. If so, the
+/// Whether this node has pieces that no complete round has offered to their current holders. If so, the
 /// next round begins soon.
 pub(in crate::node) fn has_unconfirmed_pieces(node: &Node) -> bool {
     let range = claims_after(None);
@@ -158,7 +158,8 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             }
             Ok(page) => {
                 last = page.last;
-                // The holders may change, and change back before the round ends. Then no other round would begin for them.
+                // A page with other holders makes the round incomplete. If the holders change back before the round
+                // ends, nothing else would start a new round.
                 is_complete &= page.is_complete && page.holders == holders;
                 if let Some(claim) = last.as_deref().and_then(read_claim) {
                     node.transfers.copies.round.lock().passed(claim.piece.token());
@@ -196,12 +197,12 @@ struct Page {
     last: Option<Vec<u8>>,
     /// Whether all holders that can be reached have the pieces.
     is_complete: bool,
-    /// The hash of all holders at the time of the page.
+    /// The hash of all holders at the time when the page was handled.
     holders: blake3::Hash,
 }
 
-/// Handles the next claims after a key. `may_delete` is whether pieces may be deleted that this node does not
-/// have to hold.
+/// Handles the next claims after a key. `may_delete` allows this node to delete pieces of which it is not a
+/// holder.
 async fn run_page(
     node: &Node,
     after: Option<Vec<u8>>,
@@ -237,7 +238,7 @@ async fn run_page(
     Ok(Page { last, is_complete, holders })
 }
 
-/// Asks the catalogs which of the old uploads are still needed, unless the round has already learned it. If a catalog
+/// Asks the catalogs which of the old uploads are still needed, unless the round already has the answer. If a catalog
 /// does not answer, all its uploads count as needed.
 async fn ask_catalogs(node: &Node, claims: &[Claim], Asked { needed, silent, .. }: &mut Asked) {
     let limits = &node.options.limits.objects;
@@ -325,7 +326,8 @@ fn is_still_at(node: &Node, known: &Places, claim: &Claim) -> bool {
     places(node, &claim.piece) == *known
 }
 
-/// Sends a piece to a holder that lacks it, when it is the piece's turn. Returns whether the holder has it on disk now.
+/// Waits for the copy rate limit, and sends a piece to a holder that lacks it. Returns whether the holder now has the
+/// piece on disk.
 async fn send(node: &Node, claim: &Claim, to: NodeId) -> bool {
     let Answer::Found { bytes, .. } = read(node, &claim.piece) else { return false };
     let size = bytes.len();

@@ -1,4 +1,4 @@
-//! Answers questions about pieces, from peers and from this node itself.
+//! Answers requests about pieces, from peers and from this node itself.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::objects::{Event, claim_key, claims_of, piece_key, read_claim};
 use crate::watcher::ObjectMark;
 use crate::wire::Bulk;
 
-/// Handles a question about pieces. Pieces are read on the calling thread, so a peer's requests are answered
+/// Handles a request about pieces. Pieces are read on the calling thread, so a peer's requests are answered
 /// one after the other.
 pub(in crate::node) fn asked(node: &Node, from: NodeId, number: u64, question: Question) {
     match question {
@@ -33,10 +33,10 @@ pub(in crate::node) fn asked(node: &Node, from: NodeId, number: u64, question: Q
     }
 }
 
-/// The offered pieces that this node has tried to read, and of which it has no intact copy.
+/// Reads offered pieces, and returns those of which this node has no intact copy.
 ///
-/// An upload does not send a piece that this node claims to have, and a node that is no holder deletes its own copy.
-/// So in both cases, this node reads the pieces before it answers. The holders of a piece offer it to each other
+/// If this node confirms a piece, an upload does not send it, and a node that is not a holder deletes its own copy.
+/// So in both cases, this node reads the piece before it answers. The holders of a piece also offer it to each other
 /// every hour. They keep their copies, so a stored claim is enough for them, and the scrubber finds a lost piece.
 fn unreadable(node: &Node, from: NodeId, claims: &[Claim]) -> BTreeSet<Piece> {
     let is_known = |claim: &Claim| {
@@ -56,8 +56,8 @@ pub(in crate::node) fn reply(node: &Node, to: NodeId, number: u64, answer: Answe
     node.peers.send(TrafficClass::Bulk, to, &body);
 }
 
-/// Reads a piece from the disk of this node. A damaged piece counts as missing, and is replaced. So is one of which only
-/// the claims are left.
+/// Reads a piece from the disk of this node. A piece that is damaged, or of which only the claims are left, counts as
+/// missing and is replaced.
 pub(super) fn read(node: &Node, piece: &Piece) -> Answer {
     match node.environment.disk.get(Table::Piece, &piece_key(piece)) {
         Ok(None) => {
@@ -93,7 +93,7 @@ pub(in crate::node) fn check(node: &Node, piece: &Piece) -> usize {
 }
 
 /// Replaces a damaged or lost piece with the copy of another node. That node may find that its copy is damaged, too,
-/// and then asks this node in turn. So a piece is not repaired again for some time.
+/// and then asks this node in turn. To break this loop, a piece is not repaired again for some time.
 fn restore(node: &Node, piece: &Piece) {
     if !node.transfers.repairs.lock().insert(piece.clone()) {
         return;
@@ -136,8 +136,8 @@ async fn repair(node: &Node, piece: &Piece) {
     }
 }
 
-/// Whether a piece that was not found is lost, because there is still a claim on it. A piece and its first claim are
-/// written together. So the piece is read again, because both may have arrived in the meantime.
+/// Whether a piece that was not found is lost, which means that it still has a claim. A piece and its first claim are
+/// written together, and both may have arrived since the first read. So the piece is read again.
 fn is_lost(disk: &dyn Reads, piece: &Piece) -> bool {
     matches!(claim_of(disk, piece), Ok(Some(_)))
         && matches!(disk.get(Table::Piece, &piece_key(piece)), Ok(None))

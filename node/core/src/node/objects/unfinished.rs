@@ -3,11 +3,11 @@
 //! **Problem.** The catalog counts only complete objects. The pieces of other uploads stay for a day, so a tenant could
 //! fill the disks without reaching its limit.
 //!
-//! **Design.** Each node counts the pieces that it stores for a tenant, and subtracts those of the uploads that end on
-//! it. The count begins again after a day. Objects stay for at least a day, so a tenant within its limit never needs to
-//! send much more than that limit in this time.
+//! **Design.** Each node counts the pieces that it stores for a tenant. It subtracts the pieces of each upload that it
+//! completes. The count restarts after a day. Objects stay for at least a day, so a tenant within its limit never needs
+//! to send much more than that limit in this time.
 //!
-//! **Deliberately absent.** A count for the whole cluster, which would cost a step of the catalog for each few pieces.
+//! **Deliberately absent.** A count for the whole cluster, which would cost a step of the catalog every few pieces.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use gritmesh_runtime::Instant;
 
 use crate::objects::LargeObjectError;
 
-/// A tenant may send this many times its limit. So it can repeat even the largest upload once.
+/// A tenant may send this multiple of its limit, so that it can repeat even the largest upload once.
 const ATTEMPTS: u64 = 2;
 
 /// The bytes of each tenant that have not become objects in the present period.

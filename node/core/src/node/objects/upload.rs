@@ -20,7 +20,7 @@ pub struct Upload {
     pieces: PieceUpload,
     writer: BlobWriter,
     bytes: u64,
-    /// The room of the tenant when the upload began. `None` before the first bytes.
+    /// The tenant's used space and limit when the upload began. `None` before the first bytes.
     room: Option<Room>,
     /// Whether a push has failed or was cancelled. Some of its pieces are then lost, although the index lists them.
     is_broken: bool,
@@ -148,7 +148,7 @@ impl PieceUpload {
         Ok(())
     }
 
-    /// Stops counting the pieces so far as unfinished.
+    /// Removes this upload's pieces from the tenant's count of unfinished bytes.
     fn uncount(&mut self) {
         let LargeObjects { node, tenant, .. } = &self.objects;
         node.transfers.unfinished.lock().finish(tenant, std::mem::take(&mut self.counted_bytes));
@@ -162,7 +162,8 @@ impl PieceUpload {
             Ok(Outcome::Written) => Ok(()),
             Ok(Outcome::Failed(error)) => {
                 let error = LargeObjectError::of_piece(error, id);
-                // Otherwise, attempts on full disks would lock the tenant out after there is room again.
+                // Attempts on full disks do not count. Otherwise they would lock the tenant out after there
+                // is room again.
                 if error == LargeObjectError::Full {
                     self.uncount();
                 }
@@ -175,7 +176,7 @@ impl PieceUpload {
 }
 
 impl Drop for PieceUpload {
-    /// Keeps the permit until the writes have ended. Only the permits limit the pieces that wait in memory.
+    /// Keeps the permit until the writes have ended, because nothing else limits the pieces that wait in memory.
     fn drop(&mut self) {
         if self.running.is_empty() {
             return;
@@ -195,7 +196,7 @@ impl fmt::Debug for PieceUpload {
 }
 
 /// Claims all pieces of an object for an upload. A majority of the holders must have each piece. If the object
-/// `is_new`, each piece must also be what its index says.
+/// `is_new`, each piece must also match its entry in the index.
 pub(super) async fn claim_all(
     objects: &LargeObjects,
     upload: UploadId,
@@ -219,8 +220,8 @@ pub(super) async fn claim_all(
     Ok(())
 }
 
-/// Reads leaves, a few at a time. The client has written their index, so it may state a wrong length, or name an index
-/// as a leaf. Nobody could read such an object to its end.
+/// Reads and checks leaves, a few at a time. Their index comes from the client, and may state a wrong length or list
+/// another index as a leaf. Nobody could read such an object to its end.
 async fn check_leaves(objects: &LargeObjects, leaves: BTreeSet<BlobRange>) -> Result<(), LargeObjectError> {
     let (mut leaves, mut reads) = (leaves.into_iter(), VecDeque::new());
     loop {

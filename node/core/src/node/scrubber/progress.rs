@@ -43,7 +43,7 @@ impl Stage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::node) struct Progress {
     pub(super) stage: Stage,
-    /// The key from which the stage continues. Empty at its beginning.
+    /// The key from which the stage continues. Empty at the beginning of a stage.
     pub(super) next: Vec<u8>,
     /// When the last round began, on the wall clock.
     begun_ms: u64,
@@ -69,8 +69,8 @@ impl Progress {
         }
     }
 
-    /// Whether the next round may begin. The absolute difference counts, so that no jump of the clock delays
-    /// the round.
+    /// Whether the next round may begin. The check uses the absolute time difference, so that a backward jump of
+    /// the clock does not delay the round.
     pub(super) const fn is_due(&self, now_ms: u64, round_every: Duration) -> bool {
         now_ms.abs_diff(self.begun_ms) as u128 >= round_every.as_millis()
     }
@@ -108,7 +108,7 @@ impl Progress {
         Some(current + complete.map(|table| bytes(table, &end)).sum::<u64>())
     }
 
-    /// The record. `docs/format.md` describes it.
+    /// Encodes the progress as a record, which `docs/format.md` describes.
     pub(super) fn to_change(&self) -> Change {
         let stage = Stage::all().position(|stage| stage == self.stage).unwrap_or_default();
         let numbers = [self.begun_ms, self.completed_ms, self.unrepaired].map(u64::to_le_bytes);

@@ -1,13 +1,13 @@
 //! The commands that a leader proposes in log entries, until they are applied.
 //!
-//! **Problem.** Each replica applies the same entry. A follower decodes it and checks every row. The leader has made
-//! the commands itself, and need not do that again.
+//! **Problem.** Each replica applies the same entry. A follower decodes it and checks every row. The leader created
+//! the commands itself, so it need not decode or check them.
 //!
 //! **Design.** The leader keeps the commands of an entry beside the callbacks that wait for it. When an entry is
-//! committed, its index and its term show whether it is the one that the leader proposed: in one term, a log has only
-//! one leader, which uses each index once. Any other entry is decoded.
+//! committed, its index and term show whether this leader proposed it: a term has only one leader, which uses each
+//! index once. The leader decodes all other entries.
 //!
-//! The log limits the bytes of uncommitted entries, and so the memory for their commands.
+//! The log limits the size of uncommitted entries. This also limits the memory for the kept commands.
 
 use bytes::Bytes;
 use gritmesh_actor::{OnCommit, Outgoing};
@@ -81,7 +81,7 @@ impl ProposedEntry {
     pub(super) fn new(position: (u64, u64), mut commands: Vec<Command>, waiting: Vec<Proposed>) -> Self {
         for command in &mut commands {
             if let Command::Step(step) = command {
-                // The log has the pack, and a step is applied without it.
+                // Frees the pack: the log has its own copy, and applying a step does not need the pack.
                 step.pack = Bytes::new();
             }
         }

@@ -8,8 +8,8 @@
 //! the command that makes the cut finds a newer head than it expects and changes nothing, and the cut is
 //! planned again later. See [`CutPlanner`](gritmesh_shard::CutPlanner) for the proof.
 //!
-//! The command compares only the numbers of steps, and these begin again after a purge. So a purge discards the plan of
-//! its actor, and each plan has a number, so that a discarded one cannot end in place of a later one.
+//! The command compares only step numbers, which restart after a purge. So a purge discards its actor's plan. Each
+//! plan has a number, so that the result of a discarded plan is not mistaken for the result of a later plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub(in crate::shard) struct PlannedCuts {
     limits: CutLimits,
     /// The number of each plan, and its steps.
     actors: BTreeMap<ActorKey, (u64, Vec<NewerStep>)>,
-    /// The actors among them whose histories are long.
+    /// The keys of `actors` whose histories are long.
     long: BTreeSet<ActorKey>,
 }
 
@@ -64,7 +64,7 @@ impl PlannedCuts {
             let (number, id, located) = (step.number, step.head, step.located.clone());
             steps.push(NewerStep { number, id, located, is_committed: false });
         } else {
-            // The plan takes too long.
+            // The actor has made too many steps during the planning.
             self.discard(&step.actor);
         }
     }
@@ -83,8 +83,8 @@ impl PlannedCuts {
         }
     }
 
-    /// Ends the plan of an actor. Returns false if the plan cannot be used: not all steps are known, or only
-    /// a step that may still be refused contains an object that was in deleted packs.
+    /// Ends the plan of an actor. Returns false if the plan cannot be used: it was discarded, or an object of
+    /// the deleted packs would remain only in a step that may still be refused.
     pub(in crate::shard) fn end(
         &mut self,
         actor: &ActorKey,

@@ -35,7 +35,8 @@ struct Summary {
     version: u32,
     /// The number of states with an older version.
     outdated: u64,
-    /// The number of actors without plain fields on the disk. Only a visit shows whether they have older values.
+    /// The number of actors without plain fields on the disk. They have no stored version, so only a migration
+    /// request shows whether their collections have older values.
     unversioned: u64,
     /// The number of states with a version that no node's build has.
     newer: u64,
@@ -95,8 +96,8 @@ fn migrate_all(
     let mut last_line = Instant::now();
     let mut after: Option<String> = None;
     loop {
-        // The expression `true` matches every actor. An answer has the versions only if the request has an
-        // expression.
+        // The answer includes the state versions only if the request has an expression. The expression `true`
+        // matches every actor.
         let parameters = [
             ("type", Some(arguments.actor_type.as_str())),
             ("tenant", arguments.tenant.as_deref()),

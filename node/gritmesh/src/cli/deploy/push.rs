@@ -17,7 +17,7 @@ use crate::cli::output::{CommandError, Output};
 use crate::cli::requests::typed;
 use crate::cli::upload::{JSON, REQUEST_TIME_MAX, WHOLE_TIME_MAX, patiently, store};
 
-/// Timeout for an activation. A node answers after a minute, even if others still load the bundle.
+/// Timeout for the request that activates a bundle. A node answers after a minute, even if other nodes still load it.
 const ACTIVATION_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The pause between two reads of a bundle that is watched. A changed bundle is sent when two reads find the
@@ -42,7 +42,7 @@ pub(super) fn run(arguments: &PushArguments, output: &Output) -> Result<(), Comm
         let bundle = match Bundle::from_path(&arguments.path) {
             Ok(bundle) => bundle,
             Err(error) => {
-                // A compiler removes the module before it writes a new one.
+                // The error may be temporary: a compiler removes the module before it writes a new one.
                 let reason = error.to_string();
                 if reason != reported {
                     output.note(&reason);
@@ -89,7 +89,7 @@ fn activate(
     bundle: &Bundle,
     progress: &mut LoadProgress<'_>,
 ) -> Result<Value, CommandError> {
-    // The node stores the bundle under this tenant. If it were uploaded under another one, it would be stored twice.
+    // The node stores bundles under `DEPLOYMENT_TENANT`. An upload under another tenant would store the bundle twice.
     let client = |timeout| {
         let client = arguments.connection.client_with_timeout(timeout);
         client.map(|client| client.with_tenant(DEPLOYMENT_TENANT))
@@ -115,7 +115,7 @@ fn activate(
     });
     progress.show(format!("the nodes load version {version} of `{name}`"));
     let (patient, order) = (client(ACTIVATION_TIME_MAX)?, order.to_string());
-    // The same bundle is the same build, so the request may run twice.
+    // The same bundle always results in the same build, so it is safe to repeat the request.
     let value = patiently(|| patient.post_repeatable("/v1/activate", JSON, order.as_bytes()))?;
     Ok(until_loaded(&patient, value, progress)?)
 }

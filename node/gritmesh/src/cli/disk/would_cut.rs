@@ -26,8 +26,8 @@ struct ExcessList {
     shards_without_leader: u64,
 }
 
-/// The steps that would be deleted from the histories of a group of actors: the number of these actors and of
-/// the steps, and the size of the steps.
+/// The totals for a group of actors whose histories would be cut: the number of actors, the number of deleted
+/// steps, and the size of these steps.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 struct Sum {
     actors: u64,

@@ -124,7 +124,7 @@ async fn only_a_trusted_proxy_names_the_client() {
         let twice = node.request("POST", "/v1/call/till/a/who", &[headers[0], headers[0]], b"");
         assert_eq!(twice.status, if expected == "outside" { 200 } else { 400 }, "{proxies}");
 
-        // A stored message and its dead letter keep the client.
+        // A stored message and its dead letter remember which client sent the message.
         assert_eq!(ask("/v1/send/till/a/sign").status, 202);
         let letters = || node.get("/v1/actors/till/a/letters").value;
         until("the refused message becomes a dead letter", || letters()[0]["method"] == "sign").await;

@@ -46,7 +46,7 @@ async fn arguments_can_be_named() {
     ] {
         assert_eq!(node.post(&format!("/v1/call/{path}"), "{}").problem(), (status, code), "{path}");
     }
-    // Without the parameter, an object is the single argument.
+    // Without `args=named`, a JSON object is the single argument.
     assert_eq!(node.post("/v1/call/echo/x/echo", r#"{"n": 4}"#).value, json!({"n": 4}));
 }
 
@@ -181,7 +181,7 @@ async fn messages_are_accepted_and_delayed_ones_wait() {
     assert_eq!(node.post("/v1/send/counter/a/add", "{").problem(), (400, "bad_arguments"));
 }
 
-/// The leader may run an older release, which knows no stored messages.
+/// The leader may run an older release, which cannot store messages.
 #[test]
 fn only_a_message_to_a_volatile_actor_is_kept_in_memory() {
     let code = |paused| check_volatile(paused).map_err(|failure| failure.code);

@@ -137,7 +137,7 @@ async fn a_key_of_another_message_is_refused_before_the_message_is_accepted() {
     assert_eq!(send_keyed(&node, "counter/a/get", "k", "").problem(), (422, "key_reused"));
     assert_eq!(send_keyed(&node, "counter/a/add", "k", "5").status, 202, "it is the same message");
     assert_eq!(send_keyed(&node, "counter/b/add", "k", "6").status, 202, "another actor has its own keys");
-    // This message runs at once. From then on, the answer on the disk shows which message had the key.
+    // This message runs at once. From then on, its stored answer shows which message used the key.
     assert_eq!(send_keyed(&node, "counter/c/add", "k", "5").status, 202);
     until("the step is on the disk", || node.get("/v1/actors/counter/c/show").status == 200).await;
     assert_eq!(send_keyed(&node, "counter/c/add", "k", "6").problem(), (422, "key_reused"));

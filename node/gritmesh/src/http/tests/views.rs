@@ -24,7 +24,7 @@ async fn one_node_reports_itself() {
     let hash = member["build"].as_str().unwrap().strip_prefix("1.4.2+");
     assert!(hash.is_some_and(|hash| hash.len() == 8), "{member}");
     assert_eq!(member["http_address"], node.node.http_address().unwrap().to_string());
-    // A ready node leads its shards, but may need a moment until it serves them. Calls wait for that.
+    // A ready node leads its shards, but may not serve them yet. Calls wait until it does.
     let deadline = Instant::now() + Duration::from_secs(20);
     let shards = loop {
         let shards = node.get("/v1/shards").value;

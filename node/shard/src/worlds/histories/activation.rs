@@ -30,7 +30,7 @@ pub(super) struct Activation {
     pub(super) data: ActorData,
     /// The rows that this activation has written or deleted, each with the number of its step.
     pub(super) rows: BTreeMap<Place, (usize, Option<Bytes>)>,
-    /// The letters at the start, plus those that this activation has made, and the limit of letters.
+    /// The number of dead letters at load time plus those that this activation has made, and the limit of letters.
     pub(super) letters: (usize, usize),
     pub(super) is_broken: Rc<Cell<bool>>,
 }
@@ -63,7 +63,7 @@ impl Activation {
         Ok(())
     }
 
-    /// Makes a step. `rows` gets the step's id, completes the data, and returns the rows of the step.
+    /// Makes a step. The callback `rows` gets the step's id, completes the model's data, and returns the step's rows.
     pub(super) fn propose(
         &mut self,
         draft: Draft,
@@ -135,6 +135,6 @@ pub(super) fn check_collection(
     let expected = data.entries(field, from).take_while(|(key, _)| to.as_ref().is_none_or(|to| key < to));
     let found = collection.range(&entry_key(field, from), to.as_deref(), limit)?;
     same("a range", found, expected.take(limit).collect())?;
-    // The length cannot report a missing object, so it is compared last.
+    // `len` cannot return an error for a missing object, so the length is compared last.
     same("the length of a collection", collection.len(), entries.len() as u64)
 }

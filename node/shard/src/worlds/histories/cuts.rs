@@ -16,7 +16,7 @@ use crate::{
     StepCommand, cut_due_unix_ms, excess_history, expired_dead_letters, expired_idempotency_records, keys,
 };
 
-/// No history of this world needs so many cuts.
+/// A number of cuts that no history of this world needs. Reaching it means an endless loop.
 const ENDLESS: usize = 2_000;
 
 pub(super) struct Cuts {
@@ -48,7 +48,7 @@ impl Cuts {
     /// Plans a cut, or proposes the one that was planned earlier.
     pub(super) fn advance(&mut self, rng: &mut Rng, actor: usize, leader: &mut Leader) -> Checked {
         let Some((mut command, newer)) = self.plans.remove(&actor) else {
-            // A plan that lacks steps in flight changes nothing, so many plans begin without such steps.
+            // A cut has no effect if its plan misses steps in flight. So the leader often settles all steps first.
             if rng.chance(0.4) {
                 leader.settle()?;
             }
@@ -132,7 +132,7 @@ fn plan(
     Ok(Some(command))
 }
 
-/// Proposes commands that change other rows than those of histories.
+/// Proposes commands that change rows outside the histories.
 pub(super) fn tidy(rng: &mut Rng, actor: usize, leader: &mut Leader) -> Checked {
     let before = leader.now_unix_ms().saturating_sub(pick(rng, &[0, 10_000]));
     let commands = match rng.below(8) {

@@ -20,8 +20,8 @@ use crate::{ShardStateMachine, StateLimits, queries};
 pub(super) struct StoredShard {
     pub(super) replica: Replica,
     pub(super) limits: StateLimits,
-    /// The packs that may stay although no history names them. Their steps were refused, or a transfer has
-    /// overtaken them before they were in the index.
+    /// The packs that may stay although no history names them. Their steps were refused, or a transfer replaced
+    /// the history before the steps were in the index.
     pub(super) strays: BTreeSet<ObjectId>,
 }
 
@@ -81,7 +81,7 @@ pub(super) fn check_actor(
     let log = queries::log(reads, &address, None, usize::MAX)?;
     let log: Vec<_> = log.iter().rev().map(|step| (step.id, step.time_unix_ms)).collect();
     same("the log", log, history.kept().iter().map(|step| (step.id, step.time_unix_ms)).collect())?;
-    // The rows of all kept steps were checked. The data is read for an arbitrary one, because that is slow.
+    // The rows of all kept steps were checked. Reading a step's data is slow, so only one arbitrary step is read.
     let kept = history.kept();
     check_step(reads, actor, &kept[model.rows.len() % kept.len()])
 }

@@ -15,7 +15,7 @@ use crate::{
     next_chunk,
 };
 
-/// No transfer of this world needs so many chunks.
+/// A number of chunks that no transfer of this world needs. Reaching it means an endless loop.
 const ENDLESS: usize = 10_000;
 
 /// A transfer that has begun.
@@ -30,7 +30,7 @@ struct RunningTransfer {
 }
 
 impl RunningTransfer {
-    /// Sends the next chunk through its encoding, and writes its objects.
+    /// Encodes and decodes the next chunk, as the network would, and writes its objects.
     fn send_chunk(&mut self, rng: &mut Rng, disk: &MemoryDisk) -> Checked {
         let (request, cursor) = match self.stream.take().filter(|_| !self.assembly.needs_request()) {
             Some(stream) => stream,
@@ -63,7 +63,7 @@ impl Follower {
         self.store.replica.state.applied() as usize
     }
 
-    /// Applies the next entries. That ends a transfer.
+    /// Applies the next log entries, and abandons a running transfer.
     pub(super) fn follow(&mut self, entries: usize, leader: &Leader) -> Checked {
         self.transfer = None;
         for (index, entry) in leader.log.iter().enumerate().skip(self.applied() + 1).take(entries) {
@@ -149,8 +149,8 @@ impl Follower {
         Ok(self.check(leader).map_err(|wrong| format!("on the follower: {wrong}"))?)
     }
 
-    /// Checks the disk. Between a transfer and the end of the log, it may have newer rows, or lack packs that
-    /// the leader has cut. So the check is valid only at these two points.
+    /// Checks the disk. The check is valid only directly after a transfer and at the end of the log. In between, the
+    /// disk may have newer rows than the model, or lack packs that the leader has cut.
     fn check(&self, leader: &Leader) -> Checked {
         check_disk(&self.store, &leader.log[self.applied()].model)
     }

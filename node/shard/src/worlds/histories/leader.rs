@@ -36,7 +36,7 @@ impl ProposedStep {
     }
 }
 
-/// What waits for the log.
+/// A command that waits to be committed, or a callback that waits for all earlier commands.
 enum Queued {
     Command { actor: usize, command: Command, step: Option<ProposedStep> },
     Observer(OnCommit),
@@ -205,7 +205,8 @@ impl Leader {
         std::mem::swap(&mut self.store, follower);
     }
 
-    /// Checks the disk for one actor. The packs of entries that are not written yet are on it already.
+    /// Checks the disk for one actor. The disk already has the packs of entries whose other changes are
+    /// not written yet.
     pub(super) fn check(&self, actor: usize) -> Checked {
         let mut strays = self.store.strays.clone();
         strays.extend(self.log[self.written_index() + 1..].iter().flat_map(LogEntry::steps));

@@ -77,7 +77,7 @@ pub(super) struct ModelHistory {
     pub(super) steps: Vec<Rc<ModelStep>>,
     /// The number of steps that were cut.
     pub(super) cut: usize,
-    /// The list of objects that the last cut has left.
+    /// The first page of the list of objects that the last cut has not deleted yet.
     pub(super) remainder: Option<ObjectId>,
 }
 
@@ -105,7 +105,7 @@ impl ModelHistory {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Model {
     pub(super) histories: [ModelHistory; ACTORS],
-    /// The rows of all tables except Head and Object. Of a message, the model has only the arguments.
+    /// The rows of all tables except Head and Object. For a message, the model keeps only the arguments.
     pub(super) rows: BTreeMap<Place, Bytes>,
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn check_object_rows(reads: &dyn Reads, actor: &ActorKey, strays: &BT
         needed.insert(keys::indexed_step(token, step.number));
         needed.extend(step.located.iter().chain([&step.id]).map(|id| keys::object(token, id)));
     }
-    // Until the last part of a cut, objects that no step needs exist and count.
+    // Until the last command of a cut, objects that no step needs still exist and add to the occurrence counts.
     let is_partly_cut = head.is_some_and(|head| head.remainder.is_some());
     if let Some(horizon) = head.and_then(|head| head.horizon) {
         let oldest = StepObjects::read(reads, actor, &horizon.oldest)?;

@@ -36,7 +36,7 @@ impl Queries {
         Ok(())
     }
 
-    /// Reads one of the snapshots, and asks for the permission to answer.
+    /// Reads one of the snapshots, and registers the callback that releases the query's answer.
     pub(super) fn read(&mut self, rng: &mut Rng, leader: &mut Leader) -> Checked {
         if self.snapshots.is_empty() {
             return Ok(());

@@ -61,7 +61,7 @@ pub(super) fn run(
     step.map(Some)
 }
 
-/// A turn that changes its draft and the model of its actor alike.
+/// A turn that makes the same changes to its draft and to the model of its actor.
 struct ModelTurn<'a> {
     rng: &'a mut Rng,
     activation: &'a mut Activation,
@@ -125,7 +125,7 @@ impl ModelTurn<'_> {
         Ok(true)
     }
 
-    /// A message that is old, next or early, and may become a dead letter. Returns whether it runs.
+    /// A message that is a duplicate, in order or too early, and may become a dead letter. Returns whether it runs.
     fn message(&mut self, letter_chance: f64) -> Checked<bool> {
         let (actor, peer) = (self.activation.actor, self.rng.below(ACTORS as u64) as usize);
         let last = self.activation.data.received[peer];
@@ -170,7 +170,8 @@ impl ModelTurn<'_> {
         Ok(true)
     }
 
-    /// Asks for room. The history may not know of deleted letters yet, but it must count all others.
+    /// Asks the history whether it has room for another dead letter, and checks the answer. The history may still
+    /// count deleted letters, but it must count all existing letters.
     fn has_room_for_letter(&mut self) -> Checked<bool> {
         let has_room = self.activation.history.why_no_letter(&self.draft.origin).is_none();
         let Self { activation, leader, .. } = self;

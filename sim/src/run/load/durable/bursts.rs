@@ -10,13 +10,13 @@ use super::perform::CallStyle;
 use crate::history::{Action, Operation};
 use crate::run::load::caller::{CallerNode, TIMEOUT_MS};
 
-/// Share of a burst's calls that a shelf gets. Its steps take much more time to simulate than others.
+/// A burst to a shelf makes only this share of its calls, because a shelf's steps take much longer to simulate.
 const OF_SHELVES: f64 = 0.3;
 
 /// The actor that gets the calls of a burst.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BurstTarget {
-    /// A register gets slow writes, and queries that run while these wait.
+    /// A register gets slow writes, and queries that run while the writes wait.
     Register(u64),
     /// A vault sends messages to another one.
     Transfers { from: u64, to: u64 },

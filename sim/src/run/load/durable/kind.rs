@@ -26,8 +26,8 @@ pub(crate) enum Kind {
     Tally,
     /// Counters whose code differs between the old and the new build.
     Ledger,
-    /// Notebooks, whose code differs between the old and the new build, too. The old build can still change a notebook
-    /// that the new build has changed, but not such a ledger.
+    /// Notebooks, whose code also differs between the old and the new build. Unlike a ledger, a notebook can still be
+    /// changed by the old build after the new build has changed it.
     Notebook,
 }
 
@@ -122,12 +122,12 @@ impl Kind {
     }
 }
 
-/// The id under which the other tenant has this register. The default tenant has a register with the same id.
+/// The id of a twin register within its tenant. The default tenant has a register with the same id.
 fn twin_id(id: &str) -> String {
     id.replace(Kind::Twin.prefix(), &Kind::Register.prefix().to_string())
 }
 
-/// A reference to a register of the other tenant.
+/// A reference to a register of the tenant `TWIN_TENANT`.
 pub(crate) fn twin(node: &Node, id: &str) -> <Register as Actor>::Ref {
     node.tenant(TWIN_TENANT).actor::<Register>(&twin_id(id))
 }

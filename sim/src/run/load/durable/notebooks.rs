@@ -99,7 +99,7 @@ async fn letters_of(node: &Node, notebook: &ActorAddress) -> Result<Vec<LetterSt
     node.ask_about(notebook, ActorQuery::Letters, None).await
 }
 
-/// Drops every other dead letter of a notebook. Returns the operations whose messages these letters were.
+/// Drops every second dead letter of a notebook. Returns the operations that sent the dropped messages.
 pub(crate) async fn drop_letters(node: &Node, notebook: &ActorAddress) -> Result<Vec<u64>, String> {
     let text = |failure: Failure| failure.to_string();
     let mut dropped = Vec::new();

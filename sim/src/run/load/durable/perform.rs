@@ -15,7 +15,7 @@ use crate::workload::{Alarm, Answer, FaultyActor, Register, Shelf, Tally, Vault}
 /// Longest duration of a slow handler, in milliseconds.
 const MILLIS_MAX: u64 = 40;
 
-/// Longest duration of a handler that no other actor waits for, in milliseconds.
+/// Longest duration of a very slow handler, in milliseconds.
 const VERY_SLOW_MAX: u64 = 700;
 
 /// Every n-th operation on an actor with slow handlers is slow.

@@ -1,4 +1,4 @@
-//! The limits of machines that are constants, with the reasons.
+//! The limits of machines that are constants instead of `limits!` fields, and the reason for each.
 
 /// Constants that share one reason.
 #[derive(Clone, Copy, Debug)]
