@@ -91,20 +91,17 @@ pub(in crate::node) fn start(node: &Arc<Node>) {
 }
 
 /// Whether this node has pieces on its disk. If no shard is left on the node, a round deletes the pieces as
-/// soon as all their holders have them.
+/// soon as all their holders have them. A disk that cannot be read counts as a disk with pieces.
 pub(in crate::node) fn has_pieces(node: &Node) -> bool {
     let range = claims_after(None);
     let found = node.environment.disk.scan(Table::Piece, &range.start..&range.end, 1);
-    found.is_ok_and(|rows| !rows.is_empty())
+    !found.is_ok_and(|rows| rows.is_empty())
 }
 
 /// Whether this node has pieces that no complete round has offered to their current holders. If so, the
 /// next round begins soon.
 pub(in crate::node) fn has_unconfirmed_pieces(node: &Node) -> bool {
-    let range = claims_after(None);
-    // A disk that cannot be read may have pieces.
-    let found = node.environment.disk.scan(Table::Piece, &range.start..&range.end, 1);
-    if found.is_ok_and(|rows| rows.is_empty()) {
+    if !has_pieces(node) {
         return false;
     }
     let holders = holders_of_all_shards(node);
