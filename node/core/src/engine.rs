@@ -21,14 +21,14 @@
 //!
 //! The modules: `router` routes calls, and [`shard`](crate::shard) has one object for each shard. `context`
 //! holds what the shards share: `agenda` lists the shards to advance, `writer` writes their records,
-//! `write_behind` delays the records that the log can repeat, `recovery` schedules reads after a change of
-//! leader, `full_peers` tracks peers with full disks, and `returned_peers` those that may have restarted.
-//! `receivers` fetches snapshots for lagging replicas, `quarantine` holds replicas with damaged records,
-//! `replicas` creates and removes replicas, and `event` and `effect` define the engine's events and effects.
+//! `write_behind` delays the records that the log can repeat, `recovery` and `backlog_window` pace the reads of pending
+//! messages, `full_peers` tracks peers with full disks, and `returned_peers` those that may have restarted. `receivers`
+//! fetches snapshots for lagging replicas, `quarantine` holds damaged ones, and `replicas` adds and removes replicas.
 //!
 //! **Deliberately absent.** Membership and placement ([`crate::control`]), and commands ([`gritmesh_shard`]).
 
 mod agenda;
+mod backlog_window;
 pub(crate) mod context;
 pub(crate) mod effect;
 mod event;
@@ -324,7 +324,7 @@ impl Engine {
             }
             Vec::new()
         });
-        self.shared.recovery.spend(rows.len());
+        self.shared.recovery.handle_read(now, read, rows.len());
         if let Some(outputs) = self.shards.get_mut(&shard).and_then(Shard::outputs_mut) {
             outputs.handle_loaded(&read.pair, rows, &mut Context { now, shared: &mut self.shared, out });
         }

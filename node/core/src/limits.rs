@@ -177,6 +177,12 @@ limits! {
         /// After a change of leader, the maximum number of reminders that an engine gets from one read of the
         /// disk. The same limit applies to pairs of a sender and a receiver with pending messages.
         portion: usize = 256, small ["1", "2"];
+        /// The number of unanswered messages from the disk at which an engine waits before it reads more. It is
+        /// enough to fill the batches of the receivers, and calls wait behind no more than these messages.
+        backlog_window: u64 = 256, small ["4", "20"];
+        /// How long an unanswered message counts for `backlog_window`. Busy receivers answer sooner. Slow or
+        /// unreachable receivers delay the backlog of others by this time for each window that they fill.
+        backlog_timeout: Duration = Duration::from_millis(500), small ["20ms"];
         /// The maximum number of shards that an engine scans each second for expired answers of calls with
         /// idempotency keys, and for expired dead letters. With `rows_per_look` rows in each scan, the scans for
         /// answers take about two milliseconds.

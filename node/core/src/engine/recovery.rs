@@ -7,14 +7,15 @@
 //! **Design.** The shard is served at once. The engine reads the rows in pages, in turns of a few
 //! milliseconds. The next turn starts a moment later, and the engine does all other work in between. Pages
 //! contain no bodies of messages. Delivery requests the bodies when it needs them ([`OutboxRead`]), and they
-//! are read in the same turns.
+//! are read in the same turns, as far as the [`BacklogWindow`] has room for them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use gritmesh_runtime::{Instant, ShardId};
+use gritmesh_runtime::{Failure, FailureCode, Instant, ShardId};
 use gritmesh_shard::{ActorKey, PairName, PendingMessage, StateError, pending_of_pair};
 
+use super::backlog_window::BacklogWindow;
 use super::options::Options;
 use crate::limits::EngineLimits;
 
@@ -39,6 +40,7 @@ pub(crate) struct RecoveryTurns {
     last: ShardId,
     /// Reads requested by delivery, in order.
     requested: VecDeque<OutboxRead>,
+    window: BacklogWindow,
     /// Whether the last read was one that delivery requested.
     last_was_requested: bool,
     /// The remaining budget of this turn, in rows.
@@ -73,6 +75,7 @@ impl RecoveryTurns {
             shards: BTreeSet::new(),
             last: ShardId(0),
             requested: VecDeque::new(),
+            window: BacklogWindow::new(limits.backlog_window, limits.backlog_timeout),
             last_was_requested: false,
             left: 0,
             turn_at: Instant::ZERO,
@@ -113,15 +116,20 @@ impl RecoveryTurns {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.has_work().then_some(self.turn_at)
+        if self.has_work() {
+            return Some(self.turn_at);
+        }
+        (!self.requested.is_empty()).then(|| self.window.next_expiry())
     }
 
+    /// Whether there is a read that waits for nothing but its turn.
     fn has_work(&self) -> bool {
-        !self.requested.is_empty() || !self.shards.is_empty()
+        !self.shards.is_empty() || (!self.requested.is_empty() && !self.window.is_full())
     }
 
     /// Whether there is something to read and budget left for it.
     pub(super) fn may_read(&mut self, now: Instant) -> bool {
+        self.window.expire(now);
         if !self.has_work() {
             return false;
         }
@@ -133,11 +141,11 @@ impl RecoveryTurns {
     }
 
     /// Takes the next read that delivery has requested. These reads alternate with the pages of shards, so the
-    /// result is `None` if a page comes next.
+    /// result is `None` if a page comes next. It is also `None` while the window is full.
     pub(super) fn next_read(&mut self) -> Option<OutboxRead> {
         self.last_was_requested = !self.last_was_requested && !self.shards.is_empty();
         let turn = self.last_was_requested || self.shards.is_empty();
-        if turn { self.requested.pop_front() } else { None }
+        if turn && !self.window.is_full() { self.requested.pop_front() } else { None }
     }
 
     /// The next shard in round-robin order, so that one shard's long backlog does not block the other shards.
@@ -145,6 +153,23 @@ impl RecoveryTurns {
         let after = self.shards.range((Bound::Excluded(self.last), Bound::Unbounded));
         self.last = *after.chain(self.shards.range(..=self.last)).next()?;
         Some(self.last)
+    }
+
+    /// Records the messages that a read has returned.
+    pub(super) fn handle_read(&mut self, now: Instant, read: &OutboxRead, messages: usize) {
+        self.spend(messages);
+        let end = read.from_sequence.saturating_add(messages as u64);
+        self.window.handle_read(now, &read.pair, read.from_sequence..end);
+    }
+
+    /// Records the receiver's answer to a message.
+    pub(crate) fn handle_answer(&mut self, pair: &PairName, sequence: u64, result: &Result<(), Failure>) {
+        match result {
+            Ok(()) => self.window.handle_acknowledged(pair, sequence),
+            // The pair keeps its messages, and sends them again after a few milliseconds.
+            Err(failure) if failure.code == FailureCode::OutOfOrder => {}
+            Err(_) => self.window.handle_failed(pair),
+        }
     }
 
     pub(crate) fn spend(&mut self, rows: usize) {

@@ -191,6 +191,7 @@ impl Outputs {
         context: &mut Context<'_>,
     ) {
         let (now, pair, out) = (context.now, message.pair(), &mut context.shared.deliveries);
+        context.shared.recovery.handle_answer(&pair, message.sequence, &result);
         match result {
             Ok(()) => self.delivery.handle_acknowledged(now, &pair, message.sequence, out),
             Err(failure) => self.delivery.handle_refused(now, &pair, message.sequence, failure, out),

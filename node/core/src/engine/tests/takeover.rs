@@ -1,8 +1,10 @@
 //! A new leader reads its pending messages and reminders in portions.
 
+use std::sync::Arc;
+
 use gritmesh_actor::{Draft, InvocationSource, MisfirePolicy, Outgoing};
 use gritmesh_runtime::{ActorAddress, Change, Table, UnixTime};
-use gritmesh_shard::{ActorKey, Command, OutboxRow, ReminderRow, keys};
+use gritmesh_shard::{ActorKey, Command, OutboxRow, PendingMessage, ReminderRow, keys};
 use gritmesh_store::{Content, Message, Object, ObjectId, ObjectKind};
 
 use super::world::{ActorWriter, OTHER, Seen, World, ZERO};
@@ -56,8 +58,14 @@ fn reminder(actor: &str) -> Change {
     Change::put(Table::Reminder, keys::reminder(&key(actor), "r"), row.encode())
 }
 
-/// Restarts the first engine with this backlog, and waits until it serves its shard.
+/// Restarts the first engine with this backlog, and waits until it serves its shard. No receiver answers, so the
+/// engine gets a window that holds all messages.
 fn with_backlog(world: &mut World, pairs: usize) {
+    world.limits.engine.backlog_window = u64::MAX;
+    restart_with_backlog(world, pairs);
+}
+
+fn restart_with_backlog(world: &mut World, pairs: usize) {
     let messages = (0..pairs).map(|number| message(&format!("s{number}"), "r", NUMBER));
     let rows = messages.chain((0..REMINDERS).map(|number| reminder(&format!("a{number}"))));
     world.sites[0].disk.apply(&rows.collect::<Vec<_>>());
@@ -123,6 +131,42 @@ fn a_long_backlog_blocks_the_engine_only_briefly() {
     let reminders =
         engine.shards.get_mut(&ZERO).and_then(Shard::outputs_mut).map(|it| it.reminders_pending());
     assert_eq!((engine.messages_pending(), reminders), (PAIRS as u64, Some(REMINDERS)));
+}
+
+#[test]
+fn a_backlog_is_sent_at_the_pace_of_the_answers() {
+    let mut world = World::alone(1);
+    let limits = world.limits.engine;
+    let window = limits.backlog_window as usize;
+    let sent =
+        |world: &mut World| world.take(0).iter().filter(|seen| matches!(seen, Seen::Message(_))).count();
+    restart_with_backlog(&mut world, FEWER_PAIRS);
+    world.advance_ms(200);
+    assert_eq!(sent(&mut world), window);
+
+    // Pairs are read in the order of their rows, so these three are among the pairs that have sent.
+    let mut senders: Vec<String> = (0..FEWER_PAIRS).map(|number| format!("s{number}")).collect();
+    senders.sort_by_key(|id| keys::outbox(&key(id), &key("r"), NUMBER));
+    for id in &senders[..3] {
+        let message = Arc::new(PendingMessage {
+            sender: address(id),
+            receiver: address("r"),
+            sequence: NUMBER,
+            id: [0; 32],
+            method: "m".into(),
+            arguments: vec![0x90].into(),
+        });
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::Delivered { message, result: Ok(()) })]);
+    }
+    world.advance_ms(10);
+    assert_eq!(sent(&mut world), 3);
+
+    world.advance_ms(limits.backlog_timeout.as_millis() as u64);
+    assert_eq!(
+        sent(&mut world),
+        window,
+        "receivers that do not answer block the others only until the timeout"
+    );
 }
 
 #[test]
