@@ -143,6 +143,9 @@ enum Part {
         /// The least number of messages. For every ten messages, there is a reminder.
         #[arg(long, default_value_t = MESSAGES)]
         messages: usize,
+        /// The load, in percent of what the nodes can serve. Near 100, calls time out, but nothing may be lost.
+        #[arg(long, default_value_t = update::LOAD_PERCENT, value_parser = clap::value_parser!(u32).range(1..=200))]
+        load_percent: u32,
     },
     /// Lists of many stored actors and of stuck work, and the replay of 10,000 dead letters.
     Stored {
@@ -248,7 +251,9 @@ fn main() -> Result<ExitCode> {
         Part::Failover { kills } => print(failover::measure(kills)),
         Part::Recovery { heads } => print(recovery::measure(runs, heads)),
         Part::Transfer => print(transfer::measure(runs)),
-        Part::Update { messages } => prove(update::measure(messages), &update::GOALS, &[]),
+        Part::Update { messages, load_percent } => {
+            prove(update::measure(messages, load_percent), &update::GOALS, &[])
+        }
         Part::Stored { actors } => prove(stored::measure(actors), &stored::GOALS, &[]),
         Part::Grit { mib, blobs } => print(grit::measure(runs, mib, blobs.as_deref())),
         Part::Repair { mib } => print(repair::measure(mib)),
@@ -325,7 +330,7 @@ fn everything_else(
         ("remote", &|| remote::measure(runs)),
         ("failover", &|| failover::measure(KILLS)),
         ("grit", &|| grit::measure(runs, OBJECT_MIB, blobs)),
-        ("update", &|| update::measure(MESSAGES)),
+        ("update", &|| update::measure(MESSAGES, update::LOAD_PERCENT)),
         ("cluster", &|| cluster::measure(runs, None)),
         ("memory", &|| memory::measure(runs)),
         ("repair", &|| repair::measure(OBJECT_MIB)),

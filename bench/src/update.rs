@@ -1,7 +1,8 @@
 //! Updates three real nodes to another build, back to the first build, and to the other build again.
-//! Meanwhile, a client makes half as many calls as the nodes can serve. Checks that no call fails, and that
-//! every message and every reminder runs once.
+//! Meanwhile, a client makes half as many calls as the nodes can serve with the slower build. Checks that no call
+//! fails, and that every message and every reminder runs once.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -44,12 +45,26 @@ const NAMED: usize = 5;
 /// Figures and the values that they must stay below.
 pub(crate) const GOALS: [(&str, f64); 1] = [("update_restart_p99_max", 1000.0)];
 
+/// The default load, in percent of the capacity.
+pub(crate) const LOAD_PERCENT: u32 = 50;
+
 /// Runs the update under load. The load sends at least this number of messages, and sets a tenth as many
 /// reminders.
-pub(crate) fn measure(messages: usize) -> Result<Figures> {
+pub(crate) fn measure(messages: usize, load_percent: u32) -> Result<Figures> {
     let mut figures = Figures::default();
+    let runtime = load::runtime()?;
+    // A sale of the next build sends two messages instead of one, so the builds differ in their capacity.
+    let next = runtime.block_on(capacity_of_next_build())?;
+    figures.add("update_capacity_next", "calls/s", next);
     let mut cluster = Cluster::start_with(NODES, || Build::First.up())?;
-    let done = load::runtime()?.block_on(run(&mut figures, &mut cluster, messages));
+    let done = runtime.block_on(async {
+        let client = cluster.client().await?;
+        let first = capacity(&cluster, &client).await?;
+        figures.add("update_capacity_first", "calls/s", first);
+        let rate = first.min(next) * f64::from(load_percent) / 100.0;
+        figures.add("update_load", "calls/s", rate);
+        run(&mut figures, &mut cluster, &client, rate, messages).await
+    });
     if done.is_err() {
         figures.print();
         eprintln!("the data and the logs of the nodes are in {}", cluster.keep().display());
@@ -57,14 +72,13 @@ pub(crate) fn measure(messages: usize) -> Result<Figures> {
     done.map(|()| figures)
 }
 
-async fn run(figures: &mut Figures, cluster: &mut Cluster, messages: usize) -> Result<()> {
-    let client = cluster.client().await?;
-    cluster.settle()?;
-    let capacity = capacity(cluster, &client).await?;
-    let rate = capacity / 2.0;
-    figures.add("update_capacity", "calls/s", capacity);
-    figures.add("update_load", "calls/s", rate);
-
+async fn run(
+    figures: &mut Figures,
+    cluster: &mut Cluster,
+    client: &Node,
+    rate: f64,
+    messages: usize,
+) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let caller = client.clone();
     let load = tokio::spawn(open_loop::run(rate, Arc::clone(&stop), move |number| {
@@ -90,7 +104,7 @@ async fn run(figures: &mut Figures, cluster: &mut Cluster, messages: usize) -> R
     stop.store(true, Ordering::Relaxed);
     let ended = load.await??;
     report(figures, &ended, &restarts);
-    let books = Books::settled(&client, 2 * CALLS + ended.len()).await?;
+    let books = Books::settled(client, &Sent::of_tills(&ended)).await?;
     figures.add("update_messages", "messages", books.messages as f64);
     figures.add("update_reminders", "reminders", books.reminders as f64);
     // A loss ends the measurement with an error, so this is always 0.
@@ -98,8 +112,18 @@ async fn run(figures: &mut Figures, cluster: &mut Cluster, messages: usize) -> R
     check(&ended, &books.wrong)
 }
 
+/// Measures the capacity of a cluster of its own, in which all nodes run the next build.
+async fn capacity_of_next_build() -> Result<f64> {
+    let cluster = Cluster::start_with(NODES, || Build::Next.up())?;
+    let client = cluster.client().await?;
+    let per_second = capacity(&cluster, &client).await;
+    client.shutdown().await;
+    per_second
+}
+
 /// Measures how many calls per second the nodes can sustain, including the messages that the calls cause.
 async fn capacity(cluster: &Cluster, client: &Node) -> Result<f64> {
+    cluster.settle()?;
     let mut per_second = 0.0;
     // The first pass activates the actors. Only the second one is a measurement.
     for round in 0..2 {
@@ -168,6 +192,28 @@ fn check(ended: &[Ended], wrong: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// How often the handlers of a till can have run. A call that failed may have run or not, so each count is a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Sent {
+    sales: RangeInclusive<u64>,
+    reminders: RangeInclusive<u64>,
+}
+
+impl Sent {
+    /// The counts of each till after the measurement of the capacity and these calls.
+    fn of_tills(ended: &[Ended]) -> Vec<Self> {
+        let mut tills = vec![Self { sales: 0..=0, reminders: 0..=0 }; TILLS];
+        let acknowledged =
+            std::iter::repeat_n(true, 2 * CALLS).chain(ended.iter().map(|it| it.failure.is_none()));
+        for (number, is_acknowledged) in acknowledged.enumerate() {
+            let till = &mut tills[number % TILLS];
+            let count = if is_reminder(number) { &mut till.reminders } else { &mut till.sales };
+            *count = count.start() + u64::from(is_acknowledged)..=count.end() + 1;
+        }
+        tills
+    }
+}
+
 /// The counts of all actors.
 #[derive(Debug, Default)]
 struct Books {
@@ -178,14 +224,13 @@ struct Books {
 }
 
 impl Books {
-    /// Reads the counts repeatedly until all messages and reminders have run, or until a timeout. `calls` is
-    /// the number of calls that were made.
-    async fn settled(client: &Node, calls: usize) -> Result<Self> {
+    /// Reads the counts repeatedly until all messages and reminders have run, or until a timeout.
+    async fn settled(client: &Node, tills: &[Sent]) -> Result<Self> {
         let started = Instant::now();
         loop {
             let mut books = Self::default();
-            for till in 0..TILLS {
-                books.read(client, till, calls).await?;
+            for (till, sent) in tills.iter().enumerate() {
+                books.read(client, till, sent).await?;
             }
             if books.wrong.is_empty() || started.elapsed() > SETTLING {
                 return Ok(books);
@@ -195,10 +240,8 @@ impl Books {
     }
 
     /// Adds the counts of a till and of the actors that get its messages.
-    async fn read(&mut self, client: &Node, till: usize, calls: usize) -> Result<()> {
+    async fn read(&mut self, client: &Node, till: usize, sent: &Sent) -> Result<()> {
         let id = id(till);
-        let (reminded, sold): (Vec<usize>, Vec<usize>) =
-            (till..calls).step_by(TILLS).partition(|number| is_reminder(*number));
         let (journal, receipts) = (client.actor::<next::Journal>(&id), client.actor::<next::Receipts>(&id));
         let till = client.actor::<next::Till>(&id);
         let counts: Counts = retried(|| async { till.counts().await }).await?;
@@ -207,14 +250,15 @@ impl Books {
         self.messages += lines + printed;
         self.reminders += counts.reminded;
         let rows = [
-            ("sales", counts.sales, sold.len() as u64),
-            ("messages to the journal", lines, counts.sales),
-            ("messages to the receipts", printed, counts.receipts),
-            ("calls for a reminder", counts.reminders, reminded.len() as u64),
-            ("reminders", counts.reminded, counts.reminders),
+            ("sales", counts.sales, sent.sales.clone()),
+            ("messages to the journal", lines, counts.sales..=counts.sales),
+            ("messages to the receipts", printed, counts.receipts..=counts.receipts),
+            ("calls for a reminder", counts.reminders, sent.reminders.clone()),
+            ("reminders", counts.reminded, counts.reminders..=counts.reminders),
         ];
-        let wrong = rows.iter().filter(|(_, ran, sent)| ran != sent);
-        self.wrong.extend(wrong.map(|(what, ran, sent)| format!("till/{id}: {sent} {what}, and {ran} ran")));
+        let wrong = rows.iter().filter(|(_, ran, sent)| !sent.contains(ran));
+        self.wrong
+            .extend(wrong.map(|(what, ran, sent)| format!("till/{id}: {sent:?} {what}, and {ran} ran")));
         Ok(())
     }
 }
@@ -235,6 +279,16 @@ mod tests {
         assert_eq!(failed, "1 of 2 calls failed, and 0 counts are wrong:\nno leader");
         let lost = check(&[ended(None)], &["till/t1: 5 reminders, and 4 ran".to_owned()]).unwrap_err();
         assert!(lost.to_string().ends_with("till/t1: 5 reminders, and 4 ran"), "{lost}");
+    }
+
+    #[test]
+    fn only_a_failed_call_may_be_missing_from_a_count() {
+        let (till, before) = (2 * CALLS % TILLS, Sent::of_tills(&[]));
+        assert!(!is_reminder(2 * CALLS));
+        let sales = *before[till].sales.end();
+        assert_eq!(before[till].sales, sales..=sales);
+        assert_eq!(Sent::of_tills(&[ended(None)])[till].sales, sales + 1..=sales + 1);
+        assert_eq!(Sent::of_tills(&[ended(Some("timeout"))])[till].sales, sales..=sales + 1);
     }
 
     #[test]
