@@ -6,10 +6,11 @@
 //!
 //! An operation with an unknown outcome may take effect at any later time or never. An operation that is known not
 //! to have run has no place in the order. The search is the algorithm of Wing and Gong with Lowe's cache of visited
-//! states. Three rules reduce the number of states without missing a valid order. First, an unknown write is left
+//! states. Four rules reduce the number of states without missing a valid order. First, an unknown write is left
 //! out if no answer returned its value and no unknown comparison expects it. Second, unknown operations with the
 //! same effect are ordered by the time of their first call. Third, a value that cannot be written again is not
-//! overwritten until all operations that returned it are placed.
+//! overwritten until all operations that returned it are placed. Fourth, a write whose value nobody saw is placed
+//! as early as possible, directly before a write that hides it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,6 +126,11 @@ impl Event {
         }
     }
 
+    /// Whether the event replaces any value, and its answer does not reveal the old one.
+    const fn is_blind_write(&self) -> bool {
+        matches!(self.effect, Effect::Writes(_)) && self.returned.is_none()
+    }
+
     /// Whether an order may need the event although its outcome is unknown. That depends on the values seen by
     /// other events.
     fn may_matter(&self, seen: &BTreeSet<u64>) -> bool {
@@ -157,10 +163,15 @@ fn explain(mut events: Vec<Event>) -> Result<(), (Instant, String)> {
         if count >= furthest.0 {
             furthest = (count, taken.clone(), held);
         }
-        let next = candidates(waiting().take_while(|(_, event)| event.from <= limit), held);
-        for (at, after) in next {
+        let begun = || waiting().take_while(|(_, event)| event.from <= limit);
+        let unseen = || begun().filter(|(_, event)| event.is_blind_write() && !event.may_matter(&seen));
+        for (at, after) in candidates(begun(), held) {
             let mut then = taken.clone();
-            then[at / 64] |= 1 << (at % 64);
+            let mut place = |at: usize| then[at / 64] |= 1 << (at % 64);
+            place(at);
+            if events[at].is_blind_write() {
+                unseen().for_each(|(hidden, _)| place(hidden));
+            }
             let others = || waiting().filter(|(other, _)| *other != at).map(|(_, event)| event);
             if after != held && is_awaited(others, held) {
                 if count >= furthest.0 {
@@ -396,6 +407,21 @@ mod tests {
         }
         story.done("r0", Action::Read, 101, 102, Operation::written(writes[7]));
         story.is_clean(check);
+    }
+
+    #[test]
+    fn many_answered_writes_that_nobody_saw_cost_little() {
+        let mut story = Story::new();
+        let first = story.done("r0", Action::Write, 0, 100, 0);
+        let second = story.done("r0", Action::Write, 0, 100, 0);
+        for _ in 0..40 {
+            story.done("r0", Action::Write, 0, 100, 0);
+        }
+        story.done("r0", Action::Read, 101, 102, Operation::written(first));
+        story.is_clean(check);
+        // To prove a violation, the search must exclude every order of the 42 writes.
+        story.done("r0", Action::Read, 103, 104, Operation::written(second));
+        story.is_broken(check, "no order explains");
     }
 
     #[test]
