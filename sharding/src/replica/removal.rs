@@ -137,10 +137,10 @@ pub(super) fn answer_former_member(
     }
 }
 
-/// Whether a replica knows no members, has no log and has not voted. Such a replica can be dropped without a
-/// loss.
+/// Whether a replica has no log, has not voted, and has heard from no leader since it started. Such a replica can
+/// be dropped without a loss. Messages from other replicas do not count, because their senders may be removed too.
 fn is_blank(consensus: &Consensus) -> bool {
-    consensus.members().all().next().is_none() && has_no_data(consensus)
+    consensus.members().epoch() == Epoch(0) && has_no_data(consensus)
 }
 
 /// Whether a replica has no log and has not voted.

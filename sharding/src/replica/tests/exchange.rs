@@ -277,6 +277,17 @@ fn a_removal_query_does_not_wake_a_follower() {
 }
 
 #[test]
+fn an_empty_replica_removes_itself_unless_a_leader_has_contacted_it() {
+    for (body, is_removed) in [(Body::RemovalQuery, true), (heartbeat(0, false), false)] {
+        let mut empty = Fixture { replica: Replica::join(setup(), id(0), at(0)), now: at(0) };
+        empty.handle(2, 1, body);
+        empty.now = at(60_000);
+        empty.replica.handle_tick(empty.now);
+        assert_eq!(empty.replica.removal.is_removed(), is_removed);
+    }
+}
+
+#[test]
 fn a_tombstone_answers_only_candidates_that_know_fewer_committed_entries() {
     let tombstone = Tombstone { replica: id(0), epoch: Epoch(2), applied: (9, 1) };
     let vote =
