@@ -143,19 +143,6 @@ mod tests {
     }
 
     #[test]
-    fn the_reference_lists_every_route() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let reference = fs::read_to_string(root.join("docs/http.md")).unwrap();
-        let api = serde_json::to_value(routes().into_openapi()).unwrap();
-        for (path, item) in api["paths"].as_object().unwrap() {
-            for method in item.as_object().unwrap().keys() {
-                let route = format!("`{} {path}`", method.to_uppercase());
-                assert!(reference.contains(&route), "docs/http.md does not mention {route}");
-            }
-        }
-    }
-
-    #[test]
     fn every_route_says_what_it_is_for() {
         let api = serde_json::to_value(routes().into_openapi()).unwrap();
         for (path, item) in api["paths"].as_object().unwrap() {

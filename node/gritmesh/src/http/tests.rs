@@ -13,6 +13,7 @@ mod foreign_origins;
 mod fuzz;
 mod large_objects;
 mod lists;
+mod reference;
 mod stopping;
 mod views;
 
