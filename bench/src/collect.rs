@@ -10,8 +10,9 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use gritmesh_core::disk_tables;
 use gritmesh_core::{CATALOG_ID, Catalog, UploadId};
-use gritmesh_runtime::{Change, DEFAULT_TENANT, Disk, Reads, Table, UnixTime};
+use gritmesh_runtime::{Change, DEFAULT_TENANT, Disk, Reads, UnixTime};
 use gritmesh_store::{Blob, ObjectId};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
@@ -70,16 +71,16 @@ fn fill(data: &Path, pieces: usize, uploads: &[UploadId]) -> Result<()> {
     let blob = |number: usize| Blob::of_data(number.to_le_bytes().to_vec());
     let mut ids: Vec<(ObjectId, usize)> = (0..pieces).map(|number| (blob(number).id(), number)).collect();
     ids.sort_unstable();
-    let disk = RocksDisk::open(data, Options::default())?;
+    let disk = RocksDisk::open(data, &disk_tables::ALL, Options::default())?;
     for kind in [PIECE, CLAIM] {
         for some in ids.chunks(ROWS_IN_FILE) {
             let rows = some.iter().map(|(id, number)| {
                 let key = [&[kind][..], id.as_bytes(), DEFAULT_TENANT.as_bytes()].concat();
                 if kind == PIECE {
-                    return Change::put(Table::Piece, key, blob(*number).encode());
+                    return Change::put(disk_tables::PIECE, key, blob(*number).encode());
                 }
                 let upload = uploads[number % uploads.len()].to_bytes();
-                Change::put(Table::Piece, [&key[..], &[0], &upload].concat(), [0_u8; 0])
+                Change::put(disk_tables::PIECE, [&key[..], &[0], &upload].concat(), [0_u8; 0])
             });
             let (loaded, wait) = sync_channel(1);
             disk.load(rows.collect(), Box::new(move |result| drop(loaded.send(result))));
@@ -93,10 +94,10 @@ fn fill(data: &Path, pieces: usize, uploads: &[UploadId]) -> Result<()> {
 
 /// Reads all claims as a round does, but does nothing with them. Returns the time in seconds.
 fn read_claims(data: &Path) -> Result<f64> {
-    let disk = RocksDisk::open(data, Options::default())?;
+    let disk = RocksDisk::open(data, &disk_tables::ALL, Options::default())?;
     let (mut from, to) = (vec![CLAIM], [CLAIM + 1]);
     let started = Instant::now();
-    while let Some((last, _)) = disk.scan(Table::Piece, &from..&to, ROWS_IN_READ)?.pop() {
+    while let Some((last, _)) = disk.scan(disk_tables::PIECE, &from..&to, ROWS_IN_READ)?.pop() {
         from = [&last[..], &[0]].concat();
     }
     let took = started.elapsed().as_secs_f64();

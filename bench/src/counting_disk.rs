@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::{
     Batch, Change, Disk, DiskError, DiskSpace, KeyValue, OnPersisted, Reads, Snapshot, Table,
 };
@@ -93,7 +94,7 @@ impl Disk for CountingDisk {
 /// The kind of row that a change writes.
 fn kind_of(change: &Change) -> &'static str {
     match change {
-        Change::Put { table: Table::Object, key, value } => match key.len() {
+        Change::Put { table: disk_tables::OBJECT, key, value } => match key.len() {
             OBJECT_KEY_BYTES if value.len() == PLACE_BYTES => "places_of_objects",
             OBJECT_KEY_BYTES => "packs",
             STEP_KEY_BYTES => "index_of_steps",
@@ -105,19 +106,18 @@ fn kind_of(change: &Change) -> &'static str {
 }
 
 /// The name of a table's rows in the figures.
-pub(crate) const fn name_of(table: Table) -> &'static str {
+pub(crate) fn name_of(table: Table) -> &'static str {
     match table {
-        Table::Node => "node",
-        Table::Replica => "replicas",
-        Table::Log => "shard_logs",
-        Table::Head => "heads",
-        Table::Object => "objects",
-        Table::Outbox => "outboxes",
-        Table::Reminder => "reminders",
-        Table::IdempotencyRecord => "answers",
-        Table::DeadLetter => "dead_letters",
-        Table::Paused => "paused",
-        Table::Piece => "pieces",
+        disk_tables::REPLICA => "replicas",
+        disk_tables::LOG => "shard_logs",
+        disk_tables::HEAD => "heads",
+        disk_tables::OBJECT => "objects",
+        disk_tables::OUTBOX => "outboxes",
+        disk_tables::REMINDER => "reminders",
+        disk_tables::IDEMPOTENCY_RECORD => "answers",
+        disk_tables::DEAD_LETTER => "dead_letters",
+        disk_tables::PIECE => "pieces",
+        other => other.as_str(),
     }
 }
 
@@ -138,12 +138,12 @@ mod tests {
     fn rows_are_counted_by_kind() {
         let written = RowBytes::default();
         written.add(&[
-            Change::put(Table::Object, [0_u8; OBJECT_KEY_BYTES], [0_u8; PLACE_BYTES]),
-            Change::put(Table::Object, [0_u8; OBJECT_KEY_BYTES], [0_u8; 500]),
-            Change::put(Table::Object, [0_u8; STEP_KEY_BYTES], [0_u8; 2]),
-            Change::put(Table::Head, [0_u8; 10], [0_u8; 20]),
-            Change::put(Table::Head, [0_u8; 10], [0_u8; 30]),
-            Change::delete(Table::Outbox, [0_u8; 7]),
+            Change::put(disk_tables::OBJECT, [0_u8; OBJECT_KEY_BYTES], [0_u8; PLACE_BYTES]),
+            Change::put(disk_tables::OBJECT, [0_u8; OBJECT_KEY_BYTES], [0_u8; 500]),
+            Change::put(disk_tables::OBJECT, [0_u8; STEP_KEY_BYTES], [0_u8; 2]),
+            Change::put(disk_tables::HEAD, [0_u8; 10], [0_u8; 20]),
+            Change::put(disk_tables::HEAD, [0_u8; 10], [0_u8; 30]),
+            Change::delete(disk_tables::OUTBOX, [0_u8; 7]),
         ]);
         let expected = [
             ("deletions", 7),

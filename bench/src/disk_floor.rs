@@ -10,7 +10,8 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use gritmesh_runtime::{Batch, Change, Disk, DiskError, Reads, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Batch, Change, Disk, DiskError, Reads};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
 use crate::role::Role;
@@ -32,7 +33,7 @@ pub(crate) fn measure(content: &[u8]) -> Result<[f64; 2]> {
     let directory = tempfile::tempdir()?;
     let start = |name: &str| Role::start("disk", &[&directory.path().join(name).display().to_string()]);
     let peers = [start("one")?, start("other")?];
-    let own = RocksDisk::open(&directory.path().join("own"), Options::default())?;
+    let own = RocksDisk::open(&directory.path().join("own"), &disk_tables::ALL, Options::default())?;
     let started = Instant::now();
     thread::scope(|scope| {
         let senders = peers.each_ref().map(|peer| {
@@ -57,7 +58,7 @@ pub(crate) fn copy(content: &[u8]) -> Result<f64> {
     let peer = Role::start("disk", &[&directory.path().join("peer").display().to_string()])?;
     send(&peer.line, content)?;
     quiet(peer.id())?;
-    let own = RocksDisk::open(&directory.path().join("own"), Options::default())?;
+    let own = RocksDisk::open(&directory.path().join("own"), &disk_tables::ALL, Options::default())?;
     let started = Instant::now();
     let mut stream = request(&peer.line, LOAD, content)?;
     store(&own, content.chunks(BLOCK_BYTES).map(|_| receive(&mut stream)))?;
@@ -97,7 +98,7 @@ fn request(address: &str, verb: u8, content: &[u8]) -> Result<TcpStream> {
 /// Runs the child process: stores the blocks that it receives, and sends stored blocks on request.
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     let [data] = arguments else { bail!("the process takes the path of its disk") };
-    let disk = RocksDisk::open(Path::new(data), Options::default())?;
+    let disk = RocksDisk::open(Path::new(data), &disk_tables::ALL, Options::default())?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
     println!("{}", listener.local_addr()?);
     loop {
@@ -112,7 +113,7 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
             stream.write_all(&[STORE])?;
         } else {
             for number in blocks {
-                let block = disk.get(Table::Piece, &number.to_be_bytes())?;
+                let block = disk.get(disk_tables::PIECE, &number.to_be_bytes())?;
                 stream.write_all(&block.context("the block was stored before")?)?;
             }
         }
@@ -132,7 +133,7 @@ fn store(disk: &RocksDisk, blocks: impl Iterator<Item = Result<Vec<u8>>>) -> Res
     let (mut rows, mut pending) = (Vec::new(), 0);
     let mut blocks = (0_u64..).zip(blocks).peekable();
     while let Some((number, block)) = blocks.next() {
-        rows.push(Change::put(Table::Piece, number.to_be_bytes(), block?));
+        rows.push(Change::put(disk_tables::PIECE, number.to_be_bytes(), block?));
         if rows.len() < WRITE_BLOCKS && blocks.peek().is_some() {
             continue;
         }

@@ -8,7 +8,8 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use gritmesh_runtime::{Batch, Change, Disk, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Batch, Change, Disk};
 use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
@@ -53,13 +54,13 @@ pub(crate) fn synced_appends(figures: &mut Figures) -> Result<()> {
 /// Measures writes through the same disk code as in a node, one batch after the other.
 fn synced_batches(figures: &mut Figures) -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let disk = RocksDisk::open(directory.path(), Options::default())?;
+    let disk = RocksDisk::open(directory.path(), &disk_tables::ALL, Options::default())?;
     let mut next = 0u64;
     for entries in [1, ENTRIES] {
         let mut latencies = repeated(|| {
             let changes = (0..entries).map(|_| {
                 next += 1;
-                Change::put(Table::Log, next.to_be_bytes(), vec![7; VALUE_BYTES])
+                Change::put(disk_tables::LOG, next.to_be_bytes(), vec![7; VALUE_BYTES])
             });
             write(&disk, changes.collect())
         })?;

@@ -14,11 +14,12 @@ use futures::channel::oneshot;
 use gritmesh::samples::{Account, Counter};
 use gritmesh::{actor, handlers};
 use gritmesh_actor::{KeptHistory, Registry};
+use gritmesh_core::disk_tables;
 use gritmesh_core::{Catalog, Node, NodeOptions, ShardStatus};
 use gritmesh_runtime::admission::{Hello, Secrets};
 use gritmesh_runtime::tokio::{SystemClock, TokioSpawn};
 use gritmesh_runtime::{
-    Batch, Disk, Environment, NetworkEvent, NetworkHandler, NodeInfo, Reads, Seed, Table, TypesDigest,
+    Batch, Disk, Environment, NetworkEvent, NetworkHandler, NodeInfo, Reads, Seed, TypesDigest,
 };
 use gritmesh_store_rocksdb::{Options, RocksDisk, Written};
 use gritmesh_transport::{self as transport, Identity, Peers};
@@ -134,7 +135,9 @@ impl Member {
         wrap: impl FnOnce(Arc<RocksDisk>) -> Arc<dyn Disk>,
     ) -> Result<Self> {
         let data = config.data.clone();
-        let opened = tokio::task::spawn_blocking(move || RocksDisk::open(&data, Options::default()));
+        let opened = tokio::task::spawn_blocking(move || {
+            RocksDisk::open(&data, &disk_tables::ALL, Options::default())
+        });
         let disk = Arc::new(opened.await??);
         let identity = Identity::load_or_create(&config.data)?;
         let start = gritmesh_core::stored_records(&*disk)?;
@@ -198,7 +201,7 @@ impl Member {
     pub(crate) fn live_bytes(&self) -> Result<usize> {
         const ROWS: usize = 1000;
         let (mut bytes, end) = (0, [u8::MAX; 1024]);
-        for table in Table::ALL {
+        for table in disk_tables::ALL {
             let mut from = Vec::new();
             loop {
                 let rows = self.disk.scan(table, &from..&end, ROWS)?;

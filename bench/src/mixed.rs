@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::{Change, Table};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
@@ -42,11 +43,11 @@ pub(crate) fn measure(runs: usize, calls: usize) -> Result<Figures> {
 /// Returns the bytes that the same database writes for one small row, without replicas and without a history.
 fn written_per_row() -> Result<f64> {
     let directory = tempfile::tempdir()?;
-    let disk = RocksDisk::open(directory.path(), Options::default())?;
+    let disk = RocksDisk::open(directory.path(), &disk_tables::ALL, Options::default())?;
     let before = disk.written_bytes().total();
     for write in 0..WRITES {
         let key = |row| format!("counter/c{}", write * ROWS + row);
-        let rows = (0..ROWS).map(|row| Change::put(Table::Head, key(row), [7_u8; VALUE_BYTES]));
+        let rows = (0..ROWS).map(|row| Change::put(disk_tables::HEAD, key(row), [7_u8; VALUE_BYTES]));
         floors::write(&disk, rows.collect())?;
     }
     let written = disk.written_bytes().total() - before;

@@ -6,7 +6,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use gritmesh_runtime::{Change, Disk, DiskError, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Change, Disk, DiskError};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
 use crate::figures::Figures;
@@ -114,7 +115,7 @@ struct DiskFloor {
 impl DiskFloor {
     fn new() -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        let disk = Arc::new(RocksDisk::open(directory.path(), Options::default())?);
+        let disk = Arc::new(RocksDisk::open(directory.path(), &disk_tables::ALL, Options::default())?);
         let completions = sync_channel(LOADS_WAITING);
         Ok(Self { disk, directory, rows: Vec::new(), bytes: 0, next: 0, under_way: 0, completions })
     }
@@ -122,7 +123,7 @@ impl DiskFloor {
     fn take(&mut self, block: &[u8]) {
         self.next += 1;
         self.bytes += block.len();
-        self.rows.push(Change::put(Table::Object, self.next.to_be_bytes(), block));
+        self.rows.push(Change::put(disk_tables::OBJECT, self.next.to_be_bytes(), block));
         if self.bytes >= LOAD_BYTES {
             self.load();
         }

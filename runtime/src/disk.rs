@@ -12,86 +12,13 @@
 //! does not change while the caller holds it.
 
 pub mod conformance;
+mod table;
 
 use std::mem::discriminant;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The tables. Each table is sorted by key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum Table {
-    /// The node's own records, such as the format of the data directory, its cluster and its incarnation.
-    Node = 0,
-    /// The replica of each shard: Raft hard state, members, applied index and truncation point of the log.
-    Replica = 1,
-    /// Each shard's log entries.
-    Log = 2,
-    /// The head of each actor: the hash of its last step.
-    Head = 3,
-    /// Objects of Grit, the content-addressed store.
-    Object = 4,
-    /// Messages in outboxes, which their receivers have not acknowledged.
-    Outbox = 5,
-    /// Reminders that are set, and messages from outside with their dead letters.
-    Reminder = 6,
-    /// Answers to calls with an idempotency key.
-    IdempotencyRecord = 7,
-    /// Dead letters of messages between actors.
-    DeadLetter = 8,
-    /// Paused actors, with the reason.
-    Paused = 9,
-    /// Pieces of large objects, and the uploads that claim them.
-    Piece = 10,
-}
-
-impl Table {
-    /// Every table.
-    pub const ALL: [Self; 11] = [
-        Self::Node,
-        Self::Replica,
-        Self::Log,
-        Self::Head,
-        Self::Object,
-        Self::Outbox,
-        Self::Reminder,
-        Self::IdempotencyRecord,
-        Self::DeadLetter,
-        Self::Paused,
-        Self::Piece,
-    ];
-
-    /// The tables of actors. Their keys begin with the token, eight bytes big-endian, so a shard is one key
-    /// range in each table.
-    pub const OF_ACTORS: [Self; 7] = [
-        Self::Head,
-        Self::Object,
-        Self::Outbox,
-        Self::Reminder,
-        Self::IdempotencyRecord,
-        Self::DeadLetter,
-        Self::Paused,
-    ];
-
-    /// The table's name on disk. It never changes.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Replica => "group",
-            Self::Log => "log",
-            Self::Head => "head",
-            Self::Object => "object",
-            Self::Outbox => "outbox",
-            Self::Reminder => "reminder",
-            Self::IdempotencyRecord => "answer",
-            Self::DeadLetter => "letter",
-            Self::Paused => "paused",
-            // RocksDB creates a column family with this name in every database, so the databases of earlier
-            // releases already have it. These releases ignore it, so a node can be downgraded to them.
-            Self::Piece => "default",
-        }
-    }
-}
+pub use table::{AccessPattern, Table, TableDefinition};
 
 /// One change in one table.
 #[derive(Clone, Debug, PartialEq, Eq)]

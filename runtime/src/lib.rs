@@ -22,6 +22,7 @@
 pub mod admission;
 pub mod frame;
 pub mod sync;
+#[cfg(not(target_family = "wasm"))]
 pub mod tokio;
 
 mod address;
@@ -40,7 +41,10 @@ mod unprintable;
 pub use address::{ActorAddress, AddressError, DEFAULT_TENANT, NAME_BYTES_MAX, ShardId, Token};
 #[doc(hidden)]
 pub use disk::conformance as disk_conformance;
-pub use disk::{Batch, Change, Disk, DiskError, DiskSpace, KeyValue, OnPersisted, Reads, Snapshot, Table};
+pub use disk::{
+    AccessPattern, Batch, Change, Disk, DiskError, DiskSpace, KeyValue, OnPersisted, Reads, Snapshot, Table,
+    TableDefinition,
+};
 pub use environment::{BoxFuture, Clock, Environment, Spawn};
 pub use failure::{Failure, FailureCode};
 pub use identity::{

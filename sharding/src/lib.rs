@@ -23,6 +23,7 @@
 //! **Deliberately absent.** I/O, clocks, and the wire format of envelopes. This crate only defines the
 //! content of its own messages: tables, descriptors, and Raft messages.
 
+pub mod disk_tables;
 mod placement;
 mod proposal;
 mod replica;

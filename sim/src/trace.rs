@@ -11,7 +11,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, Write};
 
-use gritmesh_runtime::{Instant, LossReason, Table, TrafficClass};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Instant, LossReason, TrafficClass};
 
 use crate::options::TraceOptions;
 use crate::world::node::NodeIndex;
@@ -177,7 +178,10 @@ impl fmt::Display for What<'_> {
 }
 
 fn table_name(number: u64) -> &'static str {
-    Table::ALL.iter().find(|table| **table as u64 == number).map_or("?", |table| table.as_str())
+    disk_tables::ALL
+        .iter()
+        .find(|table| u64::from(table.number()) == number)
+        .map_or("?", |table| table.as_str())
 }
 
 const fn write_end(number: u64) -> &'static str {

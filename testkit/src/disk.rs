@@ -206,13 +206,13 @@ mod tests {
     #[test]
     fn a_damaged_row_is_an_error_until_it_is_written_again() {
         let disk = MemoryDisk::default();
-        let put = |key: u8| Change::put(Table::Head, [key], [key]);
+        let put = |key: u8| Change::put(Table::NODE, [key], [key]);
         disk.apply(&[put(1), put(2)]);
         disk.damage(|_, key| key == [2]);
-        let read = |limit| disk.scan(Table::Head, &[0][..]..&[9][..], limit).map(|rows| rows.len());
+        let read = |limit| disk.scan(Table::NODE, &[0][..]..&[9][..], limit).map(|rows| rows.len());
         assert_eq!(read(1), Ok(1), "the first row is intact");
         assert!(read(2).is_err_and(|error| error.is_damage()));
-        assert!(disk.copy().get(Table::Head, &[2]).is_err_and(|error| error.is_damage()));
+        assert!(disk.copy().get(Table::NODE, &[2]).is_err_and(|error| error.is_damage()));
         disk.apply(&[put(2)]);
         assert_eq!(read(2), Ok(2));
     }

@@ -19,6 +19,8 @@ use gritmesh_runtime::{AddressError, Clock, DEFAULT_TENANT, Failure, Instant, Sp
 
 use crate::latch::Latch;
 use crate::node::deployments::Deployments;
+use crate::node::objects::LargeObjects;
+use crate::node::tenant::{NodeSource, Tenant};
 use crate::node::{DynamicCall, Node};
 
 /// Calls actors from code that runs next to a node. Cheap to clone.
@@ -76,15 +78,20 @@ impl Client {
     /// # Errors
     /// If the id is not a valid name.
     pub fn try_actor<A: Actor>(&self, id: &str) -> Result<A::Ref, AddressError> {
-        self.try_actor_in::<A>(DEFAULT_TENANT, id)
+        self.tenant(DEFAULT_TENANT).try_actor::<A>(id)
     }
 
-    /// A reference to an actor of a tenant.
+    /// The actors of a tenant. Actors of different tenants share nothing, even if their ids are equal.
+    pub const fn tenant<'a>(&'a self, name: &'a str) -> Tenant<'a> {
+        Tenant::new(self, name)
+    }
+
+    /// The large objects of a tenant. All operations of the result use one node, so take a new one for each attempt.
     ///
     /// # Errors
-    /// If the tenant or the id is not a valid name.
-    pub fn try_actor_in<A: Actor>(&self, tenant: &str, id: &str) -> Result<A::Ref, AddressError> {
-        self.gateway.node().tenant(tenant).try_actor::<A>(id)
+    /// If the tenant is not a valid name.
+    pub fn objects(&self, tenant: &str) -> Result<LargeObjects, AddressError> {
+        self.gateway.node().objects(tenant)
     }
 
     /// Calls a method by name from outside, without Rust types. So it also reaches the actors of deployed builds. Returns
@@ -131,6 +138,12 @@ impl Client {
     #[doc(hidden)]
     pub fn end(&self) {
         self.ended.set(());
+    }
+}
+
+impl NodeSource for Client {
+    fn node(&self) -> Arc<Node> {
+        self.gateway.node()
     }
 }
 

@@ -56,7 +56,7 @@ use std::sync::Arc;
 use gritmesh_runtime::{DiskError, Instant, ShardId, UnixTime};
 use gritmesh_shard::WallClock;
 
-pub(crate) use effect::{BulkTask, Effect, Effects, Metric, Persist, Report, Run, StreamId};
+pub(crate) use effect::{BulkTask, Effect, Effects, Metric, Outbound, Persist, Report, Run, StreamId};
 pub(crate) use event::Event;
 pub(crate) use inspection::ShardRole;
 pub use inspection::{ReplicaReport, SnapshotFetch};
@@ -206,7 +206,7 @@ impl Engine {
         }
         for (to, messages) in frames {
             let bodies = LogMessages::frames(messages, !self.shared.options.disk.has_room());
-            out.extend(bodies.map(|body| Effect::SendConsensus { to, body }));
+            out.extend(bodies.map(|body| Effect::Send(Outbound::Consensus { to, body })));
         }
         self.write(now, out);
         if self.shared.agenda.take_routing_changed() {

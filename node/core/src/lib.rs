@@ -23,6 +23,7 @@ mod client;
 mod codec;
 mod control;
 mod deployments;
+pub mod disk_tables;
 mod driver;
 mod duplicate_filter;
 mod engine;

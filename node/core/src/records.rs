@@ -50,7 +50,7 @@ pub enum RecordError {
 pub fn stored_records(disk: &dyn Reads) -> Result<StoredRecords, RecordError> {
     let cluster = read(disk, CLUSTER)?.map(ClusterId);
     let last = read(disk, INCARNATION)?.map_or(0, u64::from_le_bytes);
-    let table = match disk.get(Table::Node, SHARDS.as_bytes())? {
+    let table = match disk.get(Table::NODE, SHARDS.as_bytes())? {
         Some(bytes) => Some(ShardTable::decode(&bytes).map_err(|_| RecordError::Damaged { key: SHARDS })?),
         None => None,
     };
@@ -60,34 +60,34 @@ pub fn stored_records(disk: &dyn Reads) -> Result<StoredRecords, RecordError> {
 }
 
 fn read<const N: usize>(disk: &dyn Reads, key: &'static str) -> Result<Option<[u8; N]>, RecordError> {
-    let Some(value) = disk.get(Table::Node, key.as_bytes())? else { return Ok(None) };
+    let Some(value) = disk.get(Table::NODE, key.as_bytes())? else { return Ok(None) };
     value.try_into().map(Some).map_err(|_| RecordError::Damaged { key })
 }
 
 /// The record of the cluster's id.
 pub(crate) fn cluster(cluster: ClusterId) -> Change {
-    Change::put(Table::Node, CLUSTER, cluster.0.to_vec())
+    Change::put(Table::NODE, CLUSTER, cluster.0.to_vec())
 }
 
 /// The record of the node to which the replicas on this disk belong. A new node must write it.
 pub fn owner(node: NodeId) -> Change {
-    Change::put(Table::Node, OWNER, node.0.to_vec())
+    Change::put(Table::NODE, OWNER, node.0.to_vec())
 }
 
 /// The record of whether the node must still create the shards of its cluster.
 pub(crate) fn founding(founding: bool) -> Change {
     match founding {
-        true => Change::put(Table::Node, FOUNDING, vec![1]),
-        false => Change::delete(Table::Node, FOUNDING),
+        true => Change::put(Table::NODE, FOUNDING, vec![1]),
+        false => Change::delete(Table::NODE, FOUNDING),
     }
 }
 
 /// The record of the shards' token ranges.
 pub(crate) fn table(table: &ShardTable) -> Change {
-    Change::put(Table::Node, SHARDS, table.encode())
+    Change::put(Table::NODE, SHARDS, table.encode())
 }
 
 /// The record of an incarnation. It must be durable before the node sends anything.
 pub fn incarnation(incarnation: Incarnation) -> Change {
-    Change::put(Table::Node, INCARNATION, incarnation.0.to_le_bytes().to_vec())
+    Change::put(Table::NODE, INCARNATION, incarnation.0.to_le_bytes().to_vec())
 }

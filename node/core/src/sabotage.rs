@@ -10,9 +10,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, FailureCode, Incarnation, Instant, Table};
+use gritmesh_runtime::{Change, FailureCode, Incarnation, Instant};
 use gritmesh_shard::Command;
 
+use crate::disk_tables;
 use crate::options::Sabotage;
 
 impl Sabotage {
@@ -122,13 +123,17 @@ impl Sabotage {
     pub(crate) fn applied(self, mut changes: Vec<Change>, own: bool) -> Vec<Change> {
         if self == Self::CutAlone && !own {
             // Only cuts delete single objects.
-            changes.retain(|change| !matches!(change, Change::Delete { table: Table::Object, .. }));
+            changes.retain(|change| !matches!(change, Change::Delete { table: disk_tables::OBJECT, .. }));
         }
         changes
     }
 
     pub(crate) const fn refuses_states(self, incarnation: Incarnation) -> bool {
         matches!(self, Self::RefuseStates) && incarnation.0 > 1
+    }
+
+    pub(crate) const fn runs_builds_early(self) -> bool {
+        matches!(self, Self::RunBuildsEarly)
     }
 
     pub(crate) const fn collects_pinned(self) -> bool {

@@ -26,12 +26,13 @@ mod error;
 mod event;
 pub(crate) mod expiry;
 mod expiry_scan;
+pub(crate) mod key_ranges;
 mod outcome;
 mod outputs;
 mod placement;
 mod serving;
 mod snapshots;
-pub(crate) mod tables;
+mod tables;
 mod time;
 mod unread;
 
@@ -50,7 +51,7 @@ pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;
 
 use crate::engine::context::Context;
-use crate::engine::effect::{Effect, Effects, Metric, Run};
+use crate::engine::effect::{Effect, Effects, Metric, Outbound, Run};
 use crate::engine::inspection::{ReplicaReport, ShardRole, SnapshotFetch};
 use crate::engine::options::Options;
 use crate::engine::receivers::Received;
@@ -169,8 +170,8 @@ impl Shard {
         if let Some(failure) = self.refusal(context).or(room) {
             return notify(commit.on_commit, Err(failure), context.out);
         }
-        let sending = self.commits.sending(&commit);
-        let full = self.outputs.as_mut().and_then(|it| it.refusal(now, &commit, sending));
+        let (sending, caused_by) = (self.commits.sending(&commit), commit.caused_by.as_ref());
+        let full = self.outputs.as_mut().and_then(|it| it.refusal(now, &commit.command, caused_by, sending));
         self.commits.queue(commit, full);
         context.shared.agenda.advance(self.id);
     }
@@ -269,7 +270,7 @@ impl Shard {
         for member in self.config.members.iter().filter(|member| member.node != me) {
             let (token, id) = (damage.token.0, *damage.id.as_bytes());
             let bulk = Bulk::Fetch { shard: self.id.0, token, id };
-            context.out.push(Effect::SendBulk { to: member.node, bulk });
+            context.out.push(Outbound::Bulk { to: member.node, bulk });
         }
     }
 

@@ -114,12 +114,13 @@ pub use gritmesh_actor::{
     handlers, schema, testing,
 };
 pub use gritmesh_core::{
-    ActorStatus, CatalogEntry, Client, ClusterEvent, ClusterEvents, ClusterStatus, Download, ExpectedRef,
-    LargeObjectError, LargeObjects, Location, Member, MemberState, NodeStatus, ObjectId, Readiness,
-    RefChange, StoredObject, Tenant, Upload, VerifiedObject, View,
+    ActorStatus, CatalogEntry, Client, ClusterEvent, ClusterEvents, ClusterStatus, Download, DynamicCall,
+    ExpectedRef, LargeObjectError, LargeObjects, Location, Member, MemberState, NodeStatus, ObjectId,
+    Readiness, RefChange, StoredObject, Tenant, Upload, VerifiedObject, View,
 };
 pub use gritmesh_runtime::{
-    ActorAddress, AddressError, ClusterId, DEFAULT_TENANT, FailureCode, Instant, NodeId, NodeInfo, UnixTime,
+    ActorAddress, AddressError, ClusterId, DEFAULT_TENANT, Failure, FailureCode, Instant, NodeId, NodeInfo,
+    UnixTime,
 };
 
 pub use builder::NodeBuilder;

@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 
 use futures::channel::oneshot;
 use gritmesh_actor::{KeptHistory, Registry};
+use gritmesh_core::disk_tables;
 use gritmesh_core::{Catalog, DeploymentActor, NodeOptions, StoredRecords, stored_records};
 use gritmesh_runtime::admission::Hello;
 use gritmesh_runtime::tokio::{SystemClock, TokioSpawn};
@@ -172,7 +173,7 @@ impl NetworkHandler for EventForwarder {
 async fn open(directory: PathBuf, files: Files) -> Result<Arc<RocksDisk>, OpenError> {
     let open_files = i32::try_from(files.tables).unwrap_or(i32::MAX);
     let options = Options { open_files, ..Options::default() };
-    let opened = tokio::task::spawn_blocking(move || RocksDisk::open(&directory, options));
+    let opened = tokio::task::spawn_blocking(move || RocksDisk::open(&directory, &disk_tables::ALL, options));
     opened.await.expect("opening a disk does not panic, and the task is never aborted").map(Arc::new)
 }
 

@@ -16,10 +16,11 @@
 //! A pack that was appended but never committed stays on disk as an unreferenced object.
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, Reads, Table, Token};
+use gritmesh_runtime::{Change, Reads, Token};
 use gritmesh_store::ObjectId;
 
 use crate::command::{self, CUT, LOCATED_MAX, STEP, VERSION};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
@@ -58,7 +59,11 @@ pub fn detach_packs(entry: &Bytes) -> Result<(Vec<u8>, Vec<Change>), StateError>
         stub.u32(0);
         stub.extend_from_slice(kept);
         if let Some(pack) = &step.pack {
-            changes.push(Change::put(Table::Object, keys::object(step.token, &step.head), pack.as_ref()));
+            changes.push(Change::put(
+                disk_tables::OBJECT,
+                keys::object(step.token, &step.head),
+                pack.as_ref(),
+            ));
         }
     }
     Ok((stub, changes))
@@ -87,7 +92,7 @@ pub fn attach_packs(stub: &[u8], index: u64, reads: &dyn Reads) -> Result<Bytes,
             entry.long(&step.body);
             continue;
         }
-        let Some(pack) = reads.get(Table::Object, &keys::object(step.token, &step.head))? else {
+        let Some(pack) = reads.get(disk_tables::OBJECT, &keys::object(step.token, &step.head))? else {
             if step.was_cut(reads)? || step.was_purged(index, reads)? {
                 entry.u32(step.body.len() as u32);
                 entry.u32(CUT);

@@ -35,10 +35,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gritmesh_actor::KeptHistory;
-use gritmesh_runtime::{Reads, Table, limits};
+use gritmesh_runtime::{Reads, limits};
 use gritmesh_store::ObjectId;
 
 use crate::command::{COMMANDS_BYTES_MAX, CutCommand};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::horizon::CutReason;
 use crate::keys::{self, ActorKey};
@@ -352,7 +353,7 @@ fn loose_before(
 fn size_of(reads: &dyn Reads, actor: &ActorKey, steps: &[ObjectId]) -> Result<u64, StateError> {
     let (mut read, mut bytes) = (0, 0);
     for step in steps.iter().step_by(steps.len().div_ceil(SAMPLED_PACKS).max(1)) {
-        let pack = reads.get(Table::Object, &keys::object(actor.token(), step))?;
+        let pack = reads.get(disk_tables::OBJECT, &keys::object(actor.token(), step))?;
         (read, bytes) = (read + 1, bytes + pack.map_or(0, |pack| pack.len() as u64));
     }
     Ok(bytes * steps.len() as u64 / read.max(1))

@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use gritmesh_actor::MisfirePolicy;
-use gritmesh_runtime::{Change, Failure, FailureCode, Table, Token};
+use gritmesh_runtime::{Change, Failure, FailureCode, Token};
 use gritmesh_store::{Object, ObjectId, ObjectKind};
 
+use crate::disk_tables;
 use crate::step_index::IndexedStep;
 use crate::{
     ActorKey, Command, Commands, Cursor, CutCommand, CutReason, DeadLetterEntry, DeadLetterRow, Fence,
@@ -285,7 +286,7 @@ fn samples_can_be_decoded() {
     assert_eq!(Commands::decode(&entry).unwrap(), purge);
     assert!(Commands::check_level(&entry, 1).unwrap_err().needs_newer_release());
     assert_eq!(TransferRequest::decode(request().encode().into()).unwrap(), request());
-    assert_eq!(Table::Head as u8, 3, "chunks identify tables by number");
+    assert_eq!(disk_tables::HEAD.number(), 3, "chunks identify tables by number");
 }
 
 /// A leader uses these estimates to decide how many commands fit into a log entry.

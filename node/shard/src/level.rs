@@ -33,7 +33,7 @@ const KEY: &[u8] = b"level/";
 /// # Errors
 /// If the disk cannot be read, or the row is malformed.
 pub fn stored_level(reads: &dyn Reads, shard: ShardId) -> Result<u8, StateError> {
-    match reads.get(Table::Node, &key(shard))?.as_deref() {
+    match reads.get(Table::NODE, &key(shard))?.as_deref() {
         None => Ok(FIRST_LEVEL),
         Some([level]) => Ok(*level),
         Some(_) => Err(StateError::Malformed { what: "the format level of a shard" }),
@@ -50,14 +50,14 @@ pub const fn check_level(level: u8, supported: u8) -> Result<(), StateError> {
 
 /// The change that stores the level of a shard.
 pub fn put_level(shard: ShardId, level: u8) -> Change {
-    Change::put(Table::Node, key(shard), [level])
+    Change::put(Table::NODE, key(shard), [level])
 }
 
 /// The change that deletes the level of a shard.
 pub fn delete_level(shard: ShardId) -> Change {
     let from = key(shard);
     let to = [&*from, &[0]].concat();
-    Change::DeleteRange { table: Table::Node, from, to }
+    Change::DeleteRange { table: Table::NODE, from, to }
 }
 
 fn key(shard: ShardId) -> Vec<u8> {

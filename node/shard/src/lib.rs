@@ -36,6 +36,7 @@ mod command;
 mod cut_planner;
 mod dead_letter;
 mod delivery;
+pub mod disk_tables;
 mod error;
 #[cfg(any(test, feature = "worlds"))]
 mod fixtures;

@@ -5,9 +5,10 @@
 //! occurrences. The object is deleted when it no longer occurs.
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, Reads, Table, Token};
+use gritmesh_runtime::{Change, Reads, Token};
 use gritmesh_store::{Object, ObjectId, ObjectKind};
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::flat::Write;
 use crate::keys;
@@ -65,11 +66,11 @@ pub(crate) fn occurrences_and_bytes(
 ) -> Result<(u64, u64), StateError> {
     const MALFORMED: StateError = StateError::Malformed { what: "the number of occurrences of an object" };
     let key = keys::occurrences(token, id);
-    if let Some(row) = reads.get(Table::Object, &key)? {
+    if let Some(row) = reads.get(disk_tables::OBJECT, &key)? {
         let count = unseal(&key, &row).and_then(|count| count.try_into().ok()).ok_or(MALFORMED)?;
         return Ok((u64::from_le_bytes(count), 0));
     }
-    let row = reads.get(Table::Object, &keys::loose_object(token, id))?;
+    let row = reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))?;
     Ok(row.map_or((0, 0), |row| (1, row.len() as u64)))
 }
 
@@ -78,12 +79,12 @@ pub(crate) fn occurrences_and_bytes(
 pub(crate) fn put_occurrences(token: Token, id: &ObjectId, count: u64) -> Change {
     let key = keys::occurrences(token, id);
     if count < 2 {
-        return Change::delete(Table::Object, key);
+        return Change::delete(disk_tables::OBJECT, key);
     }
     let mut row = Vec::with_capacity(8 + CHECKSUM_BYTES);
     row.u64(count);
     seal(&key, &mut row);
-    Change::put(Table::Object, key, row)
+    Change::put(disk_tables::OBJECT, key, row)
 }
 
 #[cfg(test)]
@@ -115,11 +116,11 @@ mod tests {
         let id = object.id();
         assert_eq!(occurrences(&tables, token, &id).unwrap(), 0);
         let row = encode(token, &object);
-        tables.apply(&[Change::put(Table::Object, keys::loose_object(token, &id), row.as_ref())]);
+        tables.apply(&[Change::put(disk_tables::OBJECT, keys::loose_object(token, &id), row.as_ref())]);
         for count in [1, 2, 300, 1] {
             tables.apply(&[put_occurrences(token, &id, count)]);
             assert_eq!(occurrences(&tables, token, &id).unwrap(), count);
         }
-        assert_eq!(tables.rows_of(Table::Object), 1, "a single occurrence needs no row");
+        assert_eq!(tables.rows_of(disk_tables::OBJECT), 1, "a single occurrence needs no row");
     }
 }

@@ -11,9 +11,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gritmesh_runtime::{ActorAddress, Change, DiskError, Reads, Table, Token};
+use gritmesh_runtime::{ActorAddress, Change, DiskError, Reads, Token};
 use gritmesh_store::{GritError, ObjectError, ObjectId, ObjectKind, Objects, Pack, ReadError};
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey, ID_BYTES};
 use crate::loose_object;
@@ -102,7 +103,7 @@ impl<'a> DiskObjects<'a> {
 
     /// Reads a row of an object.
     fn row(&self, key: &[u8], id: &ObjectId) -> Result<Option<Vec<u8>>, StateError> {
-        match self.reads.get(Table::Object, key) {
+        match self.reads.get(disk_tables::OBJECT, key) {
             // The database detected the damage by its own checksum.
             Err(DiskError::Corrupt { .. }) => Err(self.damaged(id, false)),
             row => Ok(row?),
@@ -233,7 +234,7 @@ pub(crate) fn check_pack(token: Token, bytes: &[u8]) -> Result<(ObjectId, Pack, 
 
 /// The rows of a pack and its located objects.
 pub(crate) fn object_rows(token: Token, step: &ObjectId, pack: &Pack, located: &[ObjectId]) -> Vec<Change> {
-    let row = Change::put(Table::Object, keys::object(token, step), Arc::clone(pack.bytes()));
+    let row = Change::put(disk_tables::OBJECT, keys::object(token, step), Arc::clone(pack.bytes()));
     std::iter::once(row).chain(location_rows(token, step, located.iter().copied())).collect()
 }
 
@@ -295,7 +296,7 @@ pub fn repair(
 ) -> Result<Vec<Change>, StateError> {
     if loose_object::is_loose(copy) {
         let is_intact = loose_object::decode(token, id, copy).is_some();
-        let row = Change::put(Table::Object, keys::loose_object(token, id), copy);
+        let row = Change::put(disk_tables::OBJECT, keys::loose_object(token, id), copy);
         return if is_intact { Ok(vec![row]) } else { Err(StateError::NotFound) };
     }
     let (step, pack, located) = check_pack(token, copy)?;
@@ -304,11 +305,11 @@ pub fn repair(
     // An object of the oldest kept step may also have a row as a loose object. If that row is damaged, it is
     // replaced.
     let key = keys::loose_object(token, id);
-    if let Ok(Some(loose)) = reads.get(Table::Object, &key)
+    if let Ok(Some(loose)) = reads.get(disk_tables::OBJECT, &key)
         && loose_object::decode(token, id, &loose).is_none()
     {
         let row = loose_object::encode(token, &object.to_object());
-        rows.push(Change::put(Table::Object, key, row.as_ref()));
+        rows.push(Change::put(disk_tables::OBJECT, key, row.as_ref()));
     }
     Ok(rows)
 }

@@ -20,10 +20,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gritmesh_actor::{MisfirePolicy, Principal, RetriedFiring, request_hash};
-use gritmesh_runtime::{Failure, FailureCode, Reads, Table};
+use gritmesh_runtime::{Failure, FailureCode, Reads};
 
 use crate::command::{Command, ReminderEntry};
 use crate::dead_letter::StoredDeadLetter;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::reminders::reminder::PendingReminder;
@@ -92,7 +93,7 @@ impl OutsideMessage {
         let client = client.and_then(|client| client.parse::<Principal>().ok());
         let request = request_hash(client.as_ref(), &self.method, &self.arguments);
         let key = actor.with(&keys::idempotency_suffix(key.as_bytes()));
-        let row = reads.get(Table::IdempotencyRecord, &key).map_err(StateError::from);
+        let row = reads.get(disk_tables::IDEMPOTENCY_RECORD, &key).map_err(StateError::from);
         let answer = row.and_then(|row| row.map(IdempotencyRow::decode).transpose());
         match answer.map_err(StateError::into_failure)? {
             None => Ok(false),
@@ -222,7 +223,7 @@ mod tests {
         let request = Some(request_hash(None, "pay", NO_ARGUMENTS));
         let answer = IdempotencyRow { time_unix_ms: 1, request, answer: Ok(Vec::new()) };
         let key = alice().with(&keys::idempotency_suffix(b"invoice 17"));
-        tables.apply(&[Change::put(Table::IdempotencyRecord, key, answer.encode())]);
+        tables.apply(&[Change::put(disk_tables::IDEMPOTENCY_RECORD, key, answer.encode())]);
         for (message, expected) in repeated() {
             let found = message.is_answered(&alice(), &tables).map_err(|failure| failure.code);
             assert_eq!(found, expected, "{message:?}");
@@ -270,7 +271,7 @@ mod tests {
         };
         let tables = MemoryDisk::default();
         let key = alice().with(&keys::idempotency_suffix(b"invoice 17"));
-        tables.apply(&[Change::put(Table::IdempotencyRecord, key, answer.encode())]);
+        tables.apply(&[Change::put(disk_tables::IDEMPOTENCY_RECORD, key, answer.encode())]);
         let refused = Err(FailureCode::KeyReused);
         for (client, expected) in [(Some(&ann), Ok(true)), (Some(&bob), refused), (None, refused)] {
             let message = stored(client);

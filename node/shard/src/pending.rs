@@ -4,11 +4,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gritmesh_runtime::{Reads, Table, Token};
+use gritmesh_runtime::{Reads, Token};
 use gritmesh_store::{Message, ObjectId, ObjectKind};
 
 use crate::command::{OutboxEntry, ReminderEntry};
 use crate::delivery::{PairName, PendingMessage};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::outside::without_arguments;
@@ -36,7 +37,7 @@ pub fn pending_pairs(
     let mut from = from.map_or(range.start, <[u8]>::to_vec);
     let (mut at_once, mut bytes, mut found) = (limits.rows_at_first, 0, Vec::new());
     loop {
-        let rows = reads.scan(Table::Outbox, &from[..]..&range.end[..], at_once)?;
+        let rows = reads.scan(disk_tables::OUTBOX, &from[..]..&range.end[..], at_once)?;
         let (is_end, begun) = (rows.len() < at_once, found.len());
         bytes += bytes_of(&rows);
         for (key, _) in rows {
@@ -83,7 +84,7 @@ fn named(found: Vec<Pending>) -> Result<Vec<Backlog>, StateError> {
 fn last_pending(pending: &Pending, reads: &dyn Reads) -> Result<u64, StateError> {
     let is_there = |sequence| {
         let key = keys::outbox(&pending.sender, &pending.receiver, sequence);
-        Ok::<_, StateError>(reads.get(Table::Outbox, &key)?.is_some())
+        Ok::<_, StateError>(reads.get(disk_tables::OUTBOX, &key)?.is_some())
     };
     let (mut last, mut step) = (pending.last, 1_u64);
     while last.checked_add(step).map_or(Ok(false), is_there)? {
@@ -109,7 +110,7 @@ pub fn first_pending(
     reads: &dyn Reads,
 ) -> Result<Option<u64>, StateError> {
     let (from, to) = keys::outbox_pair(sender, receiver);
-    let rows = reads.scan(Table::Outbox, &from[..]..&to[..], 1)?;
+    let rows = reads.scan(disk_tables::OUTBOX, &from[..]..&to[..], 1)?;
     let sequence =
         |(key, _): (Vec<u8>, Vec<u8>)| keys::read_outbox(&key.into()).map(|(_, _, sequence)| sequence);
     rows.into_iter().next().map(sequence).transpose()
@@ -130,7 +131,7 @@ pub fn pending_of_pair(
 ) -> Result<Vec<PendingMessage>, StateError> {
     let from = keys::outbox(sender, receiver, from_sequence);
     let (_, to) = keys::outbox_pair(sender, receiver);
-    let (rows, _) = read_page(reads, Table::Outbox, &from[..]..&to[..], limit, limits)?;
+    let (rows, _) = read_page(reads, disk_tables::OUTBOX, &from[..]..&to[..], limit, limits)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let (sender, receiver, sequence) = keys::read_outbox(&key.into())?;
         OutboxEntry { receiver, sequence, row: row.into() }.pending(&sender, false)
@@ -152,7 +153,7 @@ pub fn pending_reminders(
 ) -> Result<(Vec<PendingReminder>, Option<Vec<u8>>), StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
-    let (rows, next) = read_page(reads, Table::Reminder, rows, limit, limits)?;
+    let (rows, next) = read_page(reads, disk_tables::REMINDER, rows, limit, limits)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let (actor, name) = ActorKey::split(&key.into())?;
         reminder(&actor, &name, row.into())
@@ -234,7 +235,7 @@ mod tests {
     fn fill(tables: &MemoryDisk, sender: &str, receiver: &str, sequences: RangeInclusive<u64>) {
         let row = |sequence| {
             let key = keys::outbox(&address(sender), &address(receiver), sequence);
-            Change::put(Table::Outbox, key, vec![0; 100])
+            Change::put(disk_tables::OUTBOX, key, vec![0; 100])
         };
         tables.apply(&sequences.map(row).collect::<Vec<_>>());
     }

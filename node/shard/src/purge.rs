@@ -28,6 +28,7 @@ use gritmesh_runtime::{ActorAddress, Reads, Table, Token};
 use gritmesh_store::{ObjectId, SortedMap, Value};
 
 use crate::command::PurgeCommand;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::history::STATE;
 use crate::keys::{self, ActorKey};
@@ -37,8 +38,13 @@ use crate::state::read_head;
 use crate::step_index::{indexed_steps, is_alone};
 
 /// The tables with rows of an actor that prevent its purge. Stored answers come first, because they stay longest.
-const OTHER_ROWS: [Table; 5] =
-    [Table::IdempotencyRecord, Table::Outbox, Table::Reminder, Table::DeadLetter, Table::Paused];
+const OTHER_ROWS: [Table; 5] = [
+    disk_tables::IDEMPOTENCY_RECORD,
+    disk_tables::OUTBOX,
+    disk_tables::REMINDER,
+    disk_tables::DEAD_LETTER,
+    disk_tables::PAUSED,
+];
 
 /// The planned purge of a tombstone, before the leader has asked the shards of the senders.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,7 +104,7 @@ pub fn plan_purge(
         actor: actor.clone(),
         head: head.id,
         located: indexed.ok_or(StateError::Malformed { what: "the index of a history" })?.located,
-        has_loose: !reads.scan(Table::Object, &loose.0..&loose.1, 1)?.is_empty(),
+        has_loose: !reads.scan(disk_tables::OBJECT, &loose.0..&loose.1, 1)?.is_empty(),
         tokens,
         sequence: outbox.iter().map(|(_, sequence)| *sequence).max().unwrap_or(0),
         fences: Vec::new(),

@@ -40,7 +40,7 @@ impl PurgeRecord {
     /// If the disk cannot be read, or the record is damaged.
     pub fn read(reads: &dyn Reads, token: Token) -> Result<Option<Self>, StateError> {
         let (from, to) = (key(token), starting_with(KEY).1);
-        let Some((_, row)) = reads.scan(Table::Node, &from..&to, 1)?.pop() else { return Ok(None) };
+        let Some((_, row)) = reads.scan(Table::NODE, &from..&to, 1)?.pop() else { return Ok(None) };
         Ok(Some(Self::decode(&row)?).filter(|record| record.tokens.0 <= token))
     }
 
@@ -48,7 +48,7 @@ impl PurgeRecord {
     pub fn deletion(tokens: (Token, Token)) -> Change {
         let from = key(tokens.1);
         let to = [&*from, &[0]].concat();
-        Change::DeleteRange { table: Table::Node, from, to }
+        Change::DeleteRange { table: Table::NODE, from, to }
     }
 
     /// Adds the purge in the log entry `index`.
@@ -86,7 +86,7 @@ impl PurgeRecord {
 
     /// The change that stores the record.
     pub(crate) fn row(&self) -> Change {
-        Change::put(Table::Node, key(self.tokens.1), self.encode())
+        Change::put(Table::NODE, key(self.tokens.1), self.encode())
     }
 
     /// Encodes the record. It has a checksum, because a wrong number would lose messages without any error.

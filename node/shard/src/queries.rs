@@ -15,12 +15,13 @@ mod listing;
 mod proof;
 
 use bytes::Bytes;
-use gritmesh_runtime::{ActorAddress, Reads, Table};
+use gritmesh_runtime::{ActorAddress, Reads};
 use gritmesh_store::{BlobReader, Message, ObjectId, ObjectKind, SortedMap, Value, diff};
 
 use crate::command::OutboxEntry;
 use crate::dead_letter::StoredDeadLetter;
 use crate::delivery::PendingMessage;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::history::{FIELD, STATE};
 use crate::horizon::Horizon;
@@ -197,7 +198,7 @@ pub fn dead_letters(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<Sto
 /// # Errors
 /// If the disk cannot be read.
 pub fn paused(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<PausedRow>, StateError> {
-    let row = reads.get(Table::Paused, ActorKey::of(address).as_bytes())?;
+    let row = reads.get(disk_tables::PAUSED, ActorKey::of(address).as_bytes())?;
     row.map(PausedRow::decode).transpose()
 }
 
@@ -207,7 +208,7 @@ pub fn paused(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<Paused
 /// If the disk cannot be read.
 pub fn outbox(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<PendingMessage>, StateError> {
     let (from, to) = ActorKey::of(address).rows();
-    let rows = reads.scan(Table::Outbox, &from..&to, LISTED_MAX)?;
+    let rows = reads.scan(disk_tables::OUTBOX, &from..&to, LISTED_MAX)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let (sender, receiver, sequence) = keys::read_outbox(&key.into())?;
         OutboxEntry { receiver, sequence, row: row.into() }.pending(&sender, false)
@@ -273,7 +274,7 @@ fn start(
 ) -> Result<ObjectId, StateError> {
     let Some(step) = step else { return Ok(head.id) };
     // A missing step does not mean damage here, because the caller chose the id.
-    let row = reads.get(Table::Object, &keys::object(actor.token(), &step))?;
+    let row = reads.get(disk_tables::OBJECT, &keys::object(actor.token(), &step))?;
     row.filter(|row| row.len() != keys::ID_BYTES).map(|_| step).ok_or_else(|| not_kept(head))
 }
 
@@ -363,7 +364,7 @@ pub fn object(
     id: &ObjectId,
 ) -> Result<(ObjectKind, Bytes), StateError> {
     let actor = ActorKey::of(address);
-    let Some(row) = reads.get(Table::Object, &keys::object(actor.token(), id))? else {
+    let Some(row) = reads.get(disk_tables::OBJECT, &keys::object(actor.token(), id))? else {
         return find_loose(reads, &actor, id);
     };
     let step = <[u8; keys::ID_BYTES]>::try_from(row.as_slice()).map_or(*id, ObjectId::from_bytes);
@@ -377,7 +378,7 @@ pub fn object(
 fn find_loose(reads: &dyn Reads, actor: &ActorKey, id: &ObjectId) -> Result<(ObjectKind, Bytes), StateError> {
     let token = actor.token();
     read_head(actor, reads)?.and_then(|head| head.horizon).ok_or(StateError::NotFound)?;
-    let row = reads.get(Table::Object, &keys::loose_object(token, id))?.ok_or(StateError::NotFound)?;
+    let row = reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))?.ok_or(StateError::NotFound)?;
     let damaged = StateError::Damaged { token, id: *id, missing: false };
     let object = loose_object::decode(token, id, &row).ok_or(damaged)?;
     Ok((object.kind(), Bytes::copy_from_slice(object.bytes())))

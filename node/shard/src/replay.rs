@@ -16,9 +16,10 @@
 //! **Deliberately absent.** A protection against applications that make such keys themselves. Keys of clients contain
 //! only printable characters and the mark contains zero bytes, so clients cannot forge such a key.
 
-use gritmesh_runtime::{ActorAddress, Reads, Table};
+use gritmesh_runtime::{ActorAddress, Reads};
 
 use crate::command::{DeadLetterEntry, ReminderEntry};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::outside::letter_from_outside;
@@ -87,7 +88,7 @@ impl ReplayedLetter {
         };
         let (sender, sequence) = (ActorKey::of(sender), self.number);
         let key = keys::dead_letter(&ActorKey::of(receiver), &sender, sequence);
-        let is_there = reads.get(Table::DeadLetter, &key)?.is_some();
+        let is_there = reads.get(disk_tables::DEAD_LETTER, &key)?.is_some();
         Ok(is_there.then_some(LetterDeletion::FromActor(DeadLetterEntry { sender, sequence, row: None })))
     }
 }

@@ -1,9 +1,10 @@
 //! Finds idempotency records and dead letters whose retention has expired.
 
 use bytes::Bytes;
-use gritmesh_runtime::{Reads, Table, Token};
+use gritmesh_runtime::{Reads, Token};
 
 use crate::command::{Command, EXPIRED_RECORDS_MAX};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys;
 use crate::page::{ReadLimits, read_page};
@@ -34,7 +35,7 @@ pub fn expired_idempotency_records(
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) =
-        read_page(reads, Table::IdempotencyRecord, rows, limit.clamp(1, EXPIRED_RECORDS_MAX), limits)?;
+        read_page(reads, disk_tables::IDEMPOTENCY_RECORD, rows, limit.clamp(1, EXPIRED_RECORDS_MAX), limits)?;
     let is_old = |row: &[u8]| IdempotencyRow::time_of(row).is_none_or(|time| time < before_unix_ms);
     let scanned = rows.len();
     let old = rows.into_iter().filter(|(_, row)| is_old(row)).map(|(key, _)| key.into());
@@ -60,7 +61,7 @@ pub fn expired_dead_letters(
 ) -> Result<(Vec<Command>, NextKey), StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
-    let (rows, next) = read_page(reads, Table::DeadLetter, rows, limit.max(1), limits)?;
+    let (rows, next) = read_page(reads, disk_tables::DEAD_LETTER, rows, limit.max(1), limits)?;
     // A letter that this release cannot read stays. It must not prevent the deletion of the letters after it.
     let deletion = |(key, row): (Vec<u8>, Vec<u8>)| {
         let letter = DeadLetterRow::decode(row).ok()?;
@@ -93,7 +94,7 @@ mod tests {
         for time_unix_ms in 0..answers {
             let suffix = keys::idempotency_suffix(&time_unix_ms.to_be_bytes());
             let row = IdempotencyRow { time_unix_ms, request: None, answer: Ok(vec![0; bytes]) };
-            rows.push(Change::put(Table::IdempotencyRecord, actor.with(&suffix), row.encode()));
+            rows.push(Change::put(disk_tables::IDEMPOTENCY_RECORD, actor.with(&suffix), row.encode()));
         }
         tables.apply(&rows);
         tables
@@ -149,7 +150,8 @@ mod tests {
             shard.commit_proposals();
         }
         let [receiver, sender] = ["t/a", "t/b"].map(|text| ActorKey::of(&text.parse().unwrap()));
-        let unreadable = Change::put(Table::DeadLetter, keys::dead_letter(&receiver, &sender, 5), [99_u8]);
+        let unreadable =
+            Change::put(disk_tables::DEAD_LETTER, keys::dead_letter(&receiver, &sender, 5), [99_u8]);
         shard.replica.tables.apply(&[unreadable]);
         let (mut from, mut looks) = (None, 0);
         loop {
@@ -165,7 +167,7 @@ mod tests {
                 break;
             }
         }
-        let left = shard.replica.tables.rows_of(Table::DeadLetter);
+        let left = shard.replica.tables.rows_of(disk_tables::DEAD_LETTER);
         assert_eq!((left, looks), (10, 3), "letters 5 and 12 to 20");
     }
 }

@@ -15,6 +15,7 @@ use std::ops::Range;
 use gritmesh_runtime::{DiskError, Reads, Table, Token};
 use gritmesh_store::ObjectId;
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
@@ -52,7 +53,7 @@ pub fn check_page(
     let (rows, next) = read_page(reads, table, range, usize::MAX, limits)?;
     let bytes = bytes_of(&rows);
     let damaged = match table {
-        Table::Object => rows.iter().filter_map(|(key, row)| check_object(key, row).err()).collect(),
+        disk_tables::OBJECT => rows.iter().filter_map(|(key, row)| check_object(key, row).err()).collect(),
         _ => Vec::new(),
     };
     Ok(CheckedPage { bytes, next, damaged })
@@ -89,7 +90,7 @@ mod tests {
     fn check(tables: &MemoryDisk, limits: &ReadLimits) -> Vec<StateError> {
         let (mut range, mut damaged) = (token_range(ALL.0, ALL.1), Vec::new());
         loop {
-            let page = check_page(tables, Table::Object, &range.start..&range.end, limits).unwrap();
+            let page = check_page(tables, disk_tables::OBJECT, &range.start..&range.end, limits).unwrap();
             damaged.extend(page.damaged);
             match page.next {
                 Some(next) => range.start = next,
@@ -110,7 +111,7 @@ mod tests {
             assert!(damaged.is_empty(), "{damaged:?}");
         }
         let mut forms = std::collections::BTreeSet::new();
-        let rows = tables.rows().into_iter().filter(|((table, _), _)| *table == Table::Object);
+        let rows = tables.rows().into_iter().filter(|((table, _), _)| *table == disk_tables::OBJECT);
         for ((table, key), mut row) in rows.filter(|(_, row)| row.len() != ID_BYTES) {
             let copy = tables.copy();
             let middle = row.len() / 2;

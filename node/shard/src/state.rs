@@ -16,9 +16,10 @@ mod outcome;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use gritmesh_runtime::{Change, Reads, Table, limits};
+use gritmesh_runtime::{Change, Reads, limits};
 
 use crate::command::{Command, CutCommand, PurgeCommand, ReminderEntry, StepCommand};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, PURGE_LEVEL};
@@ -195,15 +196,17 @@ impl ShardStateMachine {
                 Outcome::Acknowledged { sender, receiver, up_to }
             }
             Command::Pause { actor, row } => {
-                changes.push(Change::put(Table::Paused, actor.as_bytes(), row.encode()));
+                changes.push(Change::put(disk_tables::PAUSED, actor.as_bytes(), row.encode()));
                 Outcome::Paused { actor, row }
             }
             Command::Resume { actor } => {
-                changes.push(Change::delete(Table::Paused, actor.as_bytes()));
+                changes.push(Change::delete(disk_tables::PAUSED, actor.as_bytes()));
                 Outcome::Resumed { actor }
             }
             Command::ExpireIdempotencyRecords { keys } => {
-                changes.extend(keys.iter().map(|key| Change::delete(Table::IdempotencyRecord, key.as_ref())));
+                changes.extend(
+                    keys.iter().map(|key| Change::delete(disk_tables::IDEMPOTENCY_RECORD, key.as_ref())),
+                );
                 Outcome::IdempotencyRecordsExpired { count: keys.len() }
             }
             Command::OutsideMessage { actor, message } => {
@@ -211,8 +214,10 @@ impl ShardStateMachine {
                 Outcome::OutsideMessage { actor, message }
             }
             Command::DropDeadLetter { receiver, sender, sequence } => {
-                changes
-                    .push(Change::delete(Table::DeadLetter, keys::dead_letter(&receiver, &sender, sequence)));
+                changes.push(Change::delete(
+                    disk_tables::DEAD_LETTER,
+                    keys::dead_letter(&receiver, &sender, sequence),
+                ));
                 Outcome::DeadLetterDropped { receiver, sender, sequence }
             }
             Command::SetLevel { level } => Outcome::LevelSet { level },
@@ -249,7 +254,7 @@ impl ShardStateMachine {
         let head = HeadRow { id, number, epoch, horizon, deleted, remainder };
         *known = KnownHead { head: Some(head), index: self.applied };
         self.set.push_back((self.applied, step.actor.detached()));
-        changes.push(Change::put(Table::Head, step.actor.as_bytes(), head.encode()));
+        changes.push(Change::put(disk_tables::HEAD, step.actor.as_bytes(), head.encode()));
         self.forget_acknowledged(&step);
         outputs(&step, changes);
         Outcome::Stepped(step)
@@ -270,7 +275,7 @@ impl ShardStateMachine {
         let head = HeadRow { horizon: cut.horizon().or(head.horizon), deleted, remainder, ..head };
         *known = KnownHead { head: Some(head), index: self.applied };
         self.set.push_back((self.applied, cut.actor.detached()));
-        changes.push(Change::put(Table::Head, cut.actor.as_bytes(), head.encode()));
+        changes.push(Change::put(disk_tables::HEAD, cut.actor.as_bytes(), head.encode()));
         changes.extend(cut.rows());
         Some(cut.steps.len() as u64)
     }
@@ -296,11 +301,12 @@ impl ShardStateMachine {
         match last {
             Some(last) if up_to <= last => return,
             Some(last) if up_to - last <= self.limits.point_deletes => {
-                let row = |sequence| Change::delete(Table::Outbox, keys::outbox(sender, receiver, sequence));
+                let row =
+                    |sequence| Change::delete(disk_tables::OUTBOX, keys::outbox(sender, receiver, sequence));
                 changes.extend((last + 1..=up_to).map(row));
             }
             _ => changes.push(Change::DeleteRange {
-                table: Table::Outbox,
+                table: disk_tables::OUTBOX,
                 from: keys::outbox(sender, receiver, 0),
                 to: keys::outbox(sender, receiver, up_to.saturating_add(1)),
             }),
@@ -352,17 +358,17 @@ fn outputs(step: &StepCommand, changes: &mut Vec<Change>) {
     changes.extend(location_rows(actor.token(), &step.head, indexed.located));
     for sent in &step.outbox {
         let key = keys::outbox(actor, &sent.receiver, sent.sequence);
-        changes.push(Change::put(Table::Outbox, key, sent.row.as_ref()));
+        changes.push(Change::put(disk_tables::OUTBOX, key, sent.row.as_ref()));
     }
     changes.extend(step.reminders.iter().map(|entry| reminder(actor, entry)));
     if let Some((key, row)) = &step.answer {
-        changes.push(Change::put(Table::IdempotencyRecord, actor.with(key), row.as_ref()));
+        changes.push(Change::put(disk_tables::IDEMPOTENCY_RECORD, actor.with(key), row.as_ref()));
     }
     if let Some(letter) = &step.dead_letter {
         let key = keys::dead_letter(actor, &letter.sender, letter.sequence);
         changes.push(match &letter.row {
-            Some(row) => Change::put(Table::DeadLetter, key, row.as_ref()),
-            None => Change::delete(Table::DeadLetter, key),
+            Some(row) => Change::put(disk_tables::DEAD_LETTER, key, row.as_ref()),
+            None => Change::delete(disk_tables::DEAD_LETTER, key),
         });
     }
 }
@@ -370,14 +376,14 @@ fn outputs(step: &StepCommand, changes: &mut Vec<Change>) {
 fn reminder(actor: &ActorKey, entry: &ReminderEntry) -> Change {
     let key = actor.with(&entry.name);
     match &entry.row {
-        Some(row) => Change::put(Table::Reminder, key, row.as_ref()),
-        None => Change::delete(Table::Reminder, key),
+        Some(row) => Change::put(disk_tables::REMINDER, key, row.as_ref()),
+        None => Change::delete(disk_tables::REMINDER, key),
     }
 }
 
 /// Reads the head of an actor from disk.
 pub(crate) fn read_head(actor: &ActorKey, reads: &dyn Reads) -> Result<Option<HeadRow>, StateError> {
-    reads.get(Table::Head, actor.as_bytes())?.map(HeadRow::decode).transpose()
+    reads.get(disk_tables::HEAD, actor.as_bytes())?.map(HeadRow::decode).transpose()
 }
 
 #[cfg(test)]

@@ -15,9 +15,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, KeyValue, Reads, Table, Token};
+use gritmesh_runtime::{Change, KeyValue, Reads, Token};
 use gritmesh_store::{ObjectId, ObjectKind};
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::keys;
@@ -45,7 +46,7 @@ impl IndexedStep {
         row.extend_from_slice(self.id.as_bytes());
         self.located.iter().for_each(|id| row.extend_from_slice(id.as_bytes()));
         seal(&key, &mut row);
-        Change::put(Table::Object, key, row)
+        Change::put(disk_tables::OBJECT, key, row)
     }
 
     /// The size of the step in the command that cuts it from its history.
@@ -75,7 +76,7 @@ pub(crate) fn location_rows(
     located: impl IntoIterator<Item = ObjectId>,
 ) -> impl Iterator<Item = Change> {
     let step: Arc<[u8]> = step.as_bytes().as_slice().into();
-    let row = move |id| Change::put(Table::Object, keys::object(token, &id), Arc::clone(&step));
+    let row = move |id| Change::put(disk_tables::OBJECT, keys::object(token, &id), Arc::clone(&step));
     located.into_iter().map(row)
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn indexed_steps(
     limit: usize,
 ) -> Result<Vec<IndexedStep>, StateError> {
     let (from, to) = (keys::indexed_step(token, from), keys::indexed_step(token, u64::MAX));
-    let rows = reads.scan(Table::Object, &from..&to, limit)?;
+    let rows = reads.scan(disk_tables::OBJECT, &from..&to, limit)?;
     rows.into_iter().map(IndexedStep::read).collect()
 }
 
@@ -105,7 +106,7 @@ pub(crate) fn is_indexed(
     id: &ObjectId,
 ) -> Result<bool, StateError> {
     let key = keys::indexed_step(token, number);
-    let Some(row) = reads.get(Table::Object, &key)? else { return Ok(false) };
+    let Some(row) = reads.get(disk_tables::OBJECT, &key)? else { return Ok(false) };
     Ok(IndexedStep::read((key, row))?.id == *id)
 }
 
@@ -115,7 +116,7 @@ pub(crate) fn is_indexed(
 /// If the disk cannot be read.
 pub(crate) fn is_alone(reads: &dyn Reads, token: Token) -> Result<bool, StateError> {
     let heads = keys::token_range(token, token);
-    Ok(reads.scan(Table::Head, &heads.start..&heads.end, 2)?.len() < 2)
+    Ok(reads.scan(disk_tables::HEAD, &heads.start..&heads.end, 2)?.len() < 2)
 }
 
 /// Appends a checksum of a row and its key.

@@ -9,6 +9,7 @@
 mod crashes;
 mod reading;
 mod subject;
+pub mod tables;
 mod writing;
 
 pub use subject::Subject;
@@ -16,7 +17,7 @@ pub use subject::Subject;
 /// A test with its name.
 pub type Case = (&'static str, fn(&mut dyn Subject));
 
-/// All tests. Each needs a fresh disk.
+/// All tests. Each needs a fresh disk with [these tables](tables::ALL).
 pub const CASES: &[Case] = &[
     ("a_fresh_disk_is_empty", reading::a_fresh_disk_is_empty),
     ("completed_writes_are_readable", reading::completed_writes_are_readable),

@@ -23,6 +23,7 @@ use super::message::LogEntry;
 use super::options::NUMBER_MAX;
 use super::progress::SnapshotMeta;
 use super::tombstone::Tombstone;
+use crate::disk_tables;
 pub(super) use quarantined::{QuarantineRecord, ReadableRecords, put_quarantine};
 
 /// The first byte of every record. Every new layout gets a new number.
@@ -106,7 +107,7 @@ fn log_key(shard: ShardId, index: u64) -> Vec<u8> {
 fn checksum(table: Table, key: &[u8], sealed: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut hasher = blake3::Hasher::new();
     // All keys of one table have the same length, so different records never give the hasher the same bytes.
-    hasher.update(&[table as u8]).update(key).update(sealed);
+    hasher.update(&[table.number()]).update(key).update(sealed);
     hasher.finalize().as_bytes()[..CHECKSUM_BYTES].try_into().expect("a hash is longer")
 }
 
@@ -139,7 +140,7 @@ pub(super) fn put_field(
 ) -> Change {
     let mut content = Writer::default();
     write(&mut content);
-    seal(Table::Replica, field_key(shard, field), &content)
+    seal(disk_tables::REPLICA, field_key(shard, field), &content)
 }
 
 /// Adds the changes that write an entry. There are several if the codec stores parts in other tables.
@@ -150,12 +151,12 @@ pub(super) fn put_entry(shard: ShardId, codec: &dyn LogCodec, entry: &Entry, cha
     let mut content = Writer::with_capacity(9 + stub.len());
     content.u64(entry.term).u8(u8::from(is_change)).bytes(&stub);
     changes.extend(others);
-    changes.push(seal(Table::Log, log_key(shard, entry.index), &content));
+    changes.push(seal(disk_tables::LOG, log_key(shard, entry.index), &content));
 }
 
 /// Deletes the log records from index `from` to index `to`, both included.
 pub(super) fn delete_entries(shard: ShardId, from: u64, to: u64) -> Change {
-    Change::DeleteRange { table: Table::Log, from: log_key(shard, from), to: log_key(shard, to + 1) }
+    Change::DeleteRange { table: disk_tables::LOG, from: log_key(shard, from), to: log_key(shard, to + 1) }
 }
 
 /// Deletes all records of a shard's replica and writes a tombstone.
@@ -163,7 +164,7 @@ pub(super) fn destroy(shard: ShardId, tombstone: Tombstone) -> Vec<Change> {
     let fields =
         [Field::Identity, Field::Hard, Field::Base, Field::Applied, Field::Config, Field::Quarantine];
     let mut changes: Vec<Change> =
-        fields.iter().map(|field| Change::delete(Table::Replica, field_key(shard, *field))).collect();
+        fields.iter().map(|field| Change::delete(disk_tables::REPLICA, field_key(shard, *field))).collect();
     changes.push(delete_entries(shard, 0, u64::MAX - 1));
     changes.push(put_field(shard, Field::Tombstone, |writer| {
         let (index, term) = tombstone.applied;
@@ -222,8 +223,8 @@ impl Records<'_> {
         read: impl FnOnce(&mut Reader<'_>) -> Result<T, FormatError>,
     ) -> Result<Option<T>, RestoreError> {
         let key = field_key(self.shard, field);
-        let Some(value) = self.disk.get(Table::Replica, &key)? else { return Ok(None) };
-        let parsed = open(Table::Replica, &key, &value).and_then(|mut reader| {
+        let Some(value) = self.disk.get(disk_tables::REPLICA, &key)? else { return Ok(None) };
+        let parsed = open(disk_tables::REPLICA, &key, &value).and_then(|mut reader| {
             let parsed = read(&mut reader)?;
             reader.end()?;
             Ok(parsed)
@@ -233,7 +234,7 @@ impl Records<'_> {
 
     fn entry(&self, index: u64, value: &[u8], codec: &dyn LogCodec) -> Result<Entry, RestoreError> {
         let wrong = |error: FormatError| self.damaged(format_args!("log {index}"), error.0);
-        let mut reader = open(Table::Log, &log_key(self.shard, index), value).map_err(wrong)?;
+        let mut reader = open(disk_tables::LOG, &log_key(self.shard, index), value).map_err(wrong)?;
         let term = read_number(&mut reader).map_err(wrong)?;
         let is_change = reader.u8().map_err(wrong)? == 1;
         let stub = reader.rest();
@@ -255,7 +256,7 @@ impl Records<'_> {
         let (mut entries, mut next, mut term) = (Vec::<Entry>::new(), base.0 + 1, base.1);
         loop {
             let (from, to) = (log_key(self.shard, next), log_key(self.shard, u64::MAX));
-            let records = self.disk.scan(Table::Log, &from..&to, SCAN_RECORDS)?;
+            let records = self.disk.scan(disk_tables::LOG, &from..&to, SCAN_RECORDS)?;
             for (key, value) in &records {
                 if *key != log_key(self.shard, next) {
                     return Err(self.damaged(format_args!("log {next}"), "it is missing"));
@@ -340,7 +341,7 @@ pub(super) fn check_positions(disk: &dyn Reads, shard: ShardId) -> Result<(), Re
         "the log is truncated beyond the last applied entry"
     } else if applied.0 > 0 && records.field(Field::Identity, |reader| reader.u64())?.is_none() {
         "there are applied entries but no replica"
-    } else if !disk.scan(Table::Log, &log_key(shard, 0)..&log_key(shard, base.0 + 1), 1)?.is_empty() {
+    } else if !disk.scan(disk_tables::LOG, &log_key(shard, 0)..&log_key(shard, base.0 + 1), 1)?.is_empty() {
         "a truncated entry is still on the disk"
     } else {
         return Ok(());

@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, Epoch, Instant, NodeId, Reads, Rng, Seed, ShardId, Table};
+use gritmesh_runtime::disk_conformance::tables;
+use gritmesh_runtime::{Change, Epoch, Instant, NodeId, Reads, Rng, Seed, ShardId};
 use gritmesh_testkit::{MemoryDisk, SimulatedWorld, Timeline};
 
 use super::message::HeartbeatRound;
@@ -45,16 +46,16 @@ fn number_of(node: NodeId) -> usize {
 type State = BTreeMap<u64, u64>;
 
 fn state_changes(state: &State) -> Vec<Change> {
-    let all = Change::DeleteRange { table: Table::Head, from: vec![0], to: vec![255; 16] };
+    let all = Change::DeleteRange { table: tables::KEYED, from: vec![0], to: vec![255; 16] };
     std::iter::once(all).chain(state.iter().map(|(index, command)| put_state(*index, *command))).collect()
 }
 
 fn put_state(index: u64, command: u64) -> Change {
-    Change::put(Table::Head, index.to_be_bytes().to_vec(), command.to_be_bytes().to_vec())
+    Change::put(tables::KEYED, index.to_be_bytes().to_vec(), command.to_be_bytes().to_vec())
 }
 
 fn read_state(disk: &MemoryDisk) -> State {
-    let records = disk.scan(Table::Head, &[0][..]..&[255; 16][..], usize::MAX);
+    let records = disk.scan(tables::KEYED, &[0][..]..&[255; 16][..], usize::MAX);
     let records = records.expect("a disk in memory can be read");
     records.iter().map(|(key, value)| (number_in(key), number_in(value))).collect()
 }

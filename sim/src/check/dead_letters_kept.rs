@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gritmesh_runtime::Table;
+use gritmesh_core::disk_tables;
 use gritmesh_shard::DeadLetterRow;
 
 use super::found::Found;
@@ -27,7 +27,8 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
     for replica in &final_state.replicas {
         shards.entry(replica.shard).or_insert(replica);
     }
-    let letters = shards.values().filter_map(|replica| replica.tables.get(&Table::DeadLetter)).flatten();
+    let letters =
+        shards.values().filter_map(|replica| replica.tables.get(&disk_tables::DEAD_LETTER)).flatten();
     let kept = letters.filter(|(_, row)| is_expected(row)).count();
     if kept != sent {
         found(
@@ -68,7 +69,7 @@ mod tests {
         };
         let mut rows: BTreeMap<_, _> = (0..kept).map(|key| (vec![key], letter(REFUSES).encode())).collect();
         rows.insert(vec![u8::MAX], letter("another").encode());
-        let tables = BTreeMap::from([(Table::DeadLetter, rows)]);
+        let tables = BTreeMap::from([(disk_tables::DEAD_LETTER, rows)]);
         let replica = |node| ReplicaRows { shard: 0, node: NodeIndex(node), tables: tables.clone() };
         story.final_state_of("v0");
         story.history.final_state.as_mut().unwrap().replicas = vec![replica(0), replica(1)];

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use gritmesh_runtime::Table;
+use gritmesh_core::disk_tables;
 use gritmesh_shard::DeadLetterRow;
 
 use super::found::Found;
@@ -77,8 +77,11 @@ fn check_effects(
 
 /// The number of dead letters of errands.
 fn letters(final_state: &FinalState) -> usize {
-    let rows =
-        final_state.replicas.iter().filter_map(|replica| replica.tables.get(&Table::DeadLetter)).flatten();
+    let rows = final_state
+        .replicas
+        .iter()
+        .filter_map(|replica| replica.tables.get(&disk_tables::DEAD_LETTER))
+        .flatten();
     rows.filter(|(_, row)| is_expected(row)).map(|(key, _)| key).collect::<BTreeSet<_>>().len()
 }
 

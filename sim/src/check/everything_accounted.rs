@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::Table;
 use gritmesh_shard::{ActorKey, DeadLetterRow, ReminderRow};
 
@@ -59,8 +60,9 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
 fn kept(replica: &ReplicaRows) -> BTreeSet<Work> {
     let rows = |table: Table| replica.tables.get(&table).into_iter().flatten();
     let reminders =
-        rows(Table::Reminder).filter_map(|(key, row)| Some((Deferred::Reminder, recalled(key, row)?)));
-    let letters = rows(Table::DeadLetter).filter_map(|(_, row)| Some((Deferred::Protest, protested(row)?)));
+        rows(disk_tables::REMINDER).filter_map(|(key, row)| Some((Deferred::Reminder, recalled(key, row)?)));
+    let letters =
+        rows(disk_tables::DEAD_LETTER).filter_map(|(_, row)| Some((Deferred::Protest, protested(row)?)));
     reminders.chain(letters).collect()
 }
 
@@ -109,7 +111,8 @@ mod tests {
             arguments: None,
             reminder: None,
         };
-        let tables = BTreeMap::from([(Table::DeadLetter, BTreeMap::from([(vec![1], letter.encode())]))]);
+        let tables =
+            BTreeMap::from([(disk_tables::DEAD_LETTER, BTreeMap::from([(vec![1], letter.encode())]))]);
         let replica = ReplicaRows { shard: 0, node: NodeIndex(0), tables };
         story.history.final_state.as_mut().unwrap().replicas.push(replica);
         story

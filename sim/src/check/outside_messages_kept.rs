@@ -2,7 +2,7 @@
 //! another dead letter, the message waits.
 
 use gritmesh_actor::codec;
-use gritmesh_runtime::Table;
+use gritmesh_core::disk_tables;
 use gritmesh_shard::ReminderRow;
 
 use super::found::Found;
@@ -19,7 +19,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
     };
     let Some(inventories) = &history.inventories else { return };
     let Some(receipts) = &inventories.receipts else { return };
-    let rows = final_state.replicas.iter().filter_map(|replica| replica.tables.get(&Table::Reminder));
+    let rows = final_state.replicas.iter().filter_map(|replica| replica.tables.get(&disk_tables::REMINDER));
     let letters: Vec<ReminderRow> = rows.flatten().filter_map(|(_, row)| complaint_in(row)).collect();
     for (number, id) in &inventories.complaints {
         // A dead letter ends with the arguments of its message.
@@ -63,7 +63,7 @@ mod tests {
             method: COMPLAIN.to_owned(),
             arguments: codec::encode(&(letter,)).unwrap().into(),
         };
-        let tables = BTreeMap::from([(Table::Reminder, BTreeMap::from([(vec![1], row.encode())]))]);
+        let tables = BTreeMap::from([(disk_tables::REMINDER, BTreeMap::from([(vec![1], row.encode())]))]);
         story.final_state_of("v0");
         story.history.final_state.as_mut().unwrap().replicas =
             vec![ReplicaRows { shard: 0, node: NodeIndex(0), tables }];

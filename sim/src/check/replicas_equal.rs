@@ -54,6 +54,7 @@ fn text(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use gritmesh_core::disk_tables;
     use gritmesh_runtime::Table;
 
     use super::super::testing::Story;
@@ -72,19 +73,19 @@ mod tests {
     fn equal_rows_are_clean_and_shards_are_apart() {
         let mut story = Story::new();
         for node in 0..3 {
-            replica(&mut story, 0, node, Table::Head, &[("a", "1"), ("b", "2")]);
+            replica(&mut story, 0, node, disk_tables::HEAD, &[("a", "1"), ("b", "2")]);
         }
-        replica(&mut story, 1, 3, Table::Head, &[("c", "3")]);
-        replica(&mut story, 1, 4, Table::Head, &[("c", "3")]);
+        replica(&mut story, 1, 3, disk_tables::HEAD, &[("c", "3")]);
+        replica(&mut story, 1, 4, disk_tables::HEAD, &[("c", "3")]);
         story.is_clean(check);
     }
 
     #[test]
     fn another_value_and_a_missing_row_are_found() {
         let mut story = Story::new();
-        replica(&mut story, 0, 0, Table::Head, &[("a", "1"), ("b", "2")]);
-        replica(&mut story, 0, 1, Table::Head, &[("a", "1"), ("b", "3")]);
-        replica(&mut story, 0, 2, Table::Head, &[("a", "1")]);
+        replica(&mut story, 0, 0, disk_tables::HEAD, &[("a", "1"), ("b", "2")]);
+        replica(&mut story, 0, 1, disk_tables::HEAD, &[("a", "1"), ("b", "3")]);
+        replica(&mut story, 0, 2, disk_tables::HEAD, &[("a", "1")]);
         story.is_broken(check, "table head, key b: n0 holds 2, n1 holds 3");
         story.is_broken(check, "table head, key b: n0 holds 2, n2 holds nothing");
     }
@@ -92,8 +93,8 @@ mod tests {
     #[test]
     fn a_row_in_a_table_that_the_other_has_not_is_found() {
         let mut story = Story::new();
-        replica(&mut story, 0, 0, Table::Head, &[]);
-        replica(&mut story, 0, 1, Table::Outbox, &[("a", "1")]);
+        replica(&mut story, 0, 0, disk_tables::HEAD, &[]);
+        replica(&mut story, 0, 1, disk_tables::OUTBOX, &[("a", "1")]);
         story.is_broken(check, "table outbox, key a: n0 holds nothing, n1 holds 1");
     }
 }

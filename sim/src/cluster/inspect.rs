@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use gritmesh_core::disk_tables;
 use gritmesh_core::{Node, ReplicaReport};
-use gritmesh_runtime::{NodeId, Table};
+use gritmesh_runtime::NodeId;
 use gritmesh_sharding::Role;
 
 use super::Sim;
@@ -60,7 +61,7 @@ impl Sim {
 
     fn describe_disk(&self, node: NodeIndex, lines: &mut BTreeMap<String, String>) {
         let contents = self.world.disk_contents(node);
-        for table in Table::ALL {
+        for table in disk_tables::ALL {
             let all: std::ops::Range<&[u8]> = &[]..&[u8::MAX; 64];
             let rows = match contents.scan(table, all, ROWS_MAX) {
                 Ok(rows) if rows.is_empty() => continue,

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use gritmesh_runtime::{Snapshot, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::Snapshot;
 use gritmesh_shard::{Damage, ReadLimits, check_page, intact_pack, keys};
 use gritmesh_store::exchange::Piece;
 use gritmesh_store::{ObjectId, ObjectKind};
@@ -98,7 +99,7 @@ fn lacking_piece(sim: &Sim, pieces: &BTreeSet<Piece>, classes: Classes) -> Optio
         classes.flipped_bits || ObjectId::of(ObjectKind::Blob, bytes) == piece.id
     };
     let lacks = |piece: &Piece, node: NodeIndex| {
-        let copy = sim.world().disk_contents(node).get(Table::Piece, &load::piece_key(piece));
+        let copy = sim.world().disk_contents(node).get(disk_tables::PIECE, &load::piece_key(piece));
         let copy = copy.expect("pieces can always be read in the simulator");
         !copy.is_some_and(|bytes| is_intact(piece, &bytes))
     };
@@ -131,7 +132,8 @@ fn damaged_object(sim: &Sim) -> Option<String> {
 fn damages(disk: &Snapshot, mut range: Range<Vec<u8>>) -> Vec<Damage> {
     let mut found = Vec::new();
     loop {
-        let page = check_page(&**disk, Table::Object, &range.start..&range.end, &ReadLimits::PRODUCTION);
+        let page =
+            check_page(&**disk, disk_tables::OBJECT, &range.start..&range.end, &ReadLimits::PRODUCTION);
         let page = page.expect("objects can always be read in the simulator");
         found.extend(page.damaged.iter().filter_map(|error| error.damage()));
         match page.next {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::{ActorAddress, NodeId, Reads, Table, Token};
 use gritmesh_shard::{ActorKey, DiskObjects, HeadRow, PurgeRecord, ReminderRow, head, keys, verify_actor};
 use gritmesh_store::{CHAIN_STEPS_MAX, ObjectId, walk};
@@ -19,8 +20,14 @@ const ROWS_MAX: usize = 1_000_000;
 
 /// Tables with identical rows on all replicas of a shard. Of the table Object, only [some rows](add_histories) are
 /// identical.
-const REPLICATED: [Table; 6] =
-    [Table::Head, Table::Outbox, Table::Reminder, Table::IdempotencyRecord, Table::DeadLetter, Table::Paused];
+const REPLICATED: [Table; 6] = [
+    disk_tables::HEAD,
+    disk_tables::OUTBOX,
+    disk_tables::REMINDER,
+    disk_tables::IDEMPOTENCY_RECORD,
+    disk_tables::DEAD_LETTER,
+    disk_tables::PAUSED,
+];
 
 /// What earlier checks have found on the disks.
 pub(super) struct Disks {
@@ -51,7 +58,7 @@ impl Disks {
     pub(super) fn check(&mut self, sim: &Sim, history: &mut History) {
         let now = sim.now();
         for node in (0..sim.len()).map(NodeIndex) {
-            let version = (sim.world().node_id(node), sim.world().table_version(node, Table::Head));
+            let version = (sim.world().node_id(node), sim.world().table_version(node, disk_tables::HEAD));
             if self.complete.get(&node) == Some(&version) {
                 continue;
             }
@@ -101,7 +108,7 @@ pub(super) fn rows(sim: &Sim) -> Vec<ReplicaRows> {
             };
             let purges =
                 PurgeRecord::read(&*contents, *first).expect("rows are never damaged in the simulator");
-            let purges = (Table::Node, purges.iter().map(|it| (b"purges".to_vec(), it.encode())).collect());
+            let purges = (Table::NODE, purges.iter().map(|it| (b"purges".to_vec(), it.encode())).collect());
             let tables = REPLICATED.map(read).into_iter().chain([purges]).collect();
             found.push(ReplicaRows { shard, node, tables });
         }
@@ -119,10 +126,15 @@ pub(super) fn add_histories(sim: &Sim, replicas: &mut [ReplicaRows]) {
     for replica in replicas {
         let Some((first, last)) = ranges.get(&replica.shard) else { continue };
         let range = keys::token_range(*first, *last);
-        let rows =
-            sim.world().disk_contents(replica.node).scan(Table::Object, &range.start..&range.end, ROWS_MAX);
+        let rows = sim.world().disk_contents(replica.node).scan(
+            disk_tables::OBJECT,
+            &range.start..&range.end,
+            ROWS_MAX,
+        );
         let rows = rows.expect("the table can be read").into_iter();
-        replica.tables.insert(Table::Object, rows.filter(|(key, _)| key.len() > PACK_KEY_BYTES).collect());
+        replica
+            .tables
+            .insert(disk_tables::OBJECT, rows.filter(|(key, _)| key.len() > PACK_KEY_BYTES).collect());
     }
 }
 
@@ -138,14 +150,14 @@ pub(super) fn pending_work(replicas: &[ReplicaRows]) -> Option<String> {
     let mut first: BTreeMap<u32, &ReplicaRows> = BTreeMap::new();
     for replica in replicas {
         let (shard, node) = (replica.shard, replica.node);
-        let messages = replica.tables.get(&Table::Outbox);
+        let messages = replica.tables.get(&disk_tables::OUTBOX);
         if let Some((key, _)) = messages.and_then(BTreeMap::first_key_value) {
             let (count, key) = (messages.map_or(0, BTreeMap::len), key.escape_ascii());
             return Some(format!(
                 "according to {node}, {count} messages of shard {shard} are undelivered, the first with key {key}"
             ));
         }
-        let mut reminders = replica.tables.get(&Table::Reminder).into_iter().flatten();
+        let mut reminders = replica.tables.get(&disk_tables::REMINDER).into_iter().flatten();
         let is_from_outside = |key: &[u8]| {
             ActorKey::split(&key.to_vec().into()).is_ok_and(|(_, name)| name.first() == Some(&0))
         };
@@ -184,7 +196,7 @@ pub(super) fn left_behind(sim: &Sim) -> Option<String> {
             let has_rows = |table: &Table| {
                 contents.scan(*table, &range.start..&range.end, 1).is_ok_and(|rows| !rows.is_empty())
             };
-            if let Some(table) = REPLICATED.into_iter().chain([Table::Object]).find(has_rows) {
+            if let Some(table) = REPLICATED.into_iter().chain([disk_tables::OBJECT]).find(has_rows) {
                 let table = table.as_str();
                 return Some(format!(
                     "{node} has rows of shard {shard} in table {table}, but no replica of the shard"
@@ -198,17 +210,17 @@ pub(super) fn left_behind(sim: &Sim) -> Option<String> {
 /// Lists paused actors, and dead letters that the load does not cause on purpose. There must be none: the load has no
 /// unreadable messages, and no actor that always fails.
 pub(super) fn given_up(replicas: &[ReplicaRows]) -> Vec<String> {
-    const TABLES: [Table; 3] = [Table::DeadLetter, Table::Paused, Table::Reminder];
+    const TABLES: [Table; 3] = [disk_tables::DEAD_LETTER, disk_tables::PAUSED, disk_tables::REMINDER];
     let mut found = Vec::new();
     for (replica, table) in replicas.iter().flat_map(|replica| TABLES.map(|table| (replica, table))) {
         for (key, value) in replica.tables.get(&table).into_iter().flatten() {
             let is_expected = match table {
-                Table::DeadLetter => {
+                disk_tables::DEAD_LETTER => {
                     dead_letters_kept::is_expected(value)
                         || errands_done::is_expected(value)
                         || everything_accounted::protested(value).is_some()
                 }
-                Table::Reminder => !is_letter_from_outside(key, value) || complaint_in(value).is_some(),
+                disk_tables::REMINDER => !is_letter_from_outside(key, value) || complaint_in(value).is_some(),
                 _ => false,
             };
             if is_expected {

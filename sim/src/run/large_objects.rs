@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use gritmesh_core::LargeObjects;
-use gritmesh_runtime::{Seed, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::Seed;
 use gritmesh_store::exchange::Piece;
 
 use super::load;
@@ -82,14 +83,18 @@ impl Phases<'_> {
         let id = load::pieces_of(LAST_OBJECT)[1];
         let key = load::piece_key(&Piece { id, tenant: tenant.into() });
         let has_piece = |node: &NodeIndex| {
-            self.sim.world().disk_contents(*node).get(Table::Piece, &key).is_ok_and(|copy| copy.is_some())
+            self.sim
+                .world()
+                .disk_contents(*node)
+                .get(disk_tables::PIECE, &key)
+                .is_ok_and(|copy| copy.is_some())
         };
         let holders: Vec<NodeIndex> = self.sim.running().map(|(node, _)| node).filter(has_piece).collect();
         if holders.len() < 2 {
             return;
         }
         let holder = holders[rng.below(holders.len() as u64) as usize];
-        self.sim.world_mut().flip_bit(holder, Table::Piece, &key, rng.below(8));
+        self.sim.world_mut().flip_bit(holder, disk_tables::PIECE, &key, rng.below(8));
         let Some(Ok(objects)) = self.sim.node(holder.0).map(|node| node.objects(tenant)) else { return };
         if let Ok(ObjectAnswer::Wrong(_)) = self.sim.block_on(load::read_large_object(objects, LAST_OBJECT)) {
             let wrong = format!("{holder} serves a damaged copy of the piece {id}");

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::Table;
 
 use super::disks;
@@ -32,8 +33,8 @@ impl Phases<'_> {
         // A reminder that was set by a clock one day ahead is due a day later, so reminders are not checked
         // if clocks jump.
         let tables: &[Table] = match self.history.lock().clocks_jump {
-            true => &[Table::Outbox],
-            false => &[Table::Outbox, Table::Reminder],
+            true => &[disk_tables::OUTBOX],
+            false => &[disk_tables::OUTBOX, disk_tables::REMINDER],
         };
         let mut left = under_way(&disks::rows(self.sim), tables);
         let limit = QUIESCE_LIMIT + TIME_PER_ROW * left.len() as u32;
@@ -61,7 +62,7 @@ fn under_way(replicas: &[ReplicaRows], tables: &[Table]) -> BTreeSet<Row> {
         let rows = replica.tables.get(&table).into_iter().flat_map(BTreeMap::iter);
         // Complaints do not count: a refused complaint stays as a dead letter, or waits until there is
         // room for its letter.
-        let rows = rows.filter(|(_, row)| table != Table::Reminder || complaint_in(row).is_none());
+        let rows = rows.filter(|(_, row)| table != disk_tables::REMINDER || complaint_in(row).is_none());
         rows.map(|(key, value)| (replica.shard, table, key.to_vec(), value.to_vec())).collect()
     };
     replicas.iter().flat_map(|replica| tables.iter().flat_map(|table| of_table(replica, *table))).collect()

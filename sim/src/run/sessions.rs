@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Reads, ShardId, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{ActorAddress, Reads, ShardId};
 use gritmesh_shard::{ActorKey, PURGE_LEVEL, head, is_purgeable, keys, stored_level};
 
 use super::phases::Phases;
@@ -109,7 +110,7 @@ fn remains_on(disk: &dyn Reads, shard: ShardId, session: &ActorAddress) -> Optio
         // The packs of steps that were never committed may stay. So the scan covers only the index and the loose
         // objects, whose keys come after those of the packs.
         let (from, to) = (keys::indexed_step(session.token(), 0), keys::objects_end(session.token()));
-        return (!disk.scan(Table::Object, &from..&to, 1).ok()?.is_empty()).then_some("objects");
+        return (!disk.scan(disk_tables::OBJECT, &from..&to, 1).ok()?.is_empty()).then_some("objects");
     };
     // A shard stays at the first format level, which has no purges, if its founder crashed right after the founding.
     let purges = stored_level(disk, shard).ok()? >= PURGE_LEVEL;

@@ -22,6 +22,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::{
     Batch, Change, Disk, DiskError, Instant, KeyValue, OnPersisted, Reads, Snapshot, Table,
 };
@@ -81,7 +82,7 @@ impl State {
         }
         restorable::check(self, node, shards);
         for (table, key) in flips.into_iter().flatten() {
-            self.record(Kind::BitFlipped, Some(node), None, [table as u64, key]);
+            self.record(Kind::BitFlipped, Some(node), None, [u64::from(table.number()), key]);
         }
         self.record(Kind::WriteDone, Some(node), None, [write.outcome.number(), 0]);
         Action::Persisted { node, done: write.done, result: write.outcome.result() }
@@ -120,7 +121,10 @@ impl State {
         let mut flips = Vec::new();
         for (change, value) in batch.changes.iter().enumerate() {
             let Change::Put { table, value, .. } = value else { continue };
-            if !matches!(table, Table::Object | Table::Piece | Table::Log | Table::Replica) {
+            if !matches!(
+                *table,
+                disk_tables::OBJECT | disk_tables::PIECE | disk_tables::LOG | disk_tables::REPLICA
+            ) {
                 continue;
             }
             if !value.is_empty() && self.disk_rng.chance(faults.flipped_bits) {
@@ -156,7 +160,7 @@ fn summary(batch: &Batch) -> u64 {
             Change::Delete { table, key } => (table, key, u64::MAX),
             Change::DeleteRange { table, from, to } => (table, from, !digest(to)),
         };
-        sum.rotate_left(7) ^ digest(key).rotate_left(*table as u32) ^ rest
+        sum.rotate_left(7) ^ digest(key).rotate_left(u32::from(table.number())) ^ rest
     })
 }
 

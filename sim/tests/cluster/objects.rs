@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use gritmesh_core::disk_tables;
 use gritmesh_core::{Catalog, CopyRate, LargeObjectError, LargeObjects, Node, NodeOptions, ObjectId};
-use gritmesh_runtime::Table;
 use gritmesh_sim::{DiskFaults, Intervention, NodeIndex, Sim};
 use gritmesh_store::{Blob, BlobBody, LEAF_BYTES};
 
@@ -62,7 +62,7 @@ impl Cluster {
         let mut copies = BTreeMap::new();
         for (node, _) in self.0.running() {
             let disk = self.0.world().disk_contents(node);
-            for (key, _) in disk.scan(Table::Piece, &[0][..]..&[1][..], usize::MAX).unwrap() {
+            for (key, _) in disk.scan(disk_tables::PIECE, &[0][..]..&[1][..], usize::MAX).unwrap() {
                 *copies.entry(key).or_default() += 1;
             }
         }
@@ -149,7 +149,7 @@ fn pieces_that_a_disk_has_lost_come_back() {
     // The claims on the pieces stay. At first, a reader finds the loss. The second time, the scrubber finds it.
     for has_reader in [true, false] {
         for piece in cluster.copies().into_keys() {
-            cluster.0.world_mut().lose_record(NodeIndex(2), Table::Piece, &piece);
+            cluster.0.world_mut().lose_record(NodeIndex(2), disk_tables::PIECE, &piece);
         }
         assert!(cluster.copies().values().all(|count| *count == 2));
         if has_reader {
@@ -166,7 +166,7 @@ fn only_an_object_that_the_catalog_does_not_list_is_missing() {
     cluster.settles(PIECES);
     let first = [&[0][..], id.as_bytes(), b"default"].concat();
     for node in 0..3 {
-        cluster.0.world_mut().lose_record(NodeIndex(node), Table::Piece, &first);
+        cluster.0.world_mut().lose_record(NodeIndex(node), disk_tables::PIECE, &first);
     }
     assert_eq!(cluster.read(0, id), Err(LargeObjectError::Unavailable { piece: id }));
     let unknown = ObjectId::from_bytes([7; 32]);
@@ -227,7 +227,7 @@ fn a_former_holder_keeps_a_piece_that_the_new_one_cannot_store() {
     assert!(cluster.copies().into_values().all(|count| count >= 3), "{:?}", cluster.copies().into_values());
     let held = |cluster: &Cluster| {
         let disk = cluster.0.world().disk_contents(NodeIndex(1));
-        disk.scan(Table::Piece, &[0][..]..&[1][..], usize::MAX).unwrap().len()
+        disk.scan(disk_tables::PIECE, &[0][..]..&[1][..], usize::MAX).unwrap().len()
     };
     let while_full = held(&cluster);
     cluster.0.world_mut().set_disk_faults(NodeIndex(1), DiskFaults::default());

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use gritmesh_actor::{CallError, Context, actor, handlers};
 use gritmesh_core::NodeOptions;
-use gritmesh_runtime::{ActorAddress, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::ActorAddress;
 use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, keys};
 use gritmesh_sim::{Intervention, NodeIndex, Sim};
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ fn reports(sim: &mut Sim) -> u64 {
 fn has_rows(sim: &Sim, node: u16, job: &str) -> bool {
     let token = address(&format!("job/{job}")).token();
     let (range, disk) = (keys::token_range(token, token), sim.world().disk_contents(NodeIndex(node)));
-    [Table::Head, Table::Object]
+    [disk_tables::HEAD, disk_tables::OBJECT]
         .iter()
         .any(|table| !disk.scan(*table, &range.start..&range.end, 1).unwrap().is_empty())
 }

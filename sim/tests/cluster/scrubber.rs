@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use gritmesh_core::NodeOptions;
-use gritmesh_runtime::{Table, Token};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::Token;
 use gritmesh_shard::keys::token_range;
 use gritmesh_shard::{ReadLimits, check_page};
 use gritmesh_sim::{DiskFaults, NodeIndex, Sim};
@@ -17,8 +18,8 @@ fn damaged(sim: &Sim) -> usize {
     let (disk, mut range) = (sim.world().disk_contents(BAD), token_range(Token(0), Token(u64::MAX)));
     let mut damaged = 0;
     loop {
-        let page =
-            check_page(&*disk, Table::Object, &range.start..&range.end, &ReadLimits::PRODUCTION).unwrap();
+        let page = check_page(&*disk, disk_tables::OBJECT, &range.start..&range.end, &ReadLimits::PRODUCTION)
+            .unwrap();
         damaged += page.damaged.len();
         match page.next {
             Some(next) => range.start = next,

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::disk_conformance::{CASES, Subject};
-use gritmesh_runtime::{Batch, Change, Disk, DiskError, Environment, Table};
+use gritmesh_runtime::{Batch, Change, Disk, DiskError, Environment};
 use gritmesh_sim::{DiskFaults, NodeIndex, WorldOptions};
 use parking_lot::Mutex;
 
@@ -20,7 +21,7 @@ fn cluster(seed: u64, disk: DiskFaults) -> Cluster {
 
 /// Writes `number` under its own key and under `last`.
 fn write(environment: &Environment, results: &Results, number: u64, sync: bool) {
-    let put = |key: &[u8]| Change::put(Table::Head, key, number.to_be_bytes());
+    let put = |key: &[u8]| Change::put(disk_tables::HEAD, key, number.to_be_bytes());
     let changes = vec![put(&number.to_be_bytes()), put(b"last")];
     let results = Arc::clone(results);
     environment
@@ -29,7 +30,7 @@ fn write(environment: &Environment, results: &Results, number: u64, sync: bool) 
 }
 
 fn read(environment: &Environment, key: &[u8]) -> Option<u64> {
-    let value = environment.disk.get(Table::Head, key).expect("the disk can be read")?;
+    let value = environment.disk.get(disk_tables::HEAD, key).expect("the disk can be read")?;
     Some(u64::from_be_bytes(value.try_into().expect("values are numbers")))
 }
 
@@ -118,7 +119,7 @@ fn a_full_disk_refuses_values_but_not_removals() {
     cluster.advance(10);
     assert!(matches!(results.lock()[1], (2, Err(DiskError::Full))));
     let environment = cluster.nodes[0].environment.clone();
-    let gone = Batch::synced(vec![Change::delete(Table::Head, *b"last")]);
+    let gone = Batch::synced(vec![Change::delete(disk_tables::HEAD, *b"last")]);
     environment.disk.write(gone.into(), Box::new(|result| result.unwrap()));
     cluster.advance(10);
     assert_eq!(read(&environment, b"last"), None);
@@ -135,7 +136,7 @@ fn a_full_disk_refuses_values_but_not_removals() {
 fn bits_flip_where_they_are_told_to_and_stay_flipped() {
     let mut cluster = cluster(7, DiskFaults { flipped_bits: 0.5, ..Default::default() });
     let value = [0x55; 64];
-    let tables = [Table::Object, Table::Log, Table::Head, Table::Replica];
+    let tables = [disk_tables::OBJECT, disk_tables::LOG, disk_tables::HEAD, disk_tables::REPLICA];
     let put = |number: u8| tables.map(|table| Change::put(table, [number], value)).to_vec();
     let changes = (0..100).flat_map(put).collect();
     cluster.nodes[0]
@@ -148,24 +149,24 @@ fn bits_flip_where_they_are_told_to_and_stay_flipped() {
         let disk = Arc::clone(&cluster.nodes[0].environment.disk);
         let (mut objects, mut entries) = (0, 0);
         for number in 0..100 {
-            let object = disk.get(Table::Object, &[number]).unwrap().unwrap();
+            let object = disk.get(disk_tables::OBJECT, &[number]).unwrap().unwrap();
             let bits: u32 = object.iter().zip(value).map(|(found, byte)| (found ^ byte).count_ones()).sum();
             assert!(bits <= 1, "one bit of an object flips");
             objects += bits;
-            for table in [Table::Log, Table::Replica] {
+            for table in [disk_tables::LOG, disk_tables::REPLICA] {
                 match disk.get(table, &[number]) {
                     Ok(found) => assert_eq!(found.as_deref(), Some(value.as_slice())),
                     Err(DiskError::Corrupt { detail }) => {
                         assert!(detail.contains(table.as_str()), "{detail}");
-                        entries += u32::from(table == Table::Log);
+                        entries += u32::from(table == disk_tables::LOG);
                     }
                     Err(error) => panic!("{error:?}"),
                 }
             }
-            assert_eq!(disk.get(Table::Head, &[number]).unwrap().as_deref(), Some(value.as_slice()));
+            assert_eq!(disk.get(disk_tables::HEAD, &[number]).unwrap().as_deref(), Some(value.as_slice()));
         }
-        assert!(matches!(disk.scan(Table::Log, &[]..&[100], 100), Err(DiskError::Corrupt { .. })));
-        assert_eq!(disk.scan(Table::Object, &[]..&[100], 1000).unwrap().len(), 100);
+        assert!(matches!(disk.scan(disk_tables::LOG, &[]..&[100], 100), Err(DiskError::Corrupt { .. })));
+        assert_eq!(disk.scan(disk_tables::OBJECT, &[]..&[100], 1000).unwrap().len(), 100);
         (objects, entries)
     };
     let (objects, entries) = count(&cluster);
@@ -179,13 +180,16 @@ fn reads_fail_when_told_to_from_a_snapshot_as_well() {
     let mut cluster = cluster(4, DiskFaults::default());
     let snapshot = cluster.nodes[0].environment.disk.snapshot().unwrap();
     cluster.world.set_disk_faults(NODE, DiskFaults { read_error: 1.0, ..Default::default() });
-    assert!(matches!(cluster.nodes[0].environment.disk.get(Table::Head, b"key"), Err(DiskError::Io { .. })));
-    assert!(matches!(snapshot.scan(Table::Head, &[]..&[1], 1), Err(DiskError::Io { .. })));
+    assert!(matches!(
+        cluster.nodes[0].environment.disk.get(disk_tables::HEAD, b"key"),
+        Err(DiskError::Io { .. })
+    ));
+    assert!(matches!(snapshot.scan(disk_tables::HEAD, &[]..&[1], 1), Err(DiskError::Io { .. })));
     cluster.world.set_disk_faults(NODE, DiskFaults::default());
-    assert_eq!(snapshot.get(Table::Head, b"key").unwrap(), None);
+    assert_eq!(snapshot.get(disk_tables::HEAD, b"key").unwrap(), None);
     cluster.restart(0);
     assert!(
-        matches!(snapshot.get(Table::Head, b"key"), Err(DiskError::Closed)),
+        matches!(snapshot.get(disk_tables::HEAD, b"key"), Err(DiskError::Closed)),
         "a snapshot ends with its process"
     );
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use gritmesh_runtime::{Environment, Instant, Table, Tag, TrafficClass};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Environment, Instant, Tag, TrafficClass};
 use gritmesh_sim::{BlockError, NodeIndex, PANIC, SPIN, SchedulingFaults, WorldOptions};
 use parking_lot::Mutex;
 
@@ -115,7 +116,7 @@ fn killing_drops_everything_and_silences_the_rest() {
             self.0.spawn.spawn(Box::pin(async {}));
             self.0.network.dial("n0:7946");
             self.0.disk.write(Arc::default(), Box::new(|_| {}));
-            assert!(self.0.disk.get(Table::Head, b"key").is_err());
+            assert!(self.0.disk.get(disk_tables::HEAD, b"key").is_err());
             self.0.clock.now();
             self.1.fetch_add(1, Ordering::Relaxed);
         }

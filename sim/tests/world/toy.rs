@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::{
-    Batch, Change, Environment, NetworkEvent, NetworkHandler, NodeId, NodeInfo, Seed, Table, Tag,
-    TrafficClass,
+    Batch, Change, Environment, NetworkEvent, NetworkHandler, NodeId, NodeInfo, Seed, Tag, TrafficClass,
 };
 use gritmesh_sim::{NodeIndex, NodeSlot, Plan, TraceOptions, World};
 
@@ -48,7 +48,8 @@ impl Pinger {
     }
 
     fn keep(&self) {
-        let pongs = Change::put(Table::Head, *b"pongs", self.pongs.load(Ordering::Relaxed).to_le_bytes());
+        let pongs =
+            Change::put(disk_tables::HEAD, *b"pongs", self.pongs.load(Ordering::Relaxed).to_le_bytes());
         self.environment.disk.write(Batch::synced(vec![pongs]).into(), Box::new(|_| {}));
     }
 
@@ -92,7 +93,7 @@ impl Run {
     }
 
     fn start(&mut self, node: NodeIndex, environment: Environment) {
-        let kept = environment.disk.get(Table::Head, b"pongs").ok().flatten();
+        let kept = environment.disk.get(disk_tables::HEAD, b"pongs").ok().flatten();
         let kept =
             kept.map_or(0, |bytes| u64::from_le_bytes(bytes.try_into().expect("the value is a number")));
         let pinger = Arc::new(Pinger {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gritmesh_runtime::{
-    Batch, Change, Disk, DiskError, DiskSpace, KeyValue, OnPersisted, Reads, Snapshot, Table,
+    AccessPattern, Batch, Change, Disk, DiskError, DiskSpace, KeyValue, OnPersisted, Reads, Snapshot, Table,
 };
 use parking_lot::RwLock;
 use rocksdb::DB;
@@ -32,6 +32,7 @@ pub struct RocksDisk {
     database: RwLock<Option<Arc<DB>>>,
     options: rocksdb::Options,
     space: Space,
+    tables: &'static [Table],
 }
 
 /// Bytes that the database has written since it was opened.
@@ -70,18 +71,26 @@ impl RocksDisk {
     ///
     /// # Errors
     /// If the directory cannot be used. The message is one line that says what to do.
-    pub fn open(directory: &Path, options: Options) -> Result<Self, OpenError> {
-        let Opened { database, options: database_options, path, synced } = open(directory, &options)?;
+    ///
+    /// # Panics
+    /// If `tables` does not begin with [`Table::NODE`], or if a table is not at the position of its number.
+    pub fn open(directory: &Path, tables: &'static [Table], options: Options) -> Result<Self, OpenError> {
+        let is_numbered = tables.iter().enumerate().all(|(index, table)| table.index() == index);
+        assert!(
+            is_numbered && tables.first() == Some(&Table::NODE),
+            "the tables are not in order: {tables:?}"
+        );
+        let Opened { database, options: database_options, path, synced } = open(directory, tables, &options)?;
         let space = Space::new(&path, options.reserve_bytes);
-        let writer = Writer::start(&database, &space, &synced)
+        let writer = Writer::start(&database, tables, &space, &synced)
             .map_err(|source| OpenError::directory(directory, source))?;
         let ingester = Ingester::start(Arc::clone(&database), space.clone(), &path)
             .map_err(|source| OpenError::directory(directory, source))?;
-        let reclaimer =
-            Reclaimer::start(Arc::clone(&database), Journal::new(database_options.clone(), space.clone()))
-                .map_err(|source| OpenError::directory(directory, source))?;
+        let journal = Journal::new(database_options.clone(), tables, space.clone());
+        let reclaimer = Reclaimer::start(Arc::clone(&database), tables, journal)
+            .map_err(|source| OpenError::directory(directory, source))?;
         let (database, options) = (RwLock::new(Some(database)), database_options);
-        Ok(Self { writer, ingester, reclaimer, database, options, space })
+        Ok(Self { writer, ingester, reclaimer, database, options, space, tables })
     }
 
     /// Writes all queued batches, calls their completions, and releases the directory as soon as the last snapshot
@@ -111,7 +120,7 @@ impl RocksDisk {
         let database = self.database()?;
         let files = database.live_files().map_err(|error| translate(&error, "listing", database.path()))?;
         let known = |file: rocksdb::LiveFile| {
-            let table = Table::ALL.into_iter().find(|table| table.as_str() == file.column_family_name)?;
+            let table = *self.tables.iter().find(|table| table.as_str() == file.column_family_name)?;
             Some(SortedFile { name: file.name, table, bytes: file.size as u64 })
         };
         Ok(files.into_iter().filter_map(known).collect())
@@ -152,8 +161,8 @@ impl Disk for RocksDisk {
         Some(self.space.now())
     }
 
-    /// Adds up the blocks of all sorted files that have keys of the range. Rows in memtables do not count. Pieces are in
-    /// RocksDB's blob files. A range of pieces gets a share of these files, in proportion to its share of the keys.
+    /// Adds up the blocks of all sorted files that have keys of the range. Rows in memtables do not count. Large values
+    /// are in RocksDB's blob files. A range of them gets a share of these files, in proportion to its share of the keys.
     fn range_bytes(&self, table: Table, range: Range<&[u8]>) -> Result<u64, DiskError> {
         let database = self.database()?;
         if range.start >= range.end {
@@ -164,7 +173,7 @@ impl Disk for RocksDisk {
             database.get_approximate_sizes_cf(family, &[rocksdb::Range::new(from, to)]).iter().sum()
         };
         let bytes = size(range.start, range.end);
-        if table != Table::Piece || bytes == 0 {
+        if table.access() != AccessPattern::LargeValues || bytes == 0 {
             return Ok(bytes);
         }
         let separate = database.property_int_value_cf(family, SEPARATE_BYTES).ok().flatten().unwrap_or(0);

@@ -31,6 +31,7 @@ const LAGGING_FILES: u64 = 8;
 /// Checks the size of the log from time to time.
 pub(crate) struct Journal {
     space: Space,
+    tables: &'static [Table],
     /// The options of the database. RocksDB stores its statistics counters in them.
     options: rocksdb::Options,
     /// The number of bytes that had been written to the log at the last check.
@@ -38,8 +39,8 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    pub(crate) const fn new(options: rocksdb::Options, space: Space) -> Self {
-        Self { space, options, written_bytes: 0 }
+    pub(crate) const fn new(options: rocksdb::Options, tables: &'static [Table], space: Space) -> Self {
+        Self { space, tables, options, written_bytes: 0 }
     }
 
     /// Begins to flush all tables if the log is too large. Waits only for earlier flushes.
@@ -48,9 +49,11 @@ impl Journal {
         let new_bytes =
             written_bytes.saturating_sub(std::mem::replace(&mut self.written_bytes, written_bytes));
         let data_bytes = ["rocksdb.live-sst-files-size", SEPARATE_BYTES]
-            .map(|size| of_tables(database, size).sum::<u64>());
-        let is_lagging =
-            || of_tables(database, "rocksdb.num-files-at-level0").any(|files| files >= LAGGING_FILES);
+            .map(|size| of_tables(database, self.tables, size).sum::<u64>());
+        let is_lagging = || {
+            of_tables(database, self.tables, "rocksdb.num-files-at-level0")
+                .any(|files| files >= LAGGING_FILES)
+        };
         let is_due = is_too_large(self.space.journal_bytes(), data_bytes.iter().sum(), new_bytes);
         // A flush needs space before it frees any. If a flush ran out of space, the database would refuse all writes.
         if !is_due || is_lagging() || !self.space.has_room() {
@@ -58,7 +61,7 @@ impl Journal {
         }
         let mut options = FlushOptions::default();
         options.set_wait(false);
-        for table in Table::ALL {
+        for &table in self.tables {
             // If the disk fails, the next write reports it.
             let _ = database.flush_cf_opt(family(database, table), &options);
         }
@@ -66,9 +69,9 @@ impl Journal {
 }
 
 /// The values that a numeric property has in all tables.
-fn of_tables(database: &DB, property: &str) -> impl Iterator<Item = u64> {
+fn of_tables(database: &DB, tables: &[Table], property: &str) -> impl Iterator<Item = u64> {
     let value = move |table| database.property_int_value_cf(family(database, table), property).ok().flatten();
-    Table::ALL.into_iter().filter_map(value)
+    tables.iter().copied().filter_map(value)
 }
 
 fn is_too_large(journal_bytes: u64, data_bytes: u64, new_bytes: u64) -> bool {
@@ -78,6 +81,8 @@ fn is_too_large(journal_bytes: u64, data_bytes: u64, new_bytes: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
+
+    use gritmesh_runtime::disk_conformance::tables;
 
     use super::*;
     use crate::budget::Options;
@@ -96,12 +101,12 @@ mod tests {
     #[expect(clippy::disallowed_methods, reason = "the test waits for a thread of the database")]
     fn a_table_that_rarely_changes_does_not_keep_the_log() {
         let folder = tempfile::tempdir().unwrap();
-        let opened = open(&folder.path().join("data"), &Options::default()).unwrap();
+        let opened = open(&folder.path().join("data"), &tables::ALL, &Options::default()).unwrap();
         let (database, space) = (&*opened.database, Space::new(&opened.path, 0));
-        let mut journal = Journal::new(opened.options.clone(), space.clone());
-        database.put_cf(family(database, Table::Paused), b"rare", b"kept").unwrap();
+        let mut journal = Journal::new(opened.options.clone(), &tables::ALL, space.clone());
+        database.put_cf(family(database, tables::OTHER), b"rare", b"kept").unwrap();
         for key in 0..5 {
-            database.put_cf(family(database, Table::Log), [key], vec![key; MIB as usize]).unwrap();
+            database.put_cf(family(database, tables::QUEUE), [key], vec![key; MIB as usize]).unwrap();
         }
         assert!(space.journal_bytes() > 5 * MIB);
         journal.shorten(database);
@@ -112,10 +117,10 @@ mod tests {
         }
         assert!(journal.written_bytes > 5 * MIB, "a copy of the options has the same counters");
         assert_eq!(
-            of_tables(database, "rocksdb.num-files-at-level0").sum::<u64>(),
+            of_tables(database, &tables::ALL, "rocksdb.num-files-at-level0").sum::<u64>(),
             3,
             "and the format's record"
         );
-        assert_eq!(database.get_cf(family(database, Table::Paused), b"rare").unwrap().unwrap(), b"kept");
+        assert_eq!(database.get_cf(family(database, tables::OTHER), b"rare").unwrap().unwrap(), b"kept");
     }
 }

@@ -10,5 +10,5 @@ pub(crate) const IDENTITY: &str = "identity.key";
 /// misread.
 pub(crate) const FORMAT: u32 = 1;
 
-/// The key of the format in [`Table::Node`](gritmesh_runtime::Table::Node). The value is four bytes, little-endian.
+/// The key of the format in [`Table::NODE`](gritmesh_runtime::Table::NODE). The value is four bytes, little-endian.
 pub(crate) const FORMAT_KEY: &[u8] = b"format";

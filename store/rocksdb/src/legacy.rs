@@ -26,7 +26,7 @@ impl Legacy {
         for (name, bytes) in FILES {
             let path = directory.join(name);
             match fs::read(&path) {
-                Ok(value) if value.len() == bytes => records.push(Change::put(Table::Node, name, value)),
+                Ok(value) if value.len() == bytes => records.push(Change::put(Table::NODE, name, value)),
                 Ok(_) => return Err(OpenError::Damaged { path }),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(source) => return Err(OpenError::directory(&path, source)),

@@ -25,7 +25,7 @@ pub(crate) struct Opened {
     pub(crate) synced: SyncedNumber,
 }
 
-pub(crate) fn open(directory: &Path, wanted: &Options) -> Result<Opened, OpenError> {
+pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Result<Opened, OpenError> {
     let (path, exists) = directory::prepare(directory)?;
     // A new node needs its full reserve of free space. An existing node may start with less, so that it can be
     // queried and repaired.
@@ -35,12 +35,12 @@ pub(crate) fn open(directory: &Path, wanted: &Options) -> Result<Opened, OpenErr
         return Err(OpenError::full(directory, needed));
     }
     if exists {
-        check_tables(directory, &path)?;
+        check_tables(directory, &path, tables)?;
     }
     let database_options = options::database(wanted);
     let cache = Cache::new_lru_cache(wanted.cache_bytes);
-    let tables = Table::ALL.map(|table| (table.as_str(), options::table(table, &cache)));
-    let database = DB::open_cf_with_opts(&database_options, &path, tables)
+    let families = tables.iter().map(|table| (table.as_str(), options::table(*table, &cache)));
+    let database = DB::open_cf_with_opts(&database_options, &path, families)
         .map_err(|error| OpenError::of_database(directory, &error))?;
     let synced = SyncedNumber::open(&path).map_err(|source| OpenError::directory(&path, source))?;
     if !exists {
@@ -50,19 +50,19 @@ pub(crate) fn open(directory: &Path, wanted: &Options) -> Result<Opened, OpenErr
     } else if synced.get().is_some_and(|number| database.latest_sequence_number() < number) {
         return Err(OpenError::Journal { directory: directory.to_owned(), synced: path.join(SYNCED) });
     }
-    ensure_format(&database, directory)?;
+    ensure_format(&database, tables, directory)?;
     permissions::restrict(directory, &path)?;
     Ok(Opened { database: Arc::new(database), options: database_options, path, synced })
 }
 
 /// Rejects databases that RocksDB would open and change although they belong to another program or a later
 /// version.
-fn check_tables(directory: &Path, path: &Path) -> Result<(), OpenError> {
+fn check_tables(directory: &Path, path: &Path, tables: &[Table]) -> Result<(), OpenError> {
     let failed = |error| OpenError::of_database(directory, &error);
     let found = DB::list_cf(&rocksdb::Options::default(), path).map_err(failed)?;
-    let ours = |name: &str| Table::ALL.iter().any(|table| table.as_str() == name);
+    let ours = |name: &str| tables.iter().any(|table| table.as_str() == name);
     let unknown = found.iter().find(|name| *name != rocksdb::DEFAULT_COLUMN_FAMILY_NAME && !ours(name));
-    let node = Table::Node.as_str();
+    let node = Table::NODE.as_str();
     let has_node = found.iter().any(|name| name == node);
     if unknown.is_none() && has_node {
         return Ok(());
@@ -87,7 +87,7 @@ fn foreign_database(directory: &Path) -> OpenError {
 }
 
 fn read_format(database: &DB, directory: &Path) -> Result<Option<u32>, OpenError> {
-    let found = snapshot::get(database, database, Table::Node, FORMAT_KEY)
+    let found = snapshot::get(database, database, Table::NODE, FORMAT_KEY)
         .map_err(|error| OpenError::of_disk(directory, error))?;
     let Some(bytes) = found else { return Ok(None) };
     let number = bytes.try_into().map(u32::from_le_bytes).ok().filter(|number| *number > 0);
@@ -96,33 +96,34 @@ fn read_format(database: &DB, directory: &Path) -> Result<Option<u32>, OpenError
     number.ok_or_else(damaged).map(Some)
 }
 
-fn ensure_format(database: &DB, directory: &Path) -> Result<(), OpenError> {
+fn ensure_format(database: &DB, tables: &[Table], directory: &Path) -> Result<(), OpenError> {
     match read_format(database, directory)? {
         Some(FORMAT) => {
             // The files of the previous release remain if a start was interrupted after it had migrated them.
             Legacy::remove_all(directory)
         }
         Some(format) => Err(OpenError::Newer { directory: directory.to_owned(), format }),
-        None if !is_empty(database) => Err(foreign_database(directory)),
+        None if !is_empty(database, tables) => Err(foreign_database(directory)),
         None => {
             let mut records = Legacy::read(directory)?;
-            records.push(Change::put(Table::Node, FORMAT_KEY, FORMAT.to_le_bytes()));
-            write_first(database, &records).map_err(|error| OpenError::of_database(directory, &error))?;
+            records.push(Change::put(Table::NODE, FORMAT_KEY, FORMAT.to_le_bytes()));
+            write_first(database, tables, &records)
+                .map_err(|error| OpenError::of_database(directory, &error))?;
             Legacy::remove_all(directory)
         }
     }
 }
 
-fn is_empty(database: &DB) -> bool {
-    Table::ALL.iter().all(|table| {
+fn is_empty(database: &DB, tables: &[Table]) -> bool {
+    tables.iter().all(|table| {
         let family = snapshot::family(database, *table);
         database.iterator_cf(family, IteratorMode::Start).next().is_none()
     })
 }
 
-fn write_first(database: &DB, records: &[Change]) -> Result<(), rocksdb::Error> {
+fn write_first(database: &DB, tables: &[Table], records: &[Change]) -> Result<(), rocksdb::Error> {
     let mut batch = WriteBatch::default();
-    let families = Table::ALL.map(|table| snapshot::family(database, table));
+    let families = snapshot::families(database, tables);
     records.iter().for_each(|change| add(&mut batch, &families, change));
     let mut options = WriteOptions::default();
     options.set_sync(true);

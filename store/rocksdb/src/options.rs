@@ -1,6 +1,6 @@
 //! The configuration of RocksDB.
 
-use gritmesh_runtime::Table;
+use gritmesh_runtime::{AccessPattern, Table};
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel,
@@ -104,15 +104,14 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     blocks.set_pin_top_level_index_and_filter(true);
     blocks.set_format_version(BLOCK_FORMAT);
     let mut memtable = MEMTABLE_BYTES_SMALL;
-    match table {
-        // These tables are read by key, and the key is often missing. The bloom filter avoids most of these
-        // reads.
-        Table::Head | Table::IdempotencyRecord => blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false),
-        Table::Object => {
+    match table.access() {
+        // The bloom filter avoids most reads of missing keys.
+        AccessPattern::Lookups => blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false),
+        AccessPattern::BulkLookups => {
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
             memtable = MEMTABLE_BYTES_BIG;
         }
-        Table::Log => {
+        AccessPattern::Queue => {
             // Log entries are deleted soon after they were written. Two memtables are merged into one file,
             // so entries that were deleted before the merge are never written to it.
             memtable = MEMTABLE_BYTES_BIG;
@@ -123,7 +122,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             let (window, deletes) = LOG_DELETES;
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
         }
-        Table::Piece => {
+        AccessPattern::LargeValues => {
             // The values never change, and are much larger than their keys. So they are kept in RocksDB's blob files,
             // and compactions of the keys do not copy them.
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
@@ -138,12 +137,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             options.set_blob_gc_age_cutoff(COPIED_PART);
             options.set_blob_gc_force_threshold(0.0);
         }
-        Table::Node
-        | Table::Replica
-        | Table::Outbox
-        | Table::Reminder
-        | Table::DeadLetter
-        | Table::Paused => {}
+        AccessPattern::Scans => {}
     }
     options.set_write_buffer_size(memtable);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);

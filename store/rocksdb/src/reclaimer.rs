@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use gritmesh_runtime::Table;
+use gritmesh_runtime::{AccessPattern, Table};
 use parking_lot::{Condvar, Mutex};
 use rocksdb::DB;
 
@@ -46,17 +46,20 @@ struct Shared {
 }
 
 impl Reclaimer {
-    pub(crate) fn start(database: Arc<DB>, mut journal: Journal) -> io::Result<Self> {
+    pub(crate) fn start(database: Arc<DB>, tables: &[Table], mut journal: Journal) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let waits = Arc::clone(&shared);
+        let large = tables.iter().filter(|table| table.access() == AccessPattern::LargeValues);
+        // When the database is opened, the copying of pieces is disabled.
+        let mut copying: Vec<(Table, bool)> = large.map(|table| (*table, false)).collect();
         let thread = std::thread::Builder::new().name("disk-reclaim".into()).spawn(move || {
-            // When the database is opened, the copying of pieces is disabled.
-            let mut is_copying = false;
             while waits.pause() {
                 journal.shorten(&database);
-                let should_copy = should_copy(is_copying, garbage(&database));
-                if should_copy != is_copying && copy(&database, should_copy).is_ok() {
-                    is_copying = should_copy;
+                for (table, is_copying) in &mut copying {
+                    let should_copy = should_copy(*is_copying, garbage(&database, *table));
+                    if should_copy != *is_copying && copy(&database, *table, should_copy).is_ok() {
+                        *is_copying = should_copy;
+                    }
                 }
             }
         })?;
@@ -92,8 +95,8 @@ impl Shared {
 }
 
 /// The size of deleted pieces, and of all files that contain pieces.
-fn garbage(database: &DB) -> (u64, u64) {
-    let size = |property| database.property_int_value_cf(family(database, Table::Piece), property);
+fn garbage(database: &DB, table: Table) -> (u64, u64) {
+    let size = |property| database.property_int_value_cf(family(database, table), property);
     let [garbage, all] = [GARBAGE_BYTES, SEPARATE_BYTES].map(|name| size(name).ok().flatten().unwrap_or(0));
     (garbage, all)
 }
@@ -104,9 +107,9 @@ fn should_copy(is_copying: bool, (garbage, all): (u64, u64)) -> bool {
     u128::from(garbage) * 100 > u128::from(all) * u128::from(percent)
 }
 
-fn copy(database: &DB, is_copying: bool) -> Result<(), rocksdb::Error> {
+fn copy(database: &DB, table: Table, is_copying: bool) -> Result<(), rocksdb::Error> {
     let value = if is_copying { "true" } else { "false" };
-    database.set_options_cf(family(database, Table::Piece), &[("enable_blob_garbage_collection", value)])
+    database.set_options_cf(family(database, table), &[("enable_blob_garbage_collection", value)])
 }
 
 #[cfg(test)]

@@ -18,6 +18,11 @@ pub(crate) fn family(database: &DB, table: Table) -> &ColumnFamily {
     database.cf_handle(table.as_str()).expect(OPENED)
 }
 
+/// The column families of all tables, in the same order.
+pub(crate) fn families<'a>(database: &'a DB, tables: &[Table]) -> Vec<&'a ColumnFamily> {
+    tables.iter().map(|table| family(database, *table)).collect()
+}
+
 pub(crate) fn get(
     database: &DB,
     from: &impl DBAccess,

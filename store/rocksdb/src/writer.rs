@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions};
 
 use crate::failure::translate;
-use crate::snapshot::family;
+use crate::snapshot::families;
 use crate::space::{FreeSpace, Space, WriteKind};
 use crate::synced::SyncedNumber;
 
@@ -97,7 +97,12 @@ pub(crate) struct Writer {
 impl Writer {
     /// Starts the threads, which call the completions. If this is called on a tokio runtime, completions run
     /// in its context, because they may run handlers that need the runtime.
-    pub(crate) fn start(database: &Arc<DB>, space: &Space, synced: &SyncedNumber) -> io::Result<Self> {
+    pub(crate) fn start(
+        database: &Arc<DB>,
+        tables: &'static [Table],
+        space: &Space,
+        synced: &SyncedNumber,
+    ) -> io::Result<Self> {
         let writer = Self { shared: Arc::default(), threads: Mutex::default() };
         for _ in 0..THREADS {
             let (shared, database, space) = (Arc::clone(&writer.shared), Arc::clone(database), space.clone());
@@ -106,12 +111,8 @@ impl Writer {
             let thread = std::thread::Builder::new().name("disk".into()).spawn(move || {
                 let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
                 let _closes = CloseAtEnd(&shared);
-                let committer = Committer {
-                    families: Table::ALL.map(|table| family(&database, table)),
-                    database: &database,
-                    space,
-                    synced,
-                };
+                let committer =
+                    Committer { families: families(&database, tables), database: &database, space, synced };
                 while shared.take_turn(&committer) {}
             })?;
             writer.threads.lock().push(thread);
@@ -222,7 +223,7 @@ impl Drop for CloseAtEnd<'_> {
 
 struct Committer<'a> {
     database: &'a DB,
-    families: [&'a ColumnFamily; Table::ALL.len()],
+    families: Vec<&'a ColumnFamily>,
     space: Space,
     synced: SyncedNumber,
 }
@@ -277,8 +278,8 @@ fn admit(batch: Option<&Batch>, bytes: usize, room: &mut FreeSpace) -> Result<()
     if batch.changes.is_empty() || room.grant(bytes as u64, kind) { Ok(()) } else { Err(DiskError::Full) }
 }
 
-pub(crate) fn add(write: &mut WriteBatch, families: &[&ColumnFamily; Table::ALL.len()], change: &Change) {
-    let family = |table: &Table| families[*table as usize];
+pub(crate) fn add(write: &mut WriteBatch, families: &[&ColumnFamily], change: &Change) {
+    let family = |table: &Table| families[table.index()];
     match change {
         Change::Put { table, key, value } => write.put_cf(family(table), key, value),
         Change::Delete { table, key } => write.delete_cf(family(table), key),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, DiskSpace, Failure, FailureCode, Instant, NodeId, ShardId, Table, Token};
+use gritmesh_runtime::{Change, DiskSpace, Failure, FailureCode, Instant, NodeId, ShardId, Token};
 use gritmesh_shard::keys::token_range;
 use gritmesh_shard::{DeliveryEffect, ReminderEffect, WallClock};
 use gritmesh_sharding::{Config, Tombstone};
@@ -15,7 +15,8 @@ use super::recovery::RecoveryTurns;
 use super::returned_peers::ReturnedPeers;
 use super::routes::Routes;
 use super::writer::Writer;
-use crate::shard::tables::key_ranges;
+use crate::disk_tables;
+use crate::shard::key_ranges::key_ranges;
 
 /// State that all shards of an engine use.
 pub(crate) struct Shared {
@@ -127,7 +128,11 @@ impl Shared {
     pub(super) fn remove_objects(&mut self, shard: ShardId) {
         let Some((start, end)) = self.tokens(shard) else { return };
         let range = token_range(start, end);
-        self.writer.changes([Change::DeleteRange { table: Table::Object, from: range.start, to: range.end }]);
+        self.writer.changes([Change::DeleteRange {
+            table: disk_tables::OBJECT,
+            from: range.start,
+            to: range.end,
+        }]);
     }
 
     /// Discards all pending work.

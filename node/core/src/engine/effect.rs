@@ -45,10 +45,8 @@ pub(crate) enum Report {
 
 /// The effects of an engine, except for writes to the disk.
 pub(crate) enum Effect {
-    /// Queue an envelope for a peer. Report [`Event::NotSent`](super::Event::NotSent) if that fails.
-    Send { to: NodeId, slot: u64, body: Vec<u8> },
-    /// Tell a peer which node serves its call.
-    Redirect { to: Caller, location: ShardLocation },
+    /// Send bytes to a peer.
+    Send(Outbound),
     /// Run a call here. Activate its actor if necessary.
     Deliver(Envelope),
     /// Run a call here although another node leads the shard, because the leader does not host the type.
@@ -60,10 +58,6 @@ pub(crate) enum Effect {
     Expire { to: NodeId, calls: Vec<(u64, Envelope)> },
     /// Complete a call.
     Answer(Envelope, Result<Vec<u8>, Failure>),
-    /// Send Raft messages to a peer. Raft resends lost ones.
-    SendConsensus { to: NodeId, body: Vec<u8> },
-    /// Send an envelope in the traffic class of bulk data.
-    SendBulk { to: NodeId, bulk: Bulk },
     /// Publish the shard's epoch, and the time until which this node is the shard's only leader.
     Lease { shard: ShardId, until: Instant, epoch: Epoch },
     /// Pass a report to Control.
@@ -76,6 +70,24 @@ pub(crate) enum Effect {
     Reach(ShardId, Mark),
     /// Run application code, or do work that takes long.
     Run(Run),
+}
+
+/// Effects that the network performs. They never block.
+pub(crate) enum Outbound {
+    /// Queue a call for a peer. Report [`Event::NotSent`](super::Event::NotSent) if that fails.
+    Call { to: NodeId, slot: u64, body: Vec<u8> },
+    /// Tell a peer which node serves its call.
+    Redirect { to: Caller, location: ShardLocation },
+    /// Send Raft messages to a peer. Raft resends lost ones.
+    Consensus { to: NodeId, body: Vec<u8> },
+    /// Send an envelope in the traffic class of bulk data.
+    Bulk { to: NodeId, bulk: Bulk },
+}
+
+impl From<Outbound> for Effect {
+    fn from(outbound: Outbound) -> Self {
+        Self::Send(outbound)
+    }
 }
 
 /// Effects that wait until the engine is released, because they run application code or take long. Some of them end with

@@ -27,7 +27,7 @@ use gritmesh_runtime::{Epoch, Instant, NodeId, ShardId};
 use gritmesh_sharding::{MessageHeader, QuarantineAction, QuarantinedReplica, ReplicaId, Tombstone};
 
 use super::context::Context;
-use super::effect::{Effect, Effects, Metric, Report};
+use super::effect::{Effect, Effects, Metric, Outbound, Report};
 use crate::wire::LogMessages;
 
 /// The inactive replicas of an engine.
@@ -171,5 +171,7 @@ impl Quarantine {
 
 /// Sends one Raft message.
 pub(super) fn send(to: NodeId, message: Vec<u8>, out: &mut Effects) {
-    out.extend(LogMessages::frames(vec![message], false).map(|body| Effect::SendConsensus { to, body }));
+    out.extend(
+        LogMessages::frames(vec![message], false).map(|body| Effect::Send(Outbound::Consensus { to, body })),
+    );
 }

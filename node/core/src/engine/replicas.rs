@@ -18,6 +18,7 @@ use super::quarantine::send;
 use super::receivers::SnapshotReceivers;
 use super::router::Sent;
 use super::{Engine, Event};
+use crate::disk_tables;
 use crate::shard::{Commit, Follower, Outputs, Shard, ShardError, ShardEvent, notify};
 use crate::watcher::Mark;
 
@@ -362,7 +363,7 @@ fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError> {
     let mut shards = Vec::new();
     let mut from = vec![0; 4];
     loop {
-        let rows = match options.disk.scan(Table::Replica, &from[..]..&[u8::MAX; 8][..], 1) {
+        let rows = match options.disk.scan(disk_tables::REPLICA, &from[..]..&[u8::MAX; 8][..], 1) {
             Ok(rows) => rows,
             // The damaged records may belong to any shard, so every shard is checked.
             Err(error) if error.is_damage() => {

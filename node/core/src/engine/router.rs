@@ -28,7 +28,7 @@ use gritmesh_runtime::{Failure, FailureCode, Instant, NodeId, ShardId};
 use gritmesh_sharding::{Route, Version};
 
 use super::context::Context;
-use super::effect::{Effect, Effects, Metric, Report, Run};
+use super::effect::{Effect, Effects, Metric, Outbound, Report, Run};
 use super::options::{Options, engine_of_shard};
 use super::routed_call::{Caller, RoutedCall};
 use super::routes::Routes;
@@ -294,5 +294,5 @@ fn refuse(call: RoutedCall, code: FailureCode, detail: impl Into<String>, out: &
 fn redirect(caller: Caller, routes: &Routes, shard: ShardId, node: Option<NodeId>, out: &mut Effects) {
     let Version { term, epoch } = routes.version(shard);
     let location = ShardLocation { shard: shard.0, term, epoch: epoch.0, leader: routes.leader(shard), node };
-    out.push(Effect::Redirect { to: caller, location });
+    out.push(Outbound::Redirect { to: caller, location });
 }

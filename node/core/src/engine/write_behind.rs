@@ -148,39 +148,40 @@ fn change((table, _, key): RowKey, value: Option<Arc<[u8]>>) -> Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk_tables;
 
     #[test]
     fn rows_have_the_order_of_their_keys() {
         let keys: [&[u8]; 7] = [b"", b"\0", b"\0\0", b"\0\x01", b"abcdefgh", b"abcdefgh\0", b"b"];
-        assert!(keys.map(|key| row_key(Table::Head, key.to_vec())).is_sorted_by(|a, b| a < b));
+        assert!(keys.map(|key| row_key(disk_tables::HEAD, key.to_vec())).is_sorted_by(|a, b| a < b));
     }
 
     const NOW: Instant = Instant::ZERO;
     const PAUSE: Duration = Duration::from_millis(500);
 
     fn put(key: u8, value: u8) -> Change {
-        Change::put(Table::Head, [key], [value].as_slice())
+        Change::put(disk_tables::HEAD, [key], [value].as_slice())
     }
 
     #[test]
     fn only_the_newest_value_of_each_key_is_written() {
         let mut behind = WriteBehind::new(PAUSE, 100);
-        behind.add(vec![put(1, 1), put(2, 1), put(1, 2), Change::delete(Table::Head, [2])]);
+        behind.add(vec![put(1, 1), put(2, 1), put(1, 2), Change::delete(disk_tables::HEAD, [2])]);
         for index in [7, 8] {
-            behind.record(NOW, ShardId(3), Change::put(Table::Replica, [3], [index].as_slice()));
+            behind.record(NOW, ShardId(3), Change::put(disk_tables::REPLICA, [3], [index].as_slice()));
             behind.applied(ShardId(3), index.into());
         }
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(3), 8)]));
-        let record = Change::put(Table::Replica, [3], [8].as_slice());
-        assert_eq!(changes, [put(1, 2), Change::delete(Table::Head, [2]), record]);
+        let record = Change::put(disk_tables::REPLICA, [3], [8].as_slice());
+        assert_eq!(changes, [put(1, 2), Change::delete(disk_tables::HEAD, [2]), record]);
         assert!(behind.take(&mut changes).is_empty() && !behind.is_due(NOW + PAUSE));
     }
 
     #[test]
     fn a_range_deletes_earlier_changes_and_no_later_ones() {
         let mut behind = WriteBehind::new(PAUSE, 100);
-        let range = Change::DeleteRange { table: Table::Head, from: vec![2], to: vec![4] };
+        let range = Change::DeleteRange { table: disk_tables::HEAD, from: vec![2], to: vec![4] };
         behind.add(vec![put(1, 1), put(2, 1), put(3, 1), range.clone(), put(3, 2)]);
         let mut changes = Vec::new();
         behind.take(&mut changes);
@@ -190,26 +191,31 @@ mod tests {
     #[test]
     fn the_changes_of_one_table_are_listed_and_stay() {
         let mut behind = WriteBehind::new(PAUSE, 100);
-        let range = Change::DeleteRange { table: Table::Head, from: vec![7], to: vec![9] };
-        let other = [Table::Log, Table::Object].map(|table| Change::put(table, [1], [1].as_slice()));
-        behind.add([&other[..], &[put(1, 1), range.clone(), Change::delete(Table::Head, [2])]].concat());
+        let range = Change::DeleteRange { table: disk_tables::HEAD, from: vec![7], to: vec![9] };
+        let other =
+            [disk_tables::LOG, disk_tables::OBJECT].map(|table| Change::put(table, [1], [1].as_slice()));
+        behind
+            .add([&other[..], &[put(1, 1), range.clone(), Change::delete(disk_tables::HEAD, [2])]].concat());
         for _ in 0..2 {
-            let listed: Vec<Change> = behind.of_table(Table::Head).collect();
-            assert_eq!(listed, [range.clone(), put(1, 1), Change::delete(Table::Head, [2])]);
+            let listed: Vec<Change> = behind.of_table(disk_tables::HEAD).collect();
+            assert_eq!(listed, [range.clone(), put(1, 1), Change::delete(disk_tables::HEAD, [2])]);
         }
-        assert_eq!(behind.of_table(Table::Paused).count(), 0);
+        assert_eq!(behind.of_table(disk_tables::PAUSED).count(), 0);
     }
 
     #[test]
     fn changes_of_a_replaced_shard_are_dropped() {
         let mut behind = WriteBehind::new(PAUSE, 100);
         behind.add(vec![put(1, 1), put(2, 1)]);
-        let record = |shard: u8| Change::put(Table::Replica, [shard], [6].as_slice());
+        let record = |shard: u8| Change::put(disk_tables::REPLICA, [shard], [6].as_slice());
         for shard in [1, 2] {
             behind.record(NOW, ShardId(shard.into()), record(shard));
             behind.applied(ShardId(shard.into()), 6);
         }
-        behind.forget(ShardId(1), &[Change::DeleteRange { table: Table::Head, from: vec![1], to: vec![2] }]);
+        behind.forget(
+            ShardId(1),
+            &[Change::DeleteRange { table: disk_tables::HEAD, from: vec![1], to: vec![2] }],
+        );
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(2), 6)]));
         assert_eq!(changes, [put(2, 1), record(2)]);

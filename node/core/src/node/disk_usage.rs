@@ -26,6 +26,7 @@ use gritmesh_shard::keys::token_range;
 
 use super::{Node, copies, scrubber};
 use crate::admin::yield_once;
+use crate::disk_tables;
 use crate::status::{DataUsage, DiskUsage, OwnerUsage, ScrubStatus};
 
 /// The number of positions to examine. With 400, the estimated percentage of an [`Owner`] is usually exact to
@@ -60,12 +61,12 @@ pub(super) async fn measure(node: &Node) -> DiskUsage {
     let (begun, mut sample) = (clock.now(), Sample::default());
     let (mut data, mut owners) = (by_kind(disk), BTreeMap::new());
     let pieces = pieces::measure(disk, &**clock, begun + TIME_MAX / 2).await;
-    let of_pieces = kind_of(Table::Piece);
+    let of_pieces = kind_of(disk_tables::PIECE);
     data.insert(of_pieces, pieces.bytes);
     owners.extend(
         pieces.tenants.into_iter().map(|(tenant, bytes)| ((of_pieces, tenant, String::new()), bytes)),
     );
-    for table in Table::OF_ACTORS {
+    for table in disk_tables::OF_ACTORS {
         let bytes = table_bytes(disk, table);
         if bytes > READ_BYTES {
             sample.tables.push((table, bytes));
@@ -112,22 +113,22 @@ fn scrub_status(node: &Node) -> ScrubStatus {
 /// The space of each kind of data. It is cheap to determine, because no row is read.
 pub(super) fn by_kind(disk: &dyn Disk) -> BTreeMap<&'static str, u64> {
     let mut kinds = BTreeMap::from([("journal", disk.journal_bytes())]);
-    for table in Table::ALL {
+    for table in disk_tables::ALL {
         *kinds.entry(kind_of(table)).or_default() += table_bytes(disk, table);
     }
     kinds
 }
 
 /// The kind of data in a table, in the words of the documentation.
-const fn kind_of(table: Table) -> &'static str {
+fn kind_of(table: Table) -> &'static str {
     match table {
-        Table::Head | Table::Object => "history",
-        Table::Replica | Table::Log => "shard_logs",
-        Table::Outbox => "outboxes",
-        Table::Reminder => "reminders",
-        Table::IdempotencyRecord => "answers",
-        Table::DeadLetter => "dead_letters",
-        Table::Piece => "large_objects",
+        disk_tables::HEAD | disk_tables::OBJECT => "history",
+        disk_tables::REPLICA | disk_tables::LOG => "shard_logs",
+        disk_tables::OUTBOX => "outboxes",
+        disk_tables::REMINDER => "reminders",
+        disk_tables::IDEMPOTENCY_RECORD => "answers",
+        disk_tables::DEAD_LETTER => "dead_letters",
+        disk_tables::PIECE => "large_objects",
         other => other.as_str(),
     }
 }
@@ -248,7 +249,7 @@ fn owner_of(disk: &dyn Disk, table: Table, key: Vec<u8>) -> Option<Owner> {
         Err(_) => {
             let token = Token(u64::from_be_bytes(*key.first_chunk()?));
             let range = token_range(token, token);
-            let heads = disk.scan(Table::Head, &range.start..&range.end, 1).ok()?;
+            let heads = disk.scan(disk_tables::HEAD, &range.start..&range.end, 1).ok()?;
             ActorKey::read(heads.into_iter().next()?.0.into()).ok()?
         }
     };

@@ -66,6 +66,7 @@ impl Reads for NewestRows<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk_tables;
 
     /// A disk with the rows 1, 3, 5 and 7 in every table.
     struct OddRows;
@@ -82,36 +83,36 @@ mod tests {
     }
 
     fn newest(changes: &[Change]) -> NewestRows<'static> {
-        NewestRows { disk: &OddRows, table: Table::Paused, changes: changes.to_vec() }
+        NewestRows { disk: &OddRows, table: disk_tables::PAUSED, changes: changes.to_vec() }
     }
 
     fn keys(rows: &NewestRows<'_>, range: Range<u8>, limit: usize) -> Vec<u8> {
-        let found = rows.scan(Table::Paused, &[range.start][..]..&[range.end][..], limit).unwrap();
+        let found = rows.scan(disk_tables::PAUSED, &[range.start][..]..&[range.end][..], limit).unwrap();
         found.into_iter().map(|(key, _)| key[0]).collect()
     }
 
     #[test]
     fn later_changes_apply_in_order() {
-        let put = |key: u8| Change::put(Table::Paused, [key], [9].as_slice());
-        let delete = |key: u8| Change::delete(Table::Paused, [key]);
+        let put = |key: u8| Change::put(disk_tables::PAUSED, [key], [9].as_slice());
+        let delete = |key: u8| Change::delete(disk_tables::PAUSED, [key]);
         let rows = newest(&[put(2), put(4), delete(4), delete(3), put(3), delete(1), put(9)]);
         assert_eq!(keys(&rows, 0..9, 10), [2, 3, 5, 7]);
         assert_eq!(keys(&rows, 0..9, 3), [2, 3, 5], "a deleted row takes no place");
-        assert_eq!(rows.get(Table::Paused, &[3]).unwrap(), Some(vec![9]));
-        assert_eq!(rows.get(Table::Paused, &[4]).unwrap(), None);
-        assert_eq!(rows.get(Table::Paused, &[5]).unwrap(), Some(vec![0]));
+        assert_eq!(rows.get(disk_tables::PAUSED, &[3]).unwrap(), Some(vec![9]));
+        assert_eq!(rows.get(disk_tables::PAUSED, &[4]).unwrap(), None);
+        assert_eq!(rows.get(disk_tables::PAUSED, &[5]).unwrap(), Some(vec![0]));
     }
 
     #[test]
     fn a_deleted_range_hides_earlier_rows_and_no_later_ones() {
-        let range = Change::DeleteRange { table: Table::Paused, from: vec![3], to: vec![7] };
-        let put = |key: u8| Change::put(Table::Paused, [key], [9].as_slice());
+        let range = Change::DeleteRange { table: disk_tables::PAUSED, from: vec![3], to: vec![7] };
+        let put = |key: u8| Change::put(disk_tables::PAUSED, [key], [9].as_slice());
         assert_eq!(keys(&newest(&[put(4), range, put(5)]), 0..9, 10), [1, 5, 7]);
     }
 
     #[test]
     fn other_tables_are_read_from_the_disk() {
-        let rows = newest(&[Change::delete(Table::Paused, [1])]);
-        assert_eq!(rows.scan(Table::Head, &[0][..]..&[9][..], 1).unwrap(), [(vec![1], vec![0])]);
+        let rows = newest(&[Change::delete(disk_tables::PAUSED, [1])]);
+        assert_eq!(rows.scan(disk_tables::HEAD, &[0][..]..&[9][..], 1).unwrap(), [(vec![1], vec![0])]);
     }
 }

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use gritmesh_actor::{ActorType, Persistence};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Table};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 use gritmesh_shard::{StateError, paused};
 
 use super::cluster_view::shards;
@@ -11,6 +11,7 @@ use super::newest_rows::NewestRows;
 use super::paused_types::{MethodNames, TypePauses, is_marker, markers};
 use super::{Node, administration};
 use crate::admin::{ActorCommand, ActorQuery};
+use crate::disk_tables;
 use crate::status::PausedStatus;
 
 /// The prefix of the names of Gritmesh's own actor types.
@@ -29,7 +30,7 @@ pub(super) fn open(
     let (actor_type, types) = (actor.actor_type(), &node.hosting.paused_types);
     let Some(marker) = types.marker_for(actor, shards(&node.cluster.routes())) else { return open() };
     let row = match types.has_changed(actor_type) {
-        true => paused(&NewestRows::of(node, Table::Paused), &marker),
+        true => paused(&NewestRows::of(node, disk_tables::PAUSED), &marker),
         false => paused(&*node.environment.disk, &marker),
     };
     let Some(row) = row.map_err(StateError::into_failure)? else { return open() };

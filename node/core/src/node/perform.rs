@@ -10,7 +10,7 @@ use super::deferred::Deferred;
 use super::{Node, counts, leaving, other_builds, outbound};
 use crate::control::Control;
 use crate::driver::{Perform, Performer};
-use crate::engine::{Engine, Persist, Routes};
+use crate::engine::{Engine, Outbound, Persist, Routes};
 use crate::objects::Objects;
 use crate::shard::ShardEvent;
 use crate::wire::Bulk;
@@ -130,10 +130,7 @@ impl Perform<Engine> for Node {
     fn perform(&self, effect: engine::Effect, deferred: &mut Vec<Deferred>) {
         use engine::Effect;
         match effect {
-            Effect::Send { to, slot, body } => outbound::send_call(self, to, slot, &body),
-            Effect::SendConsensus { to, body } => self.peers.send(TrafficClass::Consensus, to, &body),
-            Effect::SendBulk { to, bulk } => self.peers.send(TrafficClass::Bulk, to, &bulk.to_bytes()),
-            Effect::Redirect { to, location } => self.peers.redirect(to, location),
+            Effect::Send(outbound) => send(self, outbound),
             Effect::DeliverAsNonLeader { shard, envelope }
                 if self.hosting.is_durable(&envelope.header.address) =>
             {
@@ -195,6 +192,15 @@ impl Perform<Objects> for Node {
             Effect::Finish { caller, outcome } => drop(caller.send(outcome)),
             Effect::Released { done, pieces } => drop(done.send(pieces)),
         }
+    }
+}
+
+fn send(node: &Node, effect: Outbound) {
+    match effect {
+        Outbound::Call { to, slot, body } => outbound::send_call(node, to, slot, &body),
+        Outbound::Redirect { to, location } => node.peers.redirect(to, location),
+        Outbound::Consensus { to, body } => node.peers.send(TrafficClass::Consensus, to, &body),
+        Outbound::Bulk { to, bulk } => node.peers.send(TrafficClass::Bulk, to, &bulk.to_bytes()),
     }
 }
 

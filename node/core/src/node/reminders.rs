@@ -6,12 +6,13 @@
 //! run between two reads. After 10,000 rows, the node stops and reports the last one. A joined page of several
 //! nodes ends at the first of these positions, because every node has read up to there.
 
-use gritmesh_runtime::{ActorAddress, Table, Token};
+use gritmesh_runtime::{ActorAddress, Token};
 use gritmesh_shard::{ActorKey, PendingReminder, pending_reminders};
 
 use super::Node;
 use super::newest_rows::NewestRows;
 use crate::admin::yield_once;
+use crate::disk_tables;
 use crate::requests::LISTED_BYTES_MAX;
 use crate::status::{ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus};
 
@@ -29,7 +30,7 @@ const FIXED_BYTES: usize = 64;
 pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> ReminderPage {
     let mut page = ReminderPage { reminders: Vec::new(), scanned_to: None };
     let after = query.after.as_ref().and_then(row_key);
-    let (newest, limits) = (NewestRows::of(node, Table::Reminder), &node.options.limits.shard.read);
+    let (newest, limits) = (NewestRows::of(node, disk_tables::REMINDER), &node.options.limits.shard.read);
     let (mut scanned, mut bytes) = (0, 0);
     for tokens in ranges(node, query) {
         let after = after.as_deref().filter(|after| *after >= &tokens.0.0.to_be_bytes()[..]);

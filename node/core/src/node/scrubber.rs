@@ -26,6 +26,7 @@ use gritmesh_shard::{Damage, Proposer, StateError, check_page, intact_pack};
 pub(super) use progress::Progress;
 
 use super::{Node, objects};
+use crate::disk_tables;
 use crate::objects::{claims_after, read_claim};
 use crate::records::SCRUB;
 use crate::shard::ShardEvent;
@@ -57,7 +58,7 @@ pub(super) fn start(node: &Arc<Node>) {
 pub(super) fn stored_progress(node: &Node) -> Option<Progress> {
     node.options.scrub_bytes_per_second?;
     // An error is ignored here, because the other readers of the disk report it.
-    let row = node.environment.disk.get(Table::Node, SCRUB).ok().flatten()?;
+    let row = node.environment.disk.get(Table::NODE, SCRUB).ok().flatten()?;
     Progress::decode(&row)
 }
 
@@ -207,7 +208,7 @@ impl Scrubber {
     fn check_pieces(&mut self, node: &Node) -> Result<usize, DiskError> {
         let after = Some(&self.progress.next[..]).filter(|key| !key.is_empty());
         let (range, limit) = (claims_after(after), node.options.limits.scrub.pieces.max(1));
-        let claims = node.environment.disk.scan(Table::Piece, &range.start..&range.end, limit)?;
+        let claims = node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, limit)?;
         let mut pieces: Vec<_> = claims.iter().filter_map(|(key, _)| Some(read_claim(key)?.piece)).collect();
         pieces.dedup();
         match claims.into_iter().next_back() {

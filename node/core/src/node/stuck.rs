@@ -24,6 +24,7 @@ use super::paused_types::{TypePauses, is_marker};
 use super::unreadable::Unreadable;
 use super::{Node, pausing, requests};
 use crate::admin::{self, yield_once};
+use crate::disk_tables;
 use crate::engine::Engine;
 use crate::requests::{LISTED_BYTES_MAX, NodeAnswer, NodeRequest, NodeRequestError};
 use crate::shard::Outputs;
@@ -84,11 +85,11 @@ pub(super) async fn find(node: &Node, query: &StuckQuery, limit: usize) -> Stuck
     let mut is_whole = true;
     if wants(query, StuckKind::Paused) {
         let add = |(actor, row)| paused(node, actor, row).into_iter().for_each(|found| oldest.add(found));
-        is_whole &= each_row(node, Table::Paused, until, paused_page, add).await;
+        is_whole &= each_row(node, disk_tables::PAUSED, until, paused_page, add).await;
     }
     if wants(query, StuckKind::Letter) {
         let add = |letter| oldest.add(Found::Letter(letter));
-        is_whole &= each_row(node, Table::DeadLetter, until, dead_letters_page, add).await;
+        is_whole &= each_row(node, disk_tables::DEAD_LETTER, until, dead_letters_page, add).await;
     }
     if wants(query, StuckKind::Unreadable) {
         unreadable_of_led(node).into_iter().for_each(|found| oldest.add(found));

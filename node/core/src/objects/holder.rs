@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use futures::channel::oneshot;
-use gritmesh_runtime::{Batch, Change, Disk, DiskError, Instant, NodeId, Table};
+use gritmesh_runtime::{Batch, Change, Disk, DiskError, Instant, NodeId};
 use gritmesh_store::exchange::{Answer, Claim, Holding, Piece};
 
 use super::Persist;
 use super::rows::{claim_key, claims_of, delete_claim, delete_piece, put_claim, put_piece};
+use crate::disk_tables;
 use crate::limits::ObjectLimits;
 
 /// Answers requests about the pieces of this node, and groups the changes into few writes.
@@ -155,7 +156,7 @@ impl Holder {
         let mut deleted = Vec::new();
         for (piece, count) in counts {
             let range = claims_of(piece);
-            match self.disk.scan(Table::Piece, &range.start..&range.end, count + 1) {
+            match self.disk.scan(disk_tables::PIECE, &range.start..&range.end, count + 1) {
                 Ok(rows) if rows.iter().all(|(key, _)| keys.contains(key)) => deleted.push(piece.clone()),
                 Ok(_) => {}
                 Err(error) => return tracing::warn!(%error, "the claims on a piece cannot be read"),
@@ -229,11 +230,13 @@ impl Holder {
             return Ok(PieceState::Absent);
         }
         // A claim that is being deleted must be written again.
-        if !self.released.contains_key(claim) && self.disk.get(Table::Piece, &claim_key(claim))?.is_some() {
+        if !self.released.contains_key(claim)
+            && self.disk.get(disk_tables::PIECE, &claim_key(claim))?.is_some()
+        {
             return Ok(PieceState::Claimed);
         }
         let range = claims_of(&claim.piece);
-        let others = self.disk.scan(Table::Piece, &range.start..&range.end, 1)?;
+        let others = self.disk.scan(disk_tables::PIECE, &range.start..&range.end, 1)?;
         Ok(if others.is_empty() { PieceState::Absent } else { PieceState::OnDisk })
     }
 

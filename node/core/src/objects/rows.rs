@@ -2,10 +2,11 @@
 //!
 //! Claims have small rows of their own, so a node can list its pieces without reading their content.
 
+use crate::disk_tables;
 use std::ops::Range;
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, Table};
+use gritmesh_runtime::Change;
 use gritmesh_store::ObjectId;
 use gritmesh_store::exchange::{Claim, Piece, UploadId};
 
@@ -20,11 +21,11 @@ pub(crate) fn piece_key(piece: &Piece) -> Vec<u8> {
 }
 
 pub(super) fn put_piece(piece: &Piece, bytes: Arc<[u8]>) -> Change {
-    Change::Put { table: Table::Piece, key: piece_key(piece), value: bytes }
+    Change::Put { table: disk_tables::PIECE, key: piece_key(piece), value: bytes }
 }
 
 pub(super) fn delete_piece(piece: &Piece) -> Change {
-    Change::delete(Table::Piece, piece_key(piece))
+    Change::delete(disk_tables::PIECE, piece_key(piece))
 }
 
 /// The key of a claim. The value is empty.
@@ -33,11 +34,11 @@ pub(crate) fn claim_key(claim: &Claim) -> Vec<u8> {
 }
 
 pub(super) fn put_claim(claim: &Claim) -> Change {
-    Change::put(Table::Piece, claim_key(claim), [0_u8; 0])
+    Change::put(disk_tables::PIECE, claim_key(claim), [0_u8; 0])
 }
 
 pub(super) fn delete_claim(claim: &Claim) -> Change {
-    Change::delete(Table::Piece, claim_key(claim))
+    Change::delete(disk_tables::PIECE, claim_key(claim))
 }
 
 /// The keys of all claims of a piece.

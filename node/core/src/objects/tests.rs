@@ -1,10 +1,11 @@
 use futures::FutureExt;
-use gritmesh_runtime::{Table, UnixTime};
+use gritmesh_runtime::UnixTime;
 use gritmesh_store::exchange::{Holding, Piece, UploadId};
 use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_testkit::MemoryDisk;
 
 use super::*;
+use crate::disk_tables;
 use crate::limits::ObjectLimits;
 
 const ME: NodeId = NodeId([1; 32]);
@@ -90,7 +91,7 @@ impl Scenario {
     }
 
     fn has(&self, claim: &Claim) -> bool {
-        self.disk.rows().contains_key(&(Table::Piece, piece_key(&claim.piece)))
+        self.disk.rows().contains_key(&(disk_tables::PIECE, piece_key(&claim.piece)))
     }
 }
 

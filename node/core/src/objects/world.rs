@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::channel::oneshot;
-use gritmesh_runtime::{Disk, DiskError, Instant, NodeId, Reads, Rng, Seed, Table, UnixTime};
+use gritmesh_runtime::{Disk, DiskError, Instant, NodeId, Reads, Rng, Seed, UnixTime};
 use gritmesh_store::ObjectId;
 use gritmesh_store::exchange::{Answer, Claim, Holding, Piece, UploadId};
 use gritmesh_testkit::MemoryDisk;
 
 use super::holder::{Done, Holder};
 use super::{Persist, claim_key, piece_key};
+use crate::disk_tables;
 use crate::limits::ObjectLimits;
 
 /// The number of random events in a run.
@@ -87,7 +88,7 @@ struct SlowDisk {
 
 impl SlowDisk {
     fn has(&self, key: &[u8]) -> bool {
-        matches!(self.tables.get(Table::Piece, key), Ok(Some(_)))
+        matches!(self.tables.get(disk_tables::PIECE, key), Ok(Some(_)))
     }
 
     fn write(&mut self, rng: &mut Rng) {

@@ -12,7 +12,7 @@ use gritmesh_shard::{
 
 use super::{Commit, Outputs, Shard, ShardError, not_led, notify};
 use crate::engine::context::Context;
-use crate::engine::effect::{BulkTask, Effect, Effects, Metric, Run, StreamId};
+use crate::engine::effect::{BulkTask, Effect, Effects, Metric, Outbound, Run, StreamId};
 use crate::wire::Bulk;
 
 /// An event of one shard.
@@ -136,7 +136,7 @@ impl ShardEvent {
             Self::Observe(on_commit) => notify(Some(on_commit), Err(not_led(shard)), out),
             Self::SnapshotRequested { from, stream_id, .. } => {
                 let bulk = Bulk::Gone { shard: shard.0, index: stream_id.index };
-                out.push(Effect::SendBulk { to: from, bulk });
+                out.push(Outbound::Bulk { to: from, bulk });
             }
             _ => {}
         }

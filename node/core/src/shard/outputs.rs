@@ -11,7 +11,6 @@ use gritmesh_shard::{
     WallClock,
 };
 
-use super::commits::Commit;
 use super::unread::{Page, Unread};
 use crate::engine::context::Context;
 use crate::engine::recovery::rows_worth;
@@ -48,13 +47,19 @@ impl Outputs {
 
     /// Returns a failure if the outbox has no room for the messages of a step. `uncommitted` counts the
     /// messages in earlier steps of the actor that are neither committed nor refused yet.
-    pub(super) fn refusal(&mut self, now: Instant, commit: &Commit, uncommitted: u64) -> Option<Failure> {
-        if let Command::Purge(purge) = &commit.command {
+    pub(super) fn refusal(
+        &mut self,
+        now: Instant,
+        command: &Command,
+        caused_by: Option<&ActorKey>,
+        uncommitted: u64,
+    ) -> Option<Failure> {
+        if let Command::Purge(purge) = command {
             self.cuts.discard(&purge.actor);
         }
-        let Command::Step(step) = &commit.command else { return None };
+        let Command::Step(step) = command else { return None };
         self.cuts.proposed(step);
-        self.delivery.refusal(now, step, commit.caused_by.as_ref(), uncommitted, &self.limits)
+        self.delivery.refusal(now, step, caused_by, uncommitted, &self.limits)
     }
 
     pub(super) const fn cuts(&mut self) -> &mut PlannedCuts {

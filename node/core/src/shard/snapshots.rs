@@ -10,8 +10,9 @@ use gritmesh_runtime::{Disk, Instant, NodeId, ShardId, Snapshot, Table, Token};
 use gritmesh_shard::{Cursor, StateError, TransferRequest};
 use gritmesh_sharding::{FollowerStatus, RestoreError, SnapshotMeta};
 
+use crate::disk_tables;
 use crate::engine::context::Context;
-use crate::engine::effect::{BulkTask, Effect, Effects, Run, StreamId};
+use crate::engine::effect::{BulkTask, Effect, Effects, Outbound, Run, StreamId};
 use crate::watcher::Mark;
 use crate::wire::Bulk;
 
@@ -141,7 +142,7 @@ impl Snapshots {
         let has_room = self.senders.contains_key(&from) || self.senders.len() < limits.views;
         let Some(view) = view.filter(|_| has_room) else {
             let bulk = Bulk::Gone { shard: shard.0, index };
-            return context.out.push(Effect::SendBulk { to: from, bulk });
+            return context.out.push(Outbound::Bulk { to: from, bulk });
         };
         view.until = context.now + limits.kept;
         view.verify |= view.begun.as_ref() == Some(&request.cursor);
@@ -262,7 +263,7 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// The place at which a transfer begins.
-    pub(crate) const NOTHING_SENT: (Table, Token) = (Table::Object, Token(0));
+    pub(crate) const NOTHING_SENT: (Table, Token) = (disk_tables::OBJECT, Token(0));
 }
 
 /// Takes a snapshot of the disk, with the metadata of the shard's state if there is one.

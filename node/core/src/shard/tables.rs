@@ -1,15 +1,13 @@
 //! The state of a shard after its committed log entries, in memory and on the disk.
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, Reads, ShardId, Table, Token};
-use gritmesh_shard::keys::token_range;
+use gritmesh_runtime::{Change, Reads, ShardId};
 use gritmesh_shard::{
-    Applied, Command, Commands, FIRST_LEVEL, PurgeRecord, ShardStateMachine, SnapshotAssembly, StateError,
-    check_level, delete_level, put_level, stored_level,
+    Applied, Command, Commands, FIRST_LEVEL, ShardStateMachine, SnapshotAssembly, StateError, check_level,
+    put_level, stored_level,
 };
 
 use super::error::ShardError;
-use super::time;
 use crate::engine::options::Options;
 
 /// The state of a shard.
@@ -171,15 +169,6 @@ pub(super) fn supported_level(shard: ShardId, options: &Options) -> Result<u8, S
     let level = stored_level(&*options.disk, shard);
     let level = level.and_then(|level| check_level(level, options.format_level).map(|()| level));
     level.map_err(|error| ShardError::unreadable(shard, "its format level", &error))
-}
-
-/// Changes that delete all rows of a shard's actors, the stored time of its clock, its format level, and the record of
-/// its purged actors.
-pub(crate) fn key_ranges(shard: ShardId, tokens: (Token, Token)) -> Vec<Change> {
-    let range = token_range(tokens.0, tokens.1);
-    let delete = |table| Change::DeleteRange { table, from: range.start.clone(), to: range.end.clone() };
-    let of_shard = [time::key_range(shard), delete_level(shard), PurgeRecord::deletion(tokens)];
-    Table::OF_ACTORS.map(delete).into_iter().chain(of_shard).collect()
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ impl ShardTime {
 
     fn store(&mut self, shard: ShardId, time: u64) -> Change {
         self.stored_ms = time;
-        Change::put(Table::Node, key(shard), time.to_le_bytes())
+        Change::put(Table::NODE, key(shard), time.to_le_bytes())
     }
 
     /// Stamps the answer in a step with the time of the shard's clock.
@@ -153,7 +153,7 @@ impl ShardTime {
     /// stored time is unreadable.
     pub(super) fn at(&mut self, now: Instant, shard: ShardId, wall_ms: u64, disk: &dyn Reads) -> Option<u64> {
         if self.known.is_none() {
-            let stored = disk.get(Table::Node, &key(shard));
+            let stored = disk.get(Table::NODE, &key(shard));
             let stored = stored.inspect_err(|error| {
                 tracing::warn!(%shard, %error, "the stored time of a shard cannot be read: its answers do not expire");
             });
@@ -202,7 +202,7 @@ fn key(shard: ShardId) -> Vec<u8> {
 pub(super) fn key_range(shard: ShardId) -> Change {
     let from = key(shard);
     let to = [&*from, &[0]].concat();
-    Change::DeleteRange { table: Table::Node, from, to }
+    Change::DeleteRange { table: Table::NODE, from, to }
 }
 
 #[cfg(test)]

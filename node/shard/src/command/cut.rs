@@ -1,9 +1,10 @@
 //! The command that cuts the oldest steps from an actor's history.
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, Table};
+use gritmesh_runtime::Change;
 use gritmesh_store::ObjectId;
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::horizon::{CutReason, Horizon};
@@ -92,24 +93,24 @@ impl CutCommand {
         if self.reason == CutReason::Deletion {
             // The command has all loose objects that the actor still needs, so the others are deleted.
             let (from, to) = keys::loose_objects(token);
-            rows.push(Change::DeleteRange { table: Table::Object, from, to });
+            rows.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
         }
         for (number, id) in (self.from..).zip(&self.steps) {
-            rows.push(Change::delete(Table::Object, keys::object(token, id)));
-            rows.push(Change::delete(Table::Object, keys::indexed_step(token, number)));
+            rows.push(Change::delete(disk_tables::OBJECT, keys::object(token, id)));
+            rows.push(Change::delete(disk_tables::OBJECT, keys::indexed_step(token, number)));
         }
         for (id, step) in &self.located {
             let key = keys::object(token, id);
             rows.push(match step {
-                Some(step) => Change::put(Table::Object, key, step.as_bytes().as_slice()),
-                None => Change::delete(Table::Object, key),
+                Some(step) => Change::put(disk_tables::OBJECT, key, step.as_bytes().as_slice()),
+                None => Change::delete(disk_tables::OBJECT, key),
             });
         }
         for LooseEntry { id, occurrences, row } in &self.loose {
             let key = keys::loose_object(token, id);
             match row {
-                Some(row) => rows.push(Change::put(Table::Object, key, row.as_ref())),
-                None if *occurrences == 0 => rows.push(Change::delete(Table::Object, key)),
+                Some(row) => rows.push(Change::put(disk_tables::OBJECT, key, row.as_ref())),
+                None if *occurrences == 0 => rows.push(Change::delete(disk_tables::OBJECT, key)),
                 None => {}
             }
             // A separate row stores the number of occurrences. A new loose object needs that row only if it

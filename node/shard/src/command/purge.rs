@@ -1,8 +1,9 @@
 //! The command that removes the last step of a deleted actor. The module `purge` says when that is safe.
 
-use gritmesh_runtime::{Change, Table, Token};
+use gritmesh_runtime::{Change, Token};
 use gritmesh_store::ObjectId;
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey};
@@ -44,12 +45,12 @@ impl PurgeCommand {
         let token = self.actor.token();
         let objects = self.located.iter().chain([&self.head]).map(|id| keys::object(token, id));
         let objects = objects.chain([keys::indexed_step(token, number)]);
-        let mut rows: Vec<Change> = objects.map(|key| Change::delete(Table::Object, key)).collect();
-        rows.push(Change::delete(Table::Head, self.actor.as_bytes()));
+        let mut rows: Vec<Change> = objects.map(|key| Change::delete(disk_tables::OBJECT, key)).collect();
+        rows.push(Change::delete(disk_tables::HEAD, self.actor.as_bytes()));
         // A range deletion slows down later reads, so it is left out if the actor has no loose objects.
         if self.has_loose {
             let (from, to) = keys::loose_objects(token);
-            rows.push(Change::DeleteRange { table: Table::Object, from, to });
+            rows.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
         }
         rows
     }

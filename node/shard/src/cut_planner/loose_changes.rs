@@ -204,7 +204,8 @@ fn read_page(
 
 #[cfg(test)]
 mod tests {
-    use gritmesh_runtime::{Change, Table};
+    use crate::disk_tables;
+    use gritmesh_runtime::Change;
     use gritmesh_testkit::MemoryDisk;
 
     use super::*;
@@ -223,7 +224,11 @@ mod tests {
         let (tables, token) = (MemoryDisk::default(), Token(7));
         for page in &pages {
             let row = loose_object::encode(token, page);
-            tables.apply(&[Change::put(Table::Object, keys::loose_object(token, &page.id()), row.as_ref())]);
+            tables.apply(&[Change::put(
+                disk_tables::OBJECT,
+                keys::loose_object(token, &page.id()),
+                row.as_ref(),
+            )]);
         }
         assert!(pages.len() > 1);
         let (mut next, mut read) = (pages.last().map(Object::id), Vec::new());

@@ -9,6 +9,7 @@ use gritmesh_testkit::MemoryDisk;
 use proptest::prelude::*;
 
 use super::*;
+use crate::disk_tables;
 use crate::scenario::{ALL, Replica, Shard, on_commit, plan_cut, state_draft};
 use crate::worlds::histories::object_rows::check_object_rows;
 use crate::{Command, Outcome, StateAtStep, loose_object, stored_actors, verify_actor};
@@ -29,7 +30,7 @@ fn verify_kept_steps(tables: &MemoryDisk, actor: &ActorKey, expected: &BTreeMap<
         assert_eq!(crate::show(tables, &address, Some(step.id)).unwrap(), expected[&step.id]);
         let past = tables.copy();
         let head = HeadRow { id: step.id, number: step.number, ..head };
-        past.apply(&[Change::put(Table::Head, actor.as_bytes(), head.encode())]);
+        past.apply(&[Change::put(disk_tables::HEAD, actor.as_bytes(), head.encode())]);
         assert!(verify_actor(&past, &address, u64::MAX).unwrap().is_whole);
     }
 }
@@ -124,7 +125,7 @@ fn a_cut_does_not_depend_on_the_location_rows_of_a_replica() {
     // If a replica got both packs with the object in a transfer, the object's location row may name either of
     // them.
     tables.apply(&[Change::put(
-        Table::Object,
+        disk_tables::OBJECT,
         keys::object(token, &steps[0].located[0]),
         steps[0].id.as_bytes().as_slice(),
     )]);
@@ -142,7 +143,7 @@ fn an_object_that_is_loose_only_on_the_leader_reaches_the_other_replicas() {
     // A transfer that was interrupted has left the object on the disk of the leader.
     let (leader, token, (id, objects)) = (shard.replica.tables.copy(), alice().token(), blob_of(&[3; 3_000]));
     let row = loose_object::encode(token, &objects[0]);
-    leader.apply(&[Change::put(Table::Object, keys::loose_object(token, &id), row.as_ref())]);
+    leader.apply(&[Change::put(disk_tables::OBJECT, keys::loose_object(token, &id), row.as_ref())]);
     let planned = plan_cut(&leader, &alice(), 1, &LIMITS).unwrap();
     shard.replica.commit(&[Command::CutHistory(Box::new(planned.command))]);
     assert_eq!(shard.open("account/alice").load().as_deref(), Some(&[3; 3_000][..]));
@@ -247,7 +248,7 @@ fn the_state_of_a_deleted_actor_goes_without_being_read() {
     // The pack of the oldest kept step is lost, so the state before the deletion cannot be read. The cut must
     // not need it.
     let horizon = read_head(&alice(), &*shard.replica.tables).unwrap().unwrap().horizon.unwrap();
-    let pack = (Table::Object, keys::object(alice().token(), &horizon.oldest));
+    let pack = (disk_tables::OBJECT, keys::object(alice().token(), &horizon.oldest));
     shard.replica.tables.alter(|rows| drop(rows.remove(&pack)));
     shard.cut(u64::MAX, &LIMITS);
     verify_rows(&shard.replica.tables, &alice());
@@ -355,7 +356,7 @@ fn actors_with_the_same_token_keep_their_histories() {
     let mut shard = Shard::new();
     write(&mut shard, &[1, 2, 3]);
     let other = ActorKey::at(&"account/bob".parse().unwrap(), alice().token());
-    shard.replica.tables.apply(&[Change::put(Table::Head, other.as_bytes(), tenth_step().encode())]);
+    shard.replica.tables.apply(&[Change::put(disk_tables::HEAD, other.as_bytes(), tenth_step().encode())]);
     assert_eq!(plan_cut(&*shard.replica.tables, &alice(), 1, &LIMITS), None);
     assert!(is_alone(&*shard.replica.tables, Token(1)).unwrap());
 }

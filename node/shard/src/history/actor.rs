@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use gritmesh_actor::{
     Collection, DedupResult, Draft, InvocationSource, OnCommit, Outgoing, Persistence, ReminderInfo,
 };
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Table};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 use gritmesh_store::{ObjectId, SortedMap, Value};
 
 use super::collection::TreeCollection;
@@ -18,6 +18,7 @@ use super::pool::ObjectPool;
 use super::proposer::Proposal;
 use super::reminder_changes::{self, ReminderRows};
 use crate::command::Command;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::objects::StepObjects;
@@ -123,7 +124,7 @@ impl ActorHistory {
         if let Some(answer) = self.answers.get(&suffix) {
             return Ok(Some(answer.clone()));
         }
-        let row = self.pool.reads.get(Table::IdempotencyRecord, &self.actor.with(&suffix))?;
+        let row = self.pool.reads.get(disk_tables::IDEMPOTENCY_RECORD, &self.actor.with(&suffix))?;
         row.map(IdempotencyRow::decode).transpose()
     }
 

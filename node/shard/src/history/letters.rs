@@ -16,9 +16,10 @@
 //! **Deliberately absent.** Limits of letters from outside. The leader of the shard has these letters in memory, and
 //! counts them there.
 
-use gritmesh_runtime::{ActorAddress, DiskError, Table};
+use gritmesh_runtime::{ActorAddress, DiskError};
 
 use super::pool::ObjectPool;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::page::{ReadLimits, bytes_of, read_page};
 use crate::replay::{LetterDeletion, ReplayedLetter};
@@ -111,7 +112,7 @@ fn stored(pool: &ObjectPool) -> Result<(usize, usize), DiskError> {
     let (mut letters, mut bytes) = (0, 0);
     loop {
         let limits = &ReadLimits::PRODUCTION;
-        let (rows, next) = read_page(&*pool.reads, Table::DeadLetter, &from..&to, usize::MAX, limits)?;
+        let (rows, next) = read_page(&*pool.reads, disk_tables::DEAD_LETTER, &from..&to, usize::MAX, limits)?;
         letters += rows.len();
         bytes += bytes_of(&rows);
         match next {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use gritmesh_actor::{MisfirePolicy, REMINDERS_MAX, ReminderChange, ReminderInfo, RetriedFiring};
-use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, Reads, Table};
+use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, Reads};
 use gritmesh_store::ObjectId;
 
 use crate::command::{REMINDER_CHANGES_MAX, ReminderEntry};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::ActorKey;
 use crate::outside::row::MARK;
@@ -24,7 +25,7 @@ pub(super) fn load(reads: &dyn Reads, actor: &ActorKey) -> Result<ReminderRows, 
     // Rows of messages from outside sort first. They are not the actor's own reminders, so the read skips
     // them.
     from.push(MARK as u8 + 1);
-    let rows = reads.scan(Table::Reminder, &from..&to, REMINDERS_MAX)?;
+    let rows = reads.scan(disk_tables::REMINDER, &from..&to, REMINDERS_MAX)?;
     let named = |(key, row): (Vec<u8>, Vec<u8>)| {
         let name = String::from_utf8(key[prefix..].to_vec());
         let name = name.map_err(|_| StateError::Malformed { what: "the name of a reminder" })?;

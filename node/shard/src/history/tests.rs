@@ -10,8 +10,9 @@ use gritmesh_actor::{
     DedupResult, Draft, InvocationSource, MisfirePolicy, Outgoing, REMINDERS_MAX, ReminderChange,
     ReminderInfo, RetriedFiring,
 };
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Table};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 
+use crate::disk_tables;
 use crate::scenario::{ALL, Shard, on_commit, state_draft};
 use crate::{
     ActorKey, Outcome, ReadLimits, first_pending, intact_pack, keys, pending_of_pair, pending_pairs, repair,
@@ -477,7 +478,7 @@ fn a_damaged_object_is_reported_and_repaired_from_a_peer() {
     shard.step(ALICE, b"rich");
     let peer = shard.replica.tables.copy();
     let head = crate::head(&peer, &address(ALICE)).unwrap().unwrap().id;
-    let row = (Table::Object, keys::object(address(ALICE).token(), &head));
+    let row = (disk_tables::OBJECT, keys::object(address(ALICE).token(), &head));
     let length = peer.rows()[&row].len();
     for at in (0..length).step_by(7) {
         shard.replica.tables.alter(|rows| rows.get_mut(&row).unwrap()[at] ^= 0x10);
@@ -509,7 +510,7 @@ fn a_history_is_not_verified_if_its_newest_step_lacks_an_object() {
     assert_eq!(verify().unwrap().steps, 2);
     // Both packs stay intact. But the state is in the first pack, and only a location row points to that pack.
     shard.replica.tables.alter(|rows| {
-        rows.retain(|(table, _), row| *table != Table::Object || row.len() != keys::ID_BYTES);
+        rows.retain(|(table, _), row| *table != disk_tables::OBJECT || row.len() != keys::ID_BYTES);
     });
     assert!(matches!(verify(), Err(crate::StateError::Damaged { missing: true, .. })));
 }
@@ -527,9 +528,9 @@ fn an_id_gives_no_access_to_another_tenant() {
     assert_eq!(crate::object(tables, &address(ALICE), &head).unwrap().0, gritmesh_store::ObjectKind::Step);
     // Another actor's step is not found even if both tokens are equal, as in a hash collision.
     let row = keys::object(address(ALICE).token(), &head);
-    let pack = shard.replica.tables.rows()[&(Table::Object, row)].clone();
+    let pack = shard.replica.tables.rows()[&(disk_tables::OBJECT, row)].clone();
     let there = keys::object(mallory.token(), &head);
-    shard.replica.tables.alter(|rows| drop(rows.insert((Table::Object, there), pack)));
+    shard.replica.tables.alter(|rows| drop(rows.insert((disk_tables::OBJECT, there), pack)));
     let tables = &*shard.replica.tables;
     assert!(matches!(crate::show(tables, &mallory, Some(head)), Err(crate::StateError::NotFound)));
 }

@@ -22,12 +22,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use gritmesh_actor::{InvocationSource, MisfirePolicy, Principal, request_hash};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads, Table};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads};
 use gritmesh_store::{ObjectId, ObjectKind};
 
 use super::row::{MARK, NS_PER_NUMBER, ORDER_DIGITS, key_of, number_of, outside_origin};
 use crate::command::{Command, ReminderEntry};
 use crate::dead_letter::StoredDeadLetter;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey};
@@ -71,7 +72,8 @@ impl OutsideLetter {
         let name = String::from_utf8_lossy(&self.name);
         let key = key_of(&name).unwrap_or_default();
         let suffix = keys::idempotency_suffix(key.as_bytes());
-        let row = reads.get(Table::IdempotencyRecord, &ActorKey::of(&self.letter.receiver).with(&suffix))?;
+        let row =
+            reads.get(disk_tables::IDEMPOTENCY_RECORD, &ActorKey::of(&self.letter.receiver).with(&suffix))?;
         let request = request_hash(self.principal().as_ref(), &self.letter.row.method, &self.arguments);
         let recorded = row.map(IdempotencyRow::decode).transpose()?;
         let is_usable = recorded.is_none_or(|it| it.answer.is_ok() && it.answers(Some(&request)));
@@ -146,7 +148,7 @@ fn read<T>(
     let (mut from, to) = (actor.with(names.start.as_bytes()), actor.with(names.end.as_bytes()));
     let mut found = Vec::new();
     loop {
-        let rows = reads.scan(Table::Reminder, &from..&to, ROWS_AT_ONCE)?;
+        let rows = reads.scan(disk_tables::REMINDER, &from..&to, ROWS_AT_ONCE)?;
         let last = rows.last().filter(|_| rows.len() == ROWS_AT_ONCE);
         let next = last.map(|(key, _)| [key.as_slice(), &[0]].concat());
         for (key, row) in rows {
@@ -260,7 +262,11 @@ mod tests {
         assert!(matches!(waiting, Err(StateError::NotFound)), "{waiting:?}");
         replica.commit(&[second.removal()]);
         assert_eq!(dead_letters(&*replica.tables, &alice()).unwrap(), letters[..1]);
-        assert_eq!(replica.tables.rows_of(Table::Reminder), 2, "the first letter and the message that waits");
+        assert_eq!(
+            replica.tables.rows_of(disk_tables::REMINDER),
+            2,
+            "the first letter and the message that waits"
+        );
     }
 
     #[test]
@@ -279,7 +285,11 @@ mod tests {
         ] {
             let request = Some(request_hash(None, method, &letter.arguments));
             let row = IdempotencyRow { time_unix_ms: 1, request, answer };
-            replica.tables.apply(&[Change::put(Table::IdempotencyRecord, record.clone(), row.encode())]);
+            replica.tables.apply(&[Change::put(
+                disk_tables::IDEMPOTENCY_RECORD,
+                record.clone(),
+                row.encode(),
+            )]);
             assert_eq!(key().as_deref(), expected, "{row:?}");
         }
     }
@@ -314,7 +324,7 @@ mod tests {
         replica.commit(&expired);
         let left = dead_letters(&*replica.tables, &alice()).unwrap();
         assert_eq!(left.iter().map(|letter| letter.sequence).collect::<Vec<_>>(), [2]);
-        assert_eq!(replica.tables.rows_of(Table::Reminder), 2, "the message that waits is still there");
+        assert_eq!(replica.tables.rows_of(disk_tables::REMINDER), 2, "the message that waits is still there");
     }
 
     /// A leader of an older release treats the row as a reminder, so it must never be due.

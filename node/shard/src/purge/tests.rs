@@ -10,6 +10,7 @@ use gritmesh_testkit::MemoryDisk;
 use proptest::prelude::*;
 
 use super::*;
+use crate::disk_tables;
 use crate::scenario::{ALL, Replica, Shard, on_commit, state_draft};
 use crate::{
     Chunk, Command, Commands, CutLimits, FIRST_LEVEL, Fence, Outcome, PURGE_LEVEL, PurgeRecord,
@@ -97,7 +98,7 @@ fn only_the_record_of_the_shard_is_left() {
     assert!(command.has_loose, "its mailboxes are older than its last step");
     assert!(purge(&mut shard, command.clone()));
     let tables: Vec<Table> = rows(&shard.replica.tables).into_keys().map(|(table, _)| table).collect();
-    assert_eq!(tables, [Table::Node]);
+    assert_eq!(tables, [Table::NODE]);
     assert!(!purge(&mut shard, command), "a second purge changes nothing");
 }
 
@@ -224,7 +225,7 @@ fn the_log_of_a_purged_actor_can_be_read_and_followed() {
     let appended: Vec<Bytes> = stubs.iter().map(|stub| follower.append_entry(&read(stub).unwrap())).collect();
     appended.iter().for_each(|stub| drop(follower.commit_stub(stub)));
     assert_eq!(rows(&follower.tables), rows(&shard.replica.tables));
-    shard.replica.tables.alter(|rows| rows.retain(|(table, _), _| *table != Table::Object));
+    shard.replica.tables.alter(|rows| rows.retain(|(table, _), _| *table != disk_tables::OBJECT));
     assert!(read(stubs.last().unwrap()).is_err(), "a pack of the new actor is missing");
 }
 
@@ -262,7 +263,7 @@ fn change(shard: &mut Shard, (actor, kind): (u8, u8)) {
 /// The rows that are equal on all replicas. Packs and location rows are left out, because they may differ.
 fn common_rows(tables: &MemoryDisk) -> BTreeMap<(Table, Vec<u8>), Vec<u8>> {
     let is_pack =
-        |table, key: &[u8]| table == Table::Object && key.len() == keys::TOKEN_BYTES + keys::ID_BYTES;
+        |table, key: &[u8]| table == disk_tables::OBJECT && key.len() == keys::TOKEN_BYTES + keys::ID_BYTES;
     rows(tables).into_iter().filter(|((table, key), _)| !is_pack(*table, key)).collect()
 }
 

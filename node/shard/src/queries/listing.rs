@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use gritmesh_runtime::{ActorAddress, Reads, Table, Token};
+use gritmesh_runtime::{ActorAddress, Reads, Token};
 
 use crate::dead_letter::StoredDeadLetter;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::page::{ReadLimits, read_page};
@@ -34,7 +35,7 @@ pub fn stored_actors(
     if from >= range.end {
         return Ok(Vec::new());
     }
-    let rows = reads.scan(Table::Head, &from..&range.end, limit)?;
+    let rows = reads.scan(disk_tables::HEAD, &from..&range.end, limit)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let key = ActorKey::read(key.into())?;
         let address = key.address()?;
@@ -53,7 +54,7 @@ pub fn paused_actors(
     limit: usize,
 ) -> Result<Vec<(ActorAddress, PausedRow)>, StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
-    let rows = reads.scan(Table::Paused, &range.start..&range.end, limit)?;
+    let rows = reads.scan(disk_tables::PAUSED, &range.start..&range.end, limit)?;
     rows.into_iter().map(read_paused).collect()
 }
 
@@ -68,7 +69,7 @@ pub fn letter_from_actor(
     sequence: u64,
 ) -> Result<StoredDeadLetter, StateError> {
     let key = keys::dead_letter(&ActorKey::of(receiver), &ActorKey::of(sender), sequence);
-    let row = reads.get(Table::DeadLetter, &key)?.ok_or(StateError::NotFound)?;
+    let row = reads.get(disk_tables::DEAD_LETTER, &key)?.ok_or(StateError::NotFound)?;
     let (receiver, sender, row) = (receiver.clone(), Some(sender.clone()), DeadLetterRow::decode(row)?);
     Ok(StoredDeadLetter { receiver, sender, sequence, row })
 }
@@ -109,7 +110,7 @@ fn read_letters(
     keys: Range<&[u8]>,
     limit: usize,
 ) -> Result<RowPage<StoredDeadLetter>, StateError> {
-    let (rows, next) = read_page(reads, Table::DeadLetter, keys, limit, &ReadLimits::PRODUCTION)?;
+    let (rows, next) = read_page(reads, disk_tables::DEAD_LETTER, keys, limit, &ReadLimits::PRODUCTION)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let (receiver, sender, sequence) = keys::read_dead_letter(&key.into())?;
         let (receiver, sender) = (receiver.address()?, Some(sender.address()?));
@@ -143,7 +144,7 @@ pub fn paused_page(
 ) -> Result<RowPage<(ActorAddress, PausedRow)>, StateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let keys = from.unwrap_or(&range.start)..&range.end[..];
-    let (rows, next) = read_page(reads, Table::Paused, keys, PAGE_ROWS, &ReadLimits::PRODUCTION)?;
+    let (rows, next) = read_page(reads, disk_tables::PAUSED, keys, PAGE_ROWS, &ReadLimits::PRODUCTION)?;
     Ok((rows.into_iter().map(read_paused).collect::<Result<_, _>>()?, next))
 }
 

@@ -1,9 +1,10 @@
 //! A proof of an actor's history: checks every pack from its head back to its first step, or to the oldest one that was
 //! not cut.
 
-use gritmesh_runtime::{ActorAddress, Reads, Table};
+use gritmesh_runtime::{ActorAddress, Reads};
 use gritmesh_store::{ObjectId, SortedMap, Value};
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::objects::{StepObjects, check_pack};
@@ -78,7 +79,7 @@ impl Verification {
         (next, number, epoch): (ObjectId, u64, u64),
     ) -> Result<(), StateError> {
         let token = self.actor.token();
-        let row = reads.get(Table::Object, &keys::object(token, &next))?;
+        let row = reads.get(disk_tables::OBJECT, &keys::object(token, &next))?;
         let damaged = |missing| StateError::Damaged { token, id: next, missing };
         let row = row.ok_or_else(|| damaged(true))?;
         let (id, pack, _) = check_pack(token, &row).map_err(|_| damaged(false))?;

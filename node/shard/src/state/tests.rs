@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::OutsideMessage;
 use crate::command::{DeadLetterEntry, LooseEntry, OutboxEntry, ReminderEntry};
+use crate::disk_tables;
 use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 use crate::scenario::Replica;
 
@@ -290,10 +291,16 @@ proptest! {
 fn a_step_writes_all_its_outputs() {
     let mut replica = Replica::new();
     replica.commit(&[step(1, None, 1, 1)]);
-    for table in [Table::Head, Table::Outbox, Table::Reminder, Table::IdempotencyRecord, Table::DeadLetter] {
+    for table in [
+        disk_tables::HEAD,
+        disk_tables::OUTBOX,
+        disk_tables::REMINDER,
+        disk_tables::IDEMPOTENCY_RECORD,
+        disk_tables::DEAD_LETTER,
+    ] {
         assert_eq!(replica.tables.rows_of(table), 1, "{table:?}");
     }
-    assert_eq!(replica.tables.rows_of(Table::Object), 2, "the pack and its row in the index");
+    assert_eq!(replica.tables.rows_of(disk_tables::OBJECT), 2, "the pack and its row in the index");
 }
 
 #[test]

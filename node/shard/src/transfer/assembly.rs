@@ -13,6 +13,7 @@ use super::leftovers::Leftovers;
 use super::limits::{HEADS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest, is_within};
 use super::row_replacement::RowReplacement;
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, FORMAT_LEVEL, check_level};
@@ -88,7 +89,7 @@ impl SnapshotAssembly {
         let mut last = Vec::new();
         for row in self.heads {
             match row {
-                Change::Put { table: Table::Head, key, value } => {
+                Change::Put { table: disk_tables::HEAD, key, value } => {
                     if unfinished.as_ref().is_none_or(|actor| actor.as_bytes() != key) {
                         let row = HeadRow::decode(value.to_vec());
                         let row = row.expect("the row was decoded when it arrived");
@@ -129,7 +130,7 @@ impl SnapshotAssembly {
         };
         let rows = match from {
             Some(from) if from < range.end.as_slice() => {
-                reads.scan(Table::Head, from..&range.end, window_heads + 1)?
+                reads.scan(disk_tables::HEAD, from..&range.end, window_heads + 1)?
             }
             _ => Vec::new(),
         };
@@ -240,7 +241,7 @@ impl SnapshotAssembly {
     pub fn finish(self) -> Vec<Change> {
         assert!(self.is_complete(), "only a complete transfer can be finished");
         let range = keys::token_range(self.tokens.0, self.tokens.1);
-        let empty = Change::DeleteRange { table: Table::Head, from: range.start, to: range.end };
+        let empty = Change::DeleteRange { table: disk_tables::HEAD, from: range.start, to: range.end };
         let leftovers = self.leftovers.into_iter().flat_map(Leftovers::finish);
         [empty].into_iter().chain(self.heads).chain(leftovers).chain(self.rows.finish()).collect()
     }
@@ -267,7 +268,7 @@ impl SnapshotAssembly {
         let known = self.known(&actor, reads)?;
         self.check_order(0, Bytes::copy_from_slice(actor.as_bytes()))?;
         self.add_bytes(actor.as_bytes().len() + row.len())?;
-        self.heads.push(Change::put(Table::Head, actor.as_bytes(), row.as_ref()));
+        self.heads.push(Change::put(disk_tables::HEAD, actor.as_bytes(), row.as_ref()));
         if let Some(leftovers) = &mut self.leftovers {
             leftovers.handle_head(actor.token(), reads)?;
         }
@@ -293,17 +294,17 @@ impl SnapshotAssembly {
     fn row(&mut self, table: Table, key: Bytes, value: Bytes) -> Result<(), StateError> {
         ActorKey::split(&key)?;
         match table {
-            Table::Outbox => drop((keys::read_outbox(&key)?, OutboxRow::decode(value.clone())?)),
-            Table::Reminder => drop(ReminderRow::decode(value.clone())?),
-            Table::IdempotencyRecord => {
+            disk_tables::OUTBOX => drop((keys::read_outbox(&key)?, OutboxRow::decode(value.clone())?)),
+            disk_tables::REMINDER => drop(ReminderRow::decode(value.clone())?),
+            disk_tables::IDEMPOTENCY_RECORD => {
                 let given_ms = IdempotencyRow::decode(value.clone())?.time_unix_ms;
                 self.newest_answer_ms = self.newest_answer_ms.max(Some(given_ms));
             }
-            Table::DeadLetter => drop((keys::read_dead_letter(&key)?, DeadLetterRow::decode(value.clone())?)),
-            Table::Paused => drop(PausedRow::decode(value.clone())?),
-            Table::Node | Table::Replica | Table::Log | Table::Head | Table::Object | Table::Piece => {
-                return Err(StateError::Malformed { what: "the table of a row" });
+            disk_tables::DEAD_LETTER => {
+                drop((keys::read_dead_letter(&key)?, DeadLetterRow::decode(value.clone())?))
             }
+            disk_tables::PAUSED => drop(PausedRow::decode(value.clone())?),
+            _ => return Err(StateError::Malformed { what: "the table of a row" }),
         }
         let at = ROW_TABLES.iter().position(|other| *other == table).expect("the table was matched");
         self.check_order(at + 1, key.clone())?;

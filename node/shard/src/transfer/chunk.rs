@@ -5,12 +5,18 @@ use gritmesh_runtime::Table;
 use gritmesh_store::ObjectId;
 
 use super::request::Cursor;
+use crate::disk_tables;
 use crate::keys::ActorKey;
 use crate::level::FIRST_LEVEL;
 
 /// The tables whose rows follow the heads, in this order. No command may read them: see the [module](super).
-pub(super) const ROW_TABLES: [Table; 5] =
-    [Table::Outbox, Table::Reminder, Table::IdempotencyRecord, Table::DeadLetter, Table::Paused];
+pub(super) const ROW_TABLES: [Table; 5] = [
+    disk_tables::OUTBOX,
+    disk_tables::REMINDER,
+    disk_tables::IDEMPOTENCY_RECORD,
+    disk_tables::DEAD_LETTER,
+    disk_tables::PAUSED,
+];
 
 /// A part of the state that the leader sends.
 #[derive(Clone, Debug, PartialEq, Eq)]

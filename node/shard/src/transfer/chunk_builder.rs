@@ -9,6 +9,7 @@ use gritmesh_store::{ObjectId, Pack};
 use super::chunk::{Chunk, Item, ROW_TABLES};
 use super::limits::TransferLimits;
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
@@ -151,7 +152,7 @@ impl ChunkBuilder<'_> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
         let end = self.request.end.as_ref().unwrap_or(&range.end);
         while let Some((key, row)) =
-            self.heads.next(self.reads, Table::Head, (&from, end, end), |_| self.limits.scan_rows)?
+            self.heads.next(self.reads, disk_tables::HEAD, (&from, end, end), |_| self.limits.scan_rows)?
         {
             let actor = ActorKey::read(key.clone().into())?;
             let head = HeadRow::decode(row.clone())?;
@@ -307,7 +308,7 @@ impl ChunkBuilder<'_> {
             Some(average) => (room / average.max(1)).clamp(OBJECTS_MIN, self.limits.objects.max(OBJECTS_MIN)),
             None => self.limits.first_objects,
         };
-        self.objects.next(self.reads, Table::Object, (from, end, last), limit)
+        self.objects.next(self.reads, disk_tables::OBJECT, (from, end, last), limit)
     }
 
     /// With `verify`, checks that a pack is intact.

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, DiskError, Reads, Table, Token};
+use gritmesh_runtime::{Change, DiskError, Reads, Token};
 use gritmesh_store::ObjectId;
 
 use super::chunk_builder::key_after;
 use super::limits::TransferLimits;
 use super::request::{KnownHistory, NextPack};
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::horizon::Horizon;
 use crate::keys::{self, ActorKey};
@@ -78,7 +79,7 @@ impl IncomingActor {
             // rows after the head, where they would look like newer steps.
             let [from, to] =
                 [head.number.saturating_add(1), u64::MAX].map(|it| keys::indexed_step(actor.token(), it));
-            last_changes.push(Change::DeleteRange { table: Table::Object, from, to });
+            last_changes.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
         }
         Ok(Self { actor, head, expected, is_whole, stale, local_steps, last_changes })
     }
@@ -135,7 +136,7 @@ impl IncomingActor {
         if loose_object::decode(token, id, row).is_none() {
             return Err(StateError::Malformed { what: "a loose object" });
         }
-        self.write(Change::put(Table::Object, keys::loose_object(token, id), row.as_ref()), written);
+        self.write(Change::put(disk_tables::OBJECT, keys::loose_object(token, id), row.as_ref()), written);
         if occurrences > 1 {
             self.stale.remove(&keys::occurrences(token, id));
             self.last_changes.push(loose_object::put_occurrences(token, id, occurrences));
@@ -165,7 +166,7 @@ impl IncomingActor {
         if !is_complete {
             return Err(StateError::Broken { id: self.head.id, what: "steps before it are missing" });
         }
-        let stale = self.stale.into_iter().map(|key| Change::delete(Table::Object, key));
+        let stale = self.stale.into_iter().map(|key| Change::delete(disk_tables::OBJECT, key));
         Ok(stale.chain(self.last_changes).collect())
     }
 
@@ -242,7 +243,7 @@ fn local_rows(reads: &dyn Reads, token: Token, limits: &TransferLimits) -> Resul
     }
     let (mut from, end) = keys::loose_objects(token);
     loop {
-        let loose = reads.scan(Table::Object, &from..&end, limits.scan_rows)?;
+        let loose = reads.scan(disk_tables::OBJECT, &from..&end, limits.scan_rows)?;
         let Some((last, _)) = loose.last() else { return Ok(rows) };
         from = key_after(last);
         rows.keys.extend(loose.into_iter().map(|(key, _)| key));

@@ -3,8 +3,9 @@
 //! The leader sends no head for such an actor. So the replica deletes all objects whose tokens lie between two
 //! received heads. That includes the packs of an interrupted transfer, to which no head leads.
 
-use gritmesh_runtime::{Change, Reads, Table, Token};
+use gritmesh_runtime::{Change, Reads, Token};
 
+use crate::disk_tables;
 use crate::error::StateError;
 use crate::keys::token_range;
 use crate::purge_record::PurgeRecord;
@@ -57,7 +58,7 @@ impl Leftovers {
         if has_objects(first, last, reads)? {
             let range = token_range(first, last);
             self.deletions.push(Change::DeleteRange {
-                table: Table::Object,
+                table: disk_tables::OBJECT,
                 from: range.start,
                 to: range.end,
             });
@@ -74,5 +75,5 @@ impl Leftovers {
 
 fn has_objects(first: Token, last: Token, reads: &dyn Reads) -> Result<bool, StateError> {
     let range = token_range(first, last);
-    Ok(!reads.scan(Table::Object, &range.start..&range.end, 1)?.is_empty())
+    Ok(!reads.scan(disk_tables::OBJECT, &range.start..&range.end, 1)?.is_empty())
 }

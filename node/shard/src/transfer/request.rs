@@ -3,6 +3,7 @@
 use gritmesh_runtime::{Table, Token};
 use gritmesh_store::ObjectId;
 
+use crate::disk_tables;
 use crate::keys::{ActorKey, token_range};
 use crate::rows::HeadRow;
 
@@ -42,8 +43,8 @@ impl Cursor {
     /// The transfer sends the tables in the sort order of `Table`.
     pub fn place(&self) -> (Table, Token) {
         let (table, key) = match self {
-            Self::Heads { from } => (Table::Object, from.as_slice()),
-            Self::Packs { actor, .. } => (Table::Object, actor.as_bytes()),
+            Self::Heads { from } => (disk_tables::OBJECT, from.as_slice()),
+            Self::Packs { actor, .. } => (disk_tables::OBJECT, actor.as_bytes()),
             Self::Rows { table, from } => (*table, from.as_slice()),
         };
         (table, Token(key.first_chunk().map_or(0, |token| u64::from_be_bytes(*token))))

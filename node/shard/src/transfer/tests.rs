@@ -11,6 +11,7 @@ use proptest::prelude::*;
 
 use super::chunk::Item;
 use super::*;
+use crate::disk_tables;
 use crate::scenario::{ALL, Replica, Shard};
 use crate::{ActorKey, CutLimits, StateError};
 
@@ -42,7 +43,7 @@ fn transfer(from: &MemoryDisk, to: &MemoryDisk, chunk_bytes: usize) -> Result<Ve
             assert_eq!(assembly.row_bytes(), 0);
         }
         written.extend(changes.into_iter().map(|change| match change {
-            Change::Put { table: Table::Object, key, .. } => key,
+            Change::Put { table: disk_tables::OBJECT, key, .. } => key,
             other => panic!("{other:?} is no object"),
         }));
     }
@@ -77,9 +78,9 @@ fn stream(
     Ok((assembly, packs))
 }
 
-/// All rows except the index of the last applied entry, which the log's own snapshot contains.
+/// All rows of actors.
 fn rows(tables: &MemoryDisk) -> BTreeMap<(Table, Vec<u8>), Vec<u8>> {
-    tables.rows().into_iter().filter(|((table, _), _)| *table != Table::Replica).collect()
+    tables.rows().into_iter().filter(|((table, _), _)| disk_tables::OF_ACTORS.contains(table)).collect()
 }
 
 fn history(steps: &[(u8, u16)], old: usize) -> (MemoryDisk, Arc<MemoryDisk>) {
@@ -105,7 +106,7 @@ proptest! {
         prop_assert_eq!(rows(&before), rows(&after));
         // Location rows of objects that were sent again are rewritten; packs are not.
         let packs = written.iter().filter(|key| {
-            let row = &after.rows()[&(Table::Object, (*key).clone())];
+            let row = &after.rows()[&(disk_tables::OBJECT, (*key).clone())];
             row.len() != crate::keys::ID_BYTES
         });
         for key in packs {
@@ -226,7 +227,7 @@ proptest! {
         if let Ok(changes) = taken {
             before.apply(&changes);
             // A location row may name another pack than the leader's, but its object matches its id.
-            for (_, key) in before.rows().into_keys().filter(|(table, _)| *table == Table::Object) {
+            for (_, key) in before.rows().into_keys().filter(|(table, _)| *table == disk_tables::OBJECT) {
                 let token = Token(u64::from_be_bytes(*key.first_chunk().unwrap()));
                 // The keys of the index are longer.
                 let Ok(id) = key[8..].try_into().map(ObjectId::from_bytes) else { continue };
@@ -271,7 +272,7 @@ fn a_message_from_outside_with_the_longest_names_and_arguments_is_transferred() 
     let (mut leader, replica) = (Shard::new().replica, MemoryDisk::default());
     leader.commit(&[message.keep(actor)]);
     transfer(&leader.tables, &replica, LIMITS.chunk_bytes).unwrap();
-    assert_eq!(replica.rows_of(Table::Reminder), 1);
+    assert_eq!(replica.rows_of(disk_tables::REMINDER), 1);
 }
 
 #[test]
@@ -291,7 +292,7 @@ fn a_damaged_index_is_not_blamed_on_the_leader() {
     (1..6).for_each(|state| shard.step("account/alice", &[state; 3_000]));
     let before = shard.replica.tables.copy();
     let index = crate::keys::indexed_step(ActorKey::of(&"account/alice".parse().unwrap()).token(), 2);
-    before.alter(|rows| rows.get_mut(&(Table::Object, index)).unwrap()[1] ^= 1);
+    before.alter(|rows| rows.get_mut(&(disk_tables::OBJECT, index)).unwrap()[1] ^= 1);
     shard.cut(1, &CutLimits::PRODUCTION);
     let error = transfer(&shard.replica.tables, &before, LIMITS.chunk_bytes).unwrap_err();
     assert!(matches!(&error, StateError::Disk(error) if error.is_damage()), "{error}");
@@ -304,7 +305,7 @@ fn heads_that_the_leader_lacks_are_deleted() {
     let mut shard = Shard::new();
     shard.step("account/alice", b"x");
     transfer(&shard.replica.tables, &stray.replica.tables, LIMITS.chunk_bytes).unwrap();
-    let heads = |tables: &MemoryDisk| tables.rows_of(Table::Head);
+    let heads = |tables: &MemoryDisk| tables.rows_of(disk_tables::HEAD);
     assert_eq!((heads(&stray.replica.tables), heads(&shard.replica.tables)), (1, 1));
 }
 
@@ -407,7 +408,7 @@ fn a_verifying_leader_finds_every_damaged_pack() {
     let (empty, after) = history(&[(1, 1), (1, 2)], 0);
     let request = SnapshotAssembly::new(ALL, LIMITS).request(&empty).unwrap().unwrap();
     let is_pack = |(table, key): &(Table, Vec<u8>), row: &[u8]| {
-        *table == Table::Object && key.len() == 8 + 32 && row.len() > 32
+        *table == disk_tables::OBJECT && key.len() == 8 + 32 && row.len() > 32
     };
     let packs = rows(&after).into_iter().filter(|(key, row)| is_pack(key, row));
     for ((_, key), pack) in packs {
@@ -415,7 +416,7 @@ fn a_verifying_leader_finds_every_damaged_pack() {
             let mut damaged = pack.clone();
             damaged[at] ^= 1;
             let tables = after.copy();
-            tables.apply(&[Change::put(Table::Object, key.clone(), damaged)]);
+            tables.apply(&[Change::put(disk_tables::OBJECT, key.clone(), damaged)]);
             let chunk = next_chunk(&tables, &request, &request.cursor, true, &LIMITS);
             assert!(chunk.is_err_and(|error| error.is_damage()), "byte {at} of {}", pack.len());
         }

@@ -109,7 +109,7 @@ impl Chunk {
                 }
                 Item::Row { table, key, value } => {
                     bytes.u8(ROW);
-                    bytes.u8(*table as u8);
+                    bytes.u8(table.number());
                     bytes.short(key);
                     bytes.long(value);
                 }
@@ -193,7 +193,7 @@ impl Cursor {
             }
             Self::Rows { table, from } => {
                 bytes.u8(3);
-                bytes.u8(*table as u8);
+                bytes.u8(table.number());
                 bytes.short(from);
             }
         }
@@ -222,7 +222,7 @@ impl Cursor {
 
 fn table(bytes: &mut Reader) -> Result<Table, StateError> {
     let number = bytes.u8()?;
-    ROW_TABLES.into_iter().find(|table| *table as u8 == number).ok_or_else(|| bytes.malformed())
+    ROW_TABLES.into_iter().find(|table| table.number() == number).ok_or_else(|| bytes.malformed())
 }
 
 fn key(bytes: &mut Reader) -> Result<Bytes, StateError> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::subject::{Completions, END, Subject, all, get, put, scan, write};
+use super::tables;
 use crate::disk::{Batch, Change, Table};
 use crate::seed::{Rng, Seed};
 
@@ -11,7 +12,7 @@ use crate::seed::{Rng, Seed};
 const MANY: u64 = 500;
 
 /// The tables whose contents a test compares with a sorted map.
-const TABLES: [Table; 3] = [Table::Node, Table::Log, Table::Object];
+const TABLES: [Table; 3] = [Table::NODE, tables::QUEUE, tables::BULK];
 
 type Model = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
@@ -20,41 +21,41 @@ pub(super) fn completions_come_in_order(subject: &mut dyn Subject) {
     let completions = Completions::default();
     for number in 0..MANY {
         let key = number.to_be_bytes();
-        let changes = vec![put(Table::Log, &key, b"entry"), put(Table::Replica, b"last", &key)];
+        let changes = vec![put(tables::QUEUE, &key, b"entry"), put(tables::SMALL, b"last", &key)];
         completions.write(&*disk, number, Batch { changes, sync: number % 3 == 0 });
     }
     subject.wait_for_writes();
     assert_eq!(completions.numbers(), (0..MANY).collect::<Vec<_>>());
-    assert_eq!(all(&*disk, Table::Log).len() as u64, MANY);
-    assert_eq!(get(&*disk, Table::Replica, b"last"), Some((MANY - 1).to_be_bytes().to_vec()));
+    assert_eq!(all(&*disk, tables::QUEUE).len() as u64, MANY);
+    assert_eq!(get(&*disk, tables::SMALL, b"last"), Some((MANY - 1).to_be_bytes().to_vec()));
 }
 
 pub(super) fn changes_happen_in_order(subject: &mut dyn Subject) {
-    let range = Change::DeleteRange { table: Table::Log, from: b"k".to_vec(), to: b"l".to_vec() };
+    let range = Change::DeleteRange { table: tables::QUEUE, from: b"k".to_vec(), to: b"l".to_vec() };
     let changes = vec![
-        put(Table::Log, b"k1", b"before"),
-        put(Table::Log, b"k2", b"before"),
+        put(tables::QUEUE, b"k1", b"before"),
+        put(tables::QUEUE, b"k2", b"before"),
         range,
-        put(Table::Log, b"k2", b"after"),
-        put(Table::Log, b"k3", b"first"),
-        Change::delete(Table::Log, *b"k3"),
-        put(Table::Log, b"k3", b"second"),
-        put(Table::Log, b"k4", b"gone"),
-        Change::delete(Table::Log, *b"k4"),
+        put(tables::QUEUE, b"k2", b"after"),
+        put(tables::QUEUE, b"k3", b"first"),
+        Change::delete(tables::QUEUE, *b"k3"),
+        put(tables::QUEUE, b"k3", b"second"),
+        put(tables::QUEUE, b"k4", b"gone"),
+        Change::delete(tables::QUEUE, *b"k4"),
     ];
     write(subject, Batch::synced(changes));
     let expected = [(b"k2".to_vec(), b"after".to_vec()), (b"k3".to_vec(), b"second".to_vec())];
-    assert_eq!(all(&*subject.disk(), Table::Log), expected);
+    assert_eq!(all(&*subject.disk(), tables::QUEUE), expected);
 }
 
 pub(super) fn ranges_are_deleted(subject: &mut dyn Subject) {
     let keys: [&[u8]; 6] = [b"a", b"b", b"b\0", b"c", b"d", b"e"];
     let fill = |table| keys.map(|key| put(table, key, b"")).to_vec();
-    write(subject, Batch::synced([fill(Table::Log), fill(Table::Outbox)].concat()));
+    write(subject, Batch::synced([fill(tables::QUEUE), fill(tables::OTHER)].concat()));
     let mut delete = |from: &[u8], to: &[u8]| -> Vec<Vec<u8>> {
-        let change = Change::DeleteRange { table: Table::Log, from: from.to_vec(), to: to.to_vec() };
+        let change = Change::DeleteRange { table: tables::QUEUE, from: from.to_vec(), to: to.to_vec() };
         write(subject, Batch::synced(vec![change]));
-        scan(&*subject.disk(), Table::Log, &[]..END, 10).into_iter().map(|(key, _)| key).collect()
+        scan(&*subject.disk(), tables::QUEUE, &[]..END, 10).into_iter().map(|(key, _)| key).collect()
     };
     assert_eq!(delete(b"x", b"y"), keys);
     assert_eq!(delete(b"c", b"c"), keys, "an empty range deletes nothing");
@@ -62,7 +63,7 @@ pub(super) fn ranges_are_deleted(subject: &mut dyn Subject) {
     let rest: [&[u8]; 4] = [b"a", b"c", b"d", b"e"];
     assert_eq!(delete(b"b", b"c"), rest, "a range includes its start and excludes its end");
     assert_eq!(delete(b"", END), Vec::<Vec<u8>>::new());
-    assert_eq!(all(&*subject.disk(), Table::Outbox).len(), keys.len());
+    assert_eq!(all(&*subject.disk(), tables::OTHER).len(), keys.len());
 }
 
 pub(super) fn empty_batches_complete(subject: &mut dyn Subject) {

@@ -14,6 +14,7 @@ use super::super::{
     Config, Member, MemberRole, MessageError, MessageHeader, Replica, ReplicaId, ReplicaLimits,
     ReplicaOptions, ReplicaSetup, RestoreError, Stored, Tombstone, WholeCommands,
 };
+use crate::disk_tables;
 
 pub(super) fn setup() -> ReplicaSetup {
     ReplicaSetup {
@@ -360,8 +361,8 @@ fn formats_are_pinned() {
     let hash = |bytes: &[u8]| blake3::hash(bytes).to_hex()[..16].to_owned();
     assert_eq!(hash(&message.encode()), PINNED_MESSAGE);
     let (_, disk) = leading();
-    let records = disk.scan(gritmesh_runtime::Table::Replica, &[0][..]..&[255][..], 100).unwrap();
-    let log = disk.scan(gritmesh_runtime::Table::Log, &[0][..]..&[255][..], 100).unwrap();
+    let records = disk.scan(disk_tables::REPLICA, &[0][..]..&[255][..], 100).unwrap();
+    let log = disk.scan(disk_tables::LOG, &[0][..]..&[255][..], 100).unwrap();
     let all: Vec<u8> =
         records.into_iter().chain(log).flat_map(|(key, value)| [key, value].concat()).collect();
     assert_eq!(hash(&all), PINNED_RECORDS);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::{Epoch, Instant, Table};
+use gritmesh_runtime::{Epoch, Instant};
 use gritmesh_testkit::MemoryDisk;
 use raft::prelude::HardState;
 
@@ -14,6 +14,7 @@ use super::super::{
     ReplicaId, ReplicaLimits, ReplicaSetup, SnapshotMeta, Stored, Tombstone,
 };
 use super::bytes::{at, setup};
+use crate::disk_tables;
 
 /// The replica on node 0, and its current time. The other voters are on the nodes 1 and 2.
 struct Fixture {
@@ -218,7 +219,7 @@ fn a_snapshot_also_deletes_the_entries_after_it() {
             disk.apply(&progress.changes);
             progress.number.into_iter().for_each(|number| replica.handle_persisted(at(1_000), number));
         }
-        disk.rows_of(Table::Log)
+        disk.rows_of(disk_tables::LOG)
     };
     assert_eq!(write(&mut fixture.replica), 5);
     // The leader of the next term has other entries, and its snapshot ends before the old log does.

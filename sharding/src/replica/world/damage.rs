@@ -1,10 +1,12 @@
 //! Damage to the disk of a simulated node.
 
 use gritmesh_runtime::Table;
+use gritmesh_runtime::disk_conformance::tables;
 use gritmesh_testkit::MemoryDisk;
 use raft::prelude::HardState;
 
 use super::SHARD;
+use crate::disk_tables;
 use crate::replica::outbox::put_hard;
 use crate::replica::record::Field;
 use crate::replica::{Stored, WholeCommands};
@@ -19,8 +21,8 @@ pub(super) fn restore_state(disk: &MemoryDisk, older: &MemoryDisk) {
     }
     let is_state = |(table, key): &(Table, Vec<u8>)| {
         let field = key.last().copied();
-        *table == Table::Head
-            || *table == Table::Replica
+        *table == tables::KEYED
+            || *table == disk_tables::REPLICA
                 && [Field::Applied, Field::Config].map(|of| Some(of as u8)).contains(&field)
     };
     let state = older.rows().into_iter().filter(|(key, _)| is_state(key));
@@ -46,7 +48,7 @@ pub(super) fn damage_field(disk: &MemoryDisk, place: usize) -> Option<Vec<u8>> {
     let rows = disk.rows();
     let fields = rows.keys().enumerate();
     let fields: Vec<_> =
-        fields.filter(|(_, (table, key))| *table == Table::Replica && key.last() != Some(&6)).collect();
+        fields.filter(|(_, (table, key))| *table == disk_tables::REPLICA && key.last() != Some(&6)).collect();
     let (at, (_, key)) = fields.get(place % fields.len().max(1))?;
     flip_bit(disk, *at, DAMAGED_BIT);
     Some(key.clone())
@@ -54,7 +56,7 @@ pub(super) fn damage_field(disk: &MemoryDisk, place: usize) -> Option<Vec<u8>> {
 
 /// Repairs a field that [`damage_field`] has damaged.
 pub(super) fn repair_field(disk: &MemoryDisk, field: &[u8]) {
-    let is_it = |(table, key): &(Table, Vec<u8>)| *table == Table::Replica && key == field;
+    let is_it = |(table, key): &(Table, Vec<u8>)| *table == disk_tables::REPLICA && key == field;
     if let Some(at) = disk.rows().keys().position(is_it) {
         flip_bit(disk, at, DAMAGED_BIT);
     }

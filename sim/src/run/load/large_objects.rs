@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use gritmesh_core::disk_tables;
 use gritmesh_core::{BlobWriter, ExpectedRef, LargeObjectError, LargeObjects, Node, Object, ObjectId};
-use gritmesh_runtime::{BoxFuture, Failure, Rng, Seed, Table};
+use gritmesh_runtime::{BoxFuture, Failure, Rng, Seed};
 use gritmesh_store::LEAF_BYTES;
 use gritmesh_store::exchange::Piece;
 use parking_lot::Mutex;
@@ -139,7 +140,7 @@ fn is_replicated(node: &Node) -> bool {
 fn check_copies(number: usize, history: &Mutex<History>, disks: &TraceWriter) {
     for id in pieces_of(number) {
         let copies =
-            disks.copies(Table::Piece, &piece_key(&Piece { id, tenant: tenants_of(number)[0].into() }));
+            disks.copies(disk_tables::PIECE, &piece_key(&Piece { id, tenant: tenants_of(number)[0].into() }));
         let mut history = history.lock();
         if copies < 2 && !history.has_bad_disk() {
             let detail =

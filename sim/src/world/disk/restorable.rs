@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use gritmesh_runtime::{Change, ShardId, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Change, ShardId};
 use gritmesh_sharding::{RestoreError, Stored};
 
 use crate::world::node::NodeIndex;
@@ -16,7 +17,7 @@ const CODE: &str = "restorable";
 /// The shards whose replicas get new records.
 pub(super) fn shards_of(changes: &[Change]) -> BTreeSet<ShardId> {
     let shard = |change: &Change| match change {
-        Change::Put { table: Table::Replica, key, .. } => key.first_chunk().copied(),
+        Change::Put { table: disk_tables::REPLICA, key, .. } => key.first_chunk().copied(),
         _ => None,
     };
     changes.iter().filter_map(shard).map(|number| ShardId(u32::from_be_bytes(number))).collect()

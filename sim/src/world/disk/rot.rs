@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::Table;
 
 use super::tables::Records;
@@ -19,7 +20,7 @@ const LOCATION_BYTES: usize = 32;
 /// Whether a record is a pack or a piece. Claims are in the same table as pieces, but their values are empty.
 fn can_rot(table: Table, key: &[u8], value: &[u8]) -> bool {
     match table {
-        Table::Object => key.len() == PACK_KEY_BYTES && value.len() > LOCATION_BYTES,
+        disk_tables::OBJECT => key.len() == PACK_KEY_BYTES && value.len() > LOCATION_BYTES,
         _ => !value.is_empty(),
     }
 }
@@ -27,8 +28,8 @@ fn can_rot(table: Table, key: &[u8], value: &[u8]) -> bool {
 /// Chooses a record that has an equal copy in `others`, and one of its bits. Without a copy, no node could repair it.
 fn choose(records: &Records, others: &[Arc<Records>], pick: u32) -> Option<(Table, Vec<u8>, u64)> {
     let tables = match pick.is_multiple_of(2) {
-        true => [Table::Object, Table::Piece],
-        false => [Table::Piece, Table::Object],
+        true => [disk_tables::OBJECT, disk_tables::PIECE],
+        false => [disk_tables::PIECE, disk_tables::OBJECT],
     };
     tables.into_iter().find_map(|table| {
         let mut all: Vec<(&Vec<u8>, &Arc<[u8]>)> =
@@ -68,6 +69,6 @@ impl World {
     pub(crate) fn flip_bit(&mut self, node: NodeIndex, table: Table, key: &[u8], bit: u64) {
         let mut state = self.shared.lock();
         state.host_mut(node).disk.tables.rot(table, key, bit);
-        state.record(Kind::BitFlipped, Some(node), None, [table as u64, digest(key)]);
+        state.record(Kind::BitFlipped, Some(node), None, [u64::from(table.number()), digest(key)]);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
+use gritmesh_core::disk_tables;
 use gritmesh_runtime::{Change, DiskError, KeyValue, Reads, Table};
 
 /// Maximum number of batches that wait for a sync. An operating system writes back old data by itself, so beyond
@@ -29,16 +30,16 @@ pub(super) struct Damaged {
 /// if a write changes it while a snapshot exists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
-    tables: [Arc<BTreeMap<Vec<u8>, Value>>; Table::ALL.len()],
+    tables: [Arc<BTreeMap<Vec<u8>, Value>>; disk_tables::ALL.len()],
 }
 
 impl Records {
     fn table(&mut self, table: Table) -> &mut BTreeMap<Vec<u8>, Value> {
-        Arc::make_mut(&mut self.tables[table as usize])
+        Arc::make_mut(&mut self.tables[table.index()])
     }
 
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Damaged> {
-        match self.tables[table as usize].get(key) {
+        match self.tables[table.index()].get(key) {
             None => Ok(None),
             Some(Value::Sound(value)) => Ok(Some(value.to_vec())),
             Some(Value::Damaged) => Err(Damaged { table, key: key.to_vec() }),
@@ -55,7 +56,7 @@ impl Records {
             return Ok(Vec::new());
         }
         let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));
-        let found = self.tables[table as usize].range::<[u8], _>(bounds).take(limit);
+        let found = self.tables[table.index()].range::<[u8], _>(bounds).take(limit);
         let record = |(key, value): (&Vec<u8>, &Value)| match value {
             Value::Sound(value) => Ok((key.clone(), value.to_vec())),
             Value::Damaged => Err(Damaged { table, key: key.clone() }),
@@ -65,7 +66,7 @@ impl Records {
 
     /// The intact records of a table.
     pub(super) fn sound(&self, table: Table) -> impl Iterator<Item = (&Vec<u8>, &Arc<[u8]>)> {
-        self.tables[table as usize].iter().filter_map(|(key, value)| match value {
+        self.tables[table.index()].iter().filter_map(|(key, value)| match value {
             Value::Sound(value) => Some((key, value)),
             Value::Damaged => None,
         })
@@ -81,7 +82,7 @@ impl Records {
             Value::Sound(value) => (key.len() + value.len()) as u64,
             Value::Damaged => key.len() as u64,
         };
-        self.tables[table as usize].range::<[u8], _>(bounds).map(bytes).sum()
+        self.tables[table.index()].range::<[u8], _>(bounds).map(bytes).sum()
     }
 }
 
@@ -118,7 +119,7 @@ pub(super) struct Flip {
 pub(super) struct Tables {
     now: Arc<Records>,
     /// The number of changes of each table so far.
-    versions: [u64; Table::ALL.len()],
+    versions: [u64; disk_tables::ALL.len()],
     /// For each batch since the last sync, oldest first: the previous values, in the order of the batch's changes.
     unsynced: VecDeque<Vec<Before>>,
 }
@@ -130,7 +131,7 @@ impl Tables {
 
     /// The number of changes of a table so far. If the number is unchanged, the table is unchanged.
     pub(super) fn version(&self, table: Table) -> u64 {
-        self.versions[table as usize]
+        self.versions[table.index()]
     }
 
     pub(super) fn unsynced(&self) -> usize {
@@ -142,7 +143,7 @@ impl Tables {
         let mut before = Vec::with_capacity(changes.len());
         let records = Arc::make_mut(&mut self.now);
         for (at, change) in changes.into_iter().enumerate() {
-            self.versions[change.table() as usize] += 1;
+            self.versions[change.table().index()] += 1;
             match change {
                 Change::Put { table, key, value } => {
                     let flip = flips.iter().find(|flip| flip.change == at);
@@ -170,7 +171,7 @@ impl Tables {
 
     /// Flips one bit of a record that is on the disk.
     pub(super) fn rot(&mut self, table: Table, key: &[u8], bit: u64) {
-        self.versions[table as usize] += 1;
+        self.versions[table.index()] += 1;
         let record = Arc::make_mut(&mut self.now).table(table).get_mut(key);
         if let Some(record) = record
             && let Value::Sound(value) = &*record
@@ -189,7 +190,7 @@ impl Tables {
         let lost = self.unsynced.split_off(kept.min(self.unsynced.len()));
         let records = Arc::make_mut(&mut self.now);
         for (table, key, old) in lost.into_iter().rev().flat_map(|batch| batch.into_iter().rev()) {
-            self.versions[table as usize] += 1;
+            self.versions[table.index()] += 1;
             match old {
                 Some(value) => drop(records.table(table).insert(key, value)),
                 None => drop(records.table(table).remove(&key)),
@@ -202,7 +203,7 @@ impl Tables {
 /// A value with one flipped bit. Objects and pieces keep the flipped bytes, because readers check their hash. The
 /// database detects any other damaged record by its checksum.
 fn flipped(table: Table, value: &Arc<[u8]>, bit: u64) -> Value {
-    if !matches!(table, Table::Object | Table::Piece) {
+    if !matches!(table, disk_tables::OBJECT | disk_tables::PIECE) {
         return Value::Damaged;
     }
     let mut bytes = value.to_vec();

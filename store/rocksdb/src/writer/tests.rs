@@ -1,7 +1,7 @@
 use super::*;
 
 fn batch(bytes: usize) -> Arc<Batch> {
-    Arc::new(Batch::synced(vec![Change::put(Table::Log, *b"k", vec![0; bytes])]))
+    Arc::new(Batch::synced(vec![Change::put(Table::NODE, *b"k", vec![0; bytes])]))
 }
 
 fn waiting(bytes: usize) -> QueuedBatch {

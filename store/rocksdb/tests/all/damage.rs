@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use gritmesh_runtime::{Batch, DiskError, Reads, Table};
+use gritmesh_runtime::disk_conformance::tables;
+use gritmesh_runtime::{Batch, DiskError, Reads};
 use gritmesh_store_rocksdb::{OpenError, RocksDisk};
 
 use crate::{SMALL, open, put, write};
@@ -17,7 +18,7 @@ fn filled() -> (tempfile::TempDir, PathBuf) {
             [round ^ key, key.wrapping_mul(0x9e37_79b9), key, round].map(u32::to_be_bytes).concat()
         };
         let records = (0..100)
-            .map(|key: u32| put(Table::Head, &(round * 100 + key).to_be_bytes(), &value(key).repeat(40)));
+            .map(|key: u32| put(tables::KEYED, &(round * 100 + key).to_be_bytes(), &value(key).repeat(40)));
         write(&disk, Batch::synced(records.collect())).unwrap();
     }
     drop(disk);
@@ -41,11 +42,11 @@ fn a_flipped_bit_of_a_record_is_reported_by_reads() {
     let (folder, file) = filled();
     flip(&file, |bytes| bytes / 3);
     let disk = open(folder.path());
-    let results: Vec<_> = (0u32..4000).map(|key| disk.get(Table::Head, &key.to_be_bytes())).collect();
+    let results: Vec<_> = (0u32..4000).map(|key| disk.get(tables::KEYED, &key.to_be_bytes())).collect();
     let damaged = results.iter().filter(|result| matches!(result, Err(DiskError::Corrupt { .. }))).count();
     let sound = results.iter().filter(|result| matches!(result, Ok(Some(_)))).count();
     assert!(damaged > 0 && sound > 3000 && damaged + sound == 4000, "{damaged} damaged, {sound} intact");
-    let all = disk.scan(Table::Head, &[]..&[0xff; 5], usize::MAX);
+    let all = disk.scan(tables::KEYED, &[]..&[0xff; 5], usize::MAX);
     assert!(matches!(&all, Err(DiskError::Corrupt { detail }) if detail.contains("database")), "{all:?}");
 }
 
@@ -55,7 +56,7 @@ fn damage_of_the_manifest_is_reported_when_opening() {
     let files = fs::read_dir(folder.path().join("database")).unwrap().map(|entry| entry.unwrap().path());
     let manifest = files.into_iter().find(|path| path.to_string_lossy().contains("MANIFEST")).unwrap();
     flip(&manifest, |bytes| bytes / 2);
-    let error = RocksDisk::open(folder.path(), SMALL).unwrap_err();
+    let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL).unwrap_err();
     assert!(matches!(error, OpenError::Corrupt { .. }), "{error:?}");
     assert_eq!(error.to_string().lines().count(), 1);
 }
@@ -66,7 +67,7 @@ const VALUE: [u8; 1000] = [7; 1000];
 /// Writes numbered records, each in a batch of its own.
 fn write_numbered(disk: &RocksDisk, numbers: std::ops::Range<u8>, sync: bool) {
     for number in numbers {
-        write(disk, Batch { changes: vec![put(Table::Head, &[number], &VALUE)], sync }).unwrap();
+        write(disk, Batch { changes: vec![put(tables::KEYED, &[number], &VALUE)], sync }).unwrap();
     }
 }
 
@@ -94,14 +95,14 @@ fn a_flipped_bit_before_the_last_sync_is_reported_when_opening() {
     drop(disk);
     flip(&largest_journal(folder.path()), |bytes| bytes / 2);
     let refused = |_| {
-        let error = RocksDisk::open(folder.path(), SMALL).unwrap_err();
+        let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL).unwrap_err();
         assert!(matches!(error, OpenError::Journal { .. }), "{error:?}");
         assert_eq!(error.to_string().lines().count(), 1);
     };
     // The directory is opened twice, because the first attempt must not hide the damage from the second.
     (0..2).for_each(refused);
     fs::remove_file(folder.path().join("database/synced")).unwrap();
-    let found = open(folder.path()).scan(Table::Head, &[]..&[0xff], usize::MAX).unwrap();
+    let found = open(folder.path()).scan(tables::KEYED, &[]..&[0xff], usize::MAX).unwrap();
     assert!((1..20).contains(&found.len()), "{} records are before the damage", found.len());
 }
 
@@ -116,13 +117,13 @@ fn a_log_that_is_torn_behind_the_last_sync_is_accepted() {
     let bytes = fs::metadata(&journal).unwrap().len();
     fs::OpenOptions::new().write(true).open(&journal).unwrap().set_len(bytes.saturating_sub(1500)).unwrap();
     let disk = open(folder.path());
-    let found = disk.scan(Table::Head, &[]..&[0xff], usize::MAX).unwrap();
+    let found = disk.scan(tables::KEYED, &[]..&[0xff], usize::MAX).unwrap();
     // If the database began a new file shortly before, the cut damages fewer than two records.
     assert!((18..=20).contains(&found.len()), "{} records: only the torn ones are lost", found.len());
     let numbers: Vec<u8> = found.iter().map(|(key, _)| key[0]).collect();
     assert_eq!(numbers, (0..found.len() as u8).collect::<Vec<_>>(), "the first records are left");
     write_numbered(&disk, 20..30, true);
     drop(disk);
-    let all = open(folder.path()).scan(Table::Head, &[]..&[0xff], usize::MAX).unwrap();
+    let all = open(folder.path()).scan(tables::KEYED, &[]..&[0xff], usize::MAX).unwrap();
     assert_eq!(all.len(), found.len() + 10);
 }

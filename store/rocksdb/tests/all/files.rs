@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::sync_channel;
 
+use gritmesh_runtime::disk_conformance::tables;
 use gritmesh_runtime::{Disk, DiskError, Table};
 
 use crate::full::object;
@@ -16,9 +17,9 @@ fn each_file_has_its_table_and_its_size() {
     let folder = tempfile::tempdir().unwrap();
     let disk = open(&folder.path().join("data"));
     let rows = vec![
-        put(Table::Object, b"1", &object(1)),
-        put(Table::Object, b"2", &object(2)),
-        put(Table::Head, b"1", &object(3)),
+        put(tables::BULK, b"1", &object(1)),
+        put(tables::BULK, b"2", &object(2)),
+        put(tables::KEYED, b"1", &object(3)),
     ];
     let (done, wait) = sync_channel(1);
     disk.load(rows.into(), Box::new(move |result| done.send(result).expect("the test waits")));
@@ -26,7 +27,7 @@ fn each_file_has_its_table_and_its_size() {
     let files = disk.sorted_files().unwrap();
     let mut sizes: BTreeMap<Table, Vec<u64>> = BTreeMap::new();
     files.iter().for_each(|file| sizes.entry(file.table).or_default().push(file.bytes));
-    for (table, objects) in [(Table::Object, 2), (Table::Head, 1)] {
+    for (table, objects) in [(tables::BULK, 2), (tables::KEYED, 1)] {
         assert_eq!(sizes[&table].len(), 1, "{files:?}");
         assert!(sizes[&table][0].abs_diff(objects * OBJECT_BYTES) < OBJECT_BYTES / 4, "{files:?}");
     }

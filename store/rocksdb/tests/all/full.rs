@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use gritmesh_runtime::{Batch, Change, DiskError, Reads, Table};
+use gritmesh_runtime::disk_conformance::tables;
+use gritmesh_runtime::{Batch, Change, DiskError, Reads};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
 use crate::{SMALL, open, put, write};
@@ -76,8 +77,8 @@ pub(crate) fn object(number: u32) -> Vec<u8> {
 
 fn write_object(disk: &RocksDisk, number: u32) -> Result<(), DiskError> {
     let changes = vec![
-        put(Table::Object, &number.to_be_bytes(), &object(number)),
-        put(Table::Head, b"last", &number.to_be_bytes()),
+        put(tables::BULK, &number.to_be_bytes(), &object(number)),
+        put(tables::KEYED, b"last", &number.to_be_bytes()),
     ];
     write(disk, Batch::synced(changes))
 }
@@ -96,19 +97,20 @@ fn fill(disk: &RocksDisk, from: u32) -> u32 {
 
 fn assert_holds_up_to(disk: &dyn Reads, refused: u32) {
     for number in 0..refused {
-        let found = disk.get(Table::Object, &number.to_be_bytes()).unwrap();
+        let found = disk.get(tables::BULK, &number.to_be_bytes()).unwrap();
         assert!(found == Some(object(number)), "object {number} is intact");
     }
     assert_eq!(
-        disk.get(Table::Object, &refused.to_be_bytes()).unwrap(),
+        disk.get(tables::BULK, &refused.to_be_bytes()).unwrap(),
         None,
         "a refused batch changes nothing"
     );
-    assert_eq!(disk.get(Table::Head, b"last").unwrap(), Some((refused - 1).to_be_bytes().to_vec()));
+    assert_eq!(disk.get(tables::KEYED, b"last").unwrap(), Some((refused - 1).to_be_bytes().to_vec()));
 }
 
 fn open_with_reserve(directory: &Path, reserve_bytes: u64) -> RocksDisk {
-    RocksDisk::open(directory, Options { reserve_bytes, memtable_bytes: 8 << 20, ..SMALL }).unwrap()
+    RocksDisk::open(directory, &tables::ALL, Options { reserve_bytes, memtable_bytes: 8 << 20, ..SMALL })
+        .unwrap()
 }
 
 #[test]
@@ -119,14 +121,14 @@ fn a_full_disk_refuses_writes_until_space_is_free() {
     let refused = fill(&disk, 0);
     assert!(refused > 40, "{refused} objects of 256 KiB fit");
     assert_holds_up_to(&disk, refused);
-    write(&disk, Batch::synced(vec![Change::delete(Table::Object, 0u32.to_be_bytes())])).unwrap();
-    assert_eq!(disk.get(Table::Object, &0u32.to_be_bytes()).unwrap(), None, "removals are still possible");
+    write(&disk, Batch::synced(vec![Change::delete(tables::BULK, 0u32.to_be_bytes())])).unwrap();
+    assert_eq!(disk.get(tables::BULK, &0u32.to_be_bytes()).unwrap(), None, "removals are still possible");
     write(&disk, Batch::synced(Vec::new())).unwrap();
     mount.unload();
     write_object(&disk, refused).expect("writes succeed at once when there is space");
     drop(disk);
     let disk = open_with_reserve(&mount.data(), 32 << 20);
-    assert_eq!(disk.get(Table::Head, b"last").unwrap(), Some(refused.to_be_bytes().to_vec()));
+    assert_eq!(disk.get(tables::KEYED, b"last").unwrap(), Some(refused.to_be_bytes().to_vec()));
 }
 
 /// Other files use up the reserve, and the database itself runs out of space.

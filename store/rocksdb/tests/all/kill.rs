@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use gritmesh_runtime::{Batch, Disk, Reads, Table};
+use gritmesh_runtime::disk_conformance::tables;
+use gritmesh_runtime::{Batch, Disk, Reads};
 
 use crate::{child, open, put};
 
@@ -24,7 +25,7 @@ fn writes_until_it_is_killed() {
     let (sender, receiver) = std::sync::mpsc::sync_channel(IN_FLIGHT_MAX as usize);
     for number in written + 1.. {
         let key = number.to_be_bytes();
-        let changes = vec![put(Table::Log, &key, &[number as u8; 256]), put(Table::Replica, b"last", &key)];
+        let changes = vec![put(tables::QUEUE, &key, &[number as u8; 256]), put(tables::SMALL, b"last", &key)];
         let (sync, sender) = (number % SYNC_EVERY == 0, sender.clone());
         let done = Box::new(move |result: Result<(), _>| {
             result.expect("a healthy disk writes everything");
@@ -41,7 +42,7 @@ fn writes_until_it_is_killed() {
 }
 
 fn count(disk: &dyn Reads) -> u64 {
-    let last = disk.get(Table::Replica, b"last").expect("the disk can be read");
+    let last = disk.get(tables::SMALL, b"last").expect("the disk can be read");
     last.map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().expect("the record is a number")))
 }
 
@@ -80,7 +81,7 @@ fn acknowledged_batches_survive_a_kill() {
             durable > before && count >= durable,
             "{count} batches survived, {durable} were reported as durable"
         );
-        let found = disk.scan(Table::Log, &[]..&[0xff; 9], usize::MAX).unwrap();
+        let found = disk.scan(tables::QUEUE, &[]..&[0xff; 9], usize::MAX).unwrap();
         let keys: Vec<_> = found.iter().map(|(key, _)| key.clone()).collect();
         let expected: Vec<_> = (1..=count).map(|number| number.to_be_bytes().to_vec()).collect();
         assert!(keys == expected, "the surviving batches are a prefix, without gaps");

@@ -17,6 +17,7 @@ mod sizes;
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
 
+use gritmesh_runtime::disk_conformance::tables;
 use gritmesh_runtime::{Batch, Change, Disk, DiskError, Table};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
@@ -25,7 +26,7 @@ const SMALL: Options =
     Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20, reserve_bytes: 0, open_files: 64 };
 
 fn open(directory: &Path) -> RocksDisk {
-    RocksDisk::open(directory, SMALL).expect("the directory can be used")
+    RocksDisk::open(directory, &tables::ALL, SMALL).expect("the directory can be used")
 }
 
 /// Writes a batch and waits for it.

@@ -3,6 +3,7 @@
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
+use gritmesh_runtime::disk_conformance::tables;
 use gritmesh_runtime::{Batch, Disk, DiskError, Reads, Table};
 
 use gritmesh_store_rocksdb::RocksDisk;
@@ -26,7 +27,7 @@ fn excess_batches_are_refused_in_order_and_change_nothing() {
     let results = Arc::new(Mutex::new(Vec::new()));
     for number in 0..MORE {
         let results = Arc::clone(&results);
-        let batch = Batch::synced(vec![put(Table::Log, &(number as u64).to_be_bytes(), b"")]);
+        let batch = Batch::synced(vec![put(tables::QUEUE, &(number as u64).to_be_bytes(), b"")]);
         disk.write(batch.into(), Box::new(move |result| results.lock().unwrap().push((number, result))));
     }
     assert!(results.lock().unwrap().is_empty());
@@ -43,7 +44,7 @@ fn excess_batches_are_refused_in_order_and_change_nothing() {
             .iter()
             .all(|(number, result)| *number >= 1024 && matches!(result, Err(DiskError::Overloaded)))
     );
-    let written = disk.scan(Table::Log, &[]..&[0xff; 9], usize::MAX).unwrap().len();
+    let written = disk.scan(tables::QUEUE, &[]..&[0xff; 9], usize::MAX).unwrap().len();
     assert_eq!(written, MORE - refused.len());
 }
 
@@ -54,7 +55,7 @@ fn a_closed_disk_has_written_everything_and_refuses_operations() {
     let results = Arc::new(Mutex::new(Vec::new()));
     for number in 0u64..100 {
         let results = Arc::clone(&results);
-        let batch = Batch { changes: vec![put(Table::Log, &number.to_be_bytes(), b"")], sync: false };
+        let batch = Batch { changes: vec![put(tables::QUEUE, &number.to_be_bytes(), b"")], sync: false };
         disk.write(batch.into(), Box::new(move |result| results.lock().unwrap().push(result)));
     }
     let snapshot = disk.snapshot().unwrap();
@@ -62,12 +63,12 @@ fn a_closed_disk_has_written_everything_and_refuses_operations() {
     disk.close();
     assert_eq!(results.lock().unwrap().iter().filter(|result| result.is_ok()).count(), 100);
     assert!(matches!(write(&disk, Batch::default()), Err(DiskError::Closed)));
-    assert!(matches!(disk.get(Table::Log, b""), Err(DiskError::Closed)));
-    assert!(matches!(disk.scan(Table::Log, &[]..&[1], 1), Err(DiskError::Closed)));
+    assert!(matches!(disk.get(tables::QUEUE, b""), Err(DiskError::Closed)));
+    assert!(matches!(disk.scan(tables::QUEUE, &[]..&[1], 1), Err(DiskError::Closed)));
     assert!(matches!(disk.snapshot(), Err(DiskError::Closed)));
-    snapshot.get(Table::Node, b"format").unwrap().expect("a snapshot outlives the disk");
+    snapshot.get(Table::NODE, b"format").unwrap().expect("a snapshot outlives the disk");
     drop(snapshot);
-    assert_eq!(open(folder.path()).scan(Table::Log, &[]..&[0xff; 9], usize::MAX).unwrap().len(), 100);
+    assert_eq!(open(folder.path()).scan(tables::QUEUE, &[]..&[0xff; 9], usize::MAX).unwrap().len(), 100);
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn the_last_owner_can_be_a_completion() {
     wait.recv().unwrap();
     // The writer's thread closes the database after the completion. The test waits, so that the process does not
     // end during the close.
-    while RocksDisk::open(folder.path(), SMALL).is_err() {
+    while RocksDisk::open(folder.path(), &tables::ALL, SMALL).is_err() {
         std::thread::yield_now();
     }
 }
@@ -109,7 +110,7 @@ fn written_bytes_are_counted() {
     let disk = open(folder.path());
     let before = disk.written_bytes();
     for number in 0u32..64 {
-        write(&disk, Batch::synced(vec![put(Table::Object, &number.to_be_bytes(), &[1; 32 << 10])])).unwrap();
+        write(&disk, Batch::synced(vec![put(tables::BULK, &number.to_be_bytes(), &[1; 32 << 10])])).unwrap();
     }
     let after = disk.written_bytes();
     assert!(after.log - before.log >= 64 * (32 << 10), "{after:?}");

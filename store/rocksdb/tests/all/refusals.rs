@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
+use gritmesh_runtime::disk_conformance::tables;
 use gritmesh_runtime::{Batch, Change, Disk, Reads, Table};
 use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
 
@@ -14,7 +15,7 @@ use crate::{SMALL, child, open, put, write};
 
 #[track_caller]
 fn refusal(directory: &Path) -> OpenError {
-    let error = RocksDisk::open(directory, SMALL).expect_err("the directory cannot be used");
+    let error = RocksDisk::open(directory, &tables::ALL, SMALL).expect_err("the directory cannot be used");
     let text = error.to_string();
     assert_eq!(text.lines().count(), 1, "{text}");
     assert!(text.contains(&*directory.file_name().unwrap().to_string_lossy()), "{text}");
@@ -77,14 +78,14 @@ fn a_database_of_another_program_is_unchanged() {
 fn a_directory_of_a_newer_version_is_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let disk = open(folder.path());
-    assert_eq!(disk.get(Table::Node, b"format").unwrap(), Some(vec![1, 0, 0, 0]));
-    write(&disk, Batch::synced(vec![put(Table::Node, b"format", &2u32.to_le_bytes())])).unwrap();
+    assert_eq!(disk.get(Table::NODE, b"format").unwrap(), Some(vec![1, 0, 0, 0]));
+    write(&disk, Batch::synced(vec![put(Table::NODE, b"format", &2u32.to_le_bytes())])).unwrap();
     drop(disk);
     assert!(matches!(refusal(folder.path()), OpenError::Newer { format: 2, .. }));
     // A database with unknown tables.
     let mut options = rocksdb::Options::default();
     options.create_missing_column_families(true);
-    let tables = Table::ALL.map(Table::as_str).into_iter().chain(["telepathy"]);
+    let tables = tables::ALL.map(Table::as_str).into_iter().chain(["telepathy"]);
     drop(rocksdb::DB::open_cf(&options, folder.path().join("database"), tables).unwrap());
     assert!(matches!(refusal(folder.path()), OpenError::Newer { format: 2, .. }));
 }
@@ -93,16 +94,16 @@ fn a_directory_of_a_newer_version_is_unchanged() {
 fn a_directory_with_a_damaged_format_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let disk = open(folder.path());
-    write(&disk, Batch::synced(vec![put(Table::Node, b"format", b"x")])).unwrap();
+    write(&disk, Batch::synced(vec![put(Table::NODE, b"format", b"x")])).unwrap();
     drop(disk);
     assert!(matches!(refusal(folder.path()), OpenError::Corrupt { .. }));
     let mut options = rocksdb::Options::default();
     options.create_if_missing(false);
     let database =
-        rocksdb::DB::open_cf(&options, folder.path().join("database"), Table::ALL.map(Table::as_str));
+        rocksdb::DB::open_cf(&options, folder.path().join("database"), tables::ALL.map(Table::as_str));
     let database = database.unwrap();
     database.delete_cf(database.cf_handle("node").unwrap(), b"format").unwrap();
-    database.put_cf(database.cf_handle("head").unwrap(), b"key", b"value").unwrap();
+    database.put_cf(database.cf_handle(tables::KEYED.as_str()).unwrap(), b"key", b"value").unwrap();
     drop(database);
     assert!(matches!(refusal(folder.path()), OpenError::Foreign { .. }));
 }
@@ -136,7 +137,7 @@ fn a_directory_in_use_is_refused() {
     let mut holder = child::command(HOLDS, folder.path()).spawn().unwrap();
     let output = BufReader::new(holder.stdout.take().unwrap());
     let opened = output.lines().map_while(Result::ok).any(|line| line == "opened");
-    let error = RocksDisk::open(folder.path(), SMALL);
+    let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL);
     holder.kill().unwrap();
     holder.wait().unwrap();
     assert!(opened && matches!(error, Err(OpenError::InUse { .. })), "{error:?}");
@@ -148,7 +149,7 @@ const TRIES: &str = "refusals::tries_to_open";
 #[test]
 fn tries_to_open() {
     let Some(directory) = child::role(TRIES) else { return };
-    println!("\nanswer {:?}", RocksDisk::open(&directory, Options::default()).map(drop));
+    println!("\nanswer {:?}", RocksDisk::open(&directory, &tables::ALL, Options::default()).map(drop));
 }
 
 /// If this process runs as root, the directory is opened in a process of another user, because root has all
@@ -189,16 +190,16 @@ fn files_of_the_previous_version_become_records() {
     fs::write(folder.path().join("identity.key"), "").unwrap();
     fs::write(folder.path().join("lock"), "").unwrap();
     let disk = open(folder.path());
-    assert_eq!(disk.get(Table::Node, b"cluster").unwrap(), Some(vec![7; 16]));
-    assert_eq!(disk.get(Table::Node, b"incarnation").unwrap(), Some(41u64.to_le_bytes().to_vec()));
+    assert_eq!(disk.get(Table::NODE, b"cluster").unwrap(), Some(vec![7; 16]));
+    assert_eq!(disk.get(Table::NODE, b"incarnation").unwrap(), Some(41u64.to_le_bytes().to_vec()));
     assert_eq!(names(folder.path()), ["database", "identity.key", "lock"]);
-    write(&disk, Batch::synced(vec![Change::put(Table::Node, *b"incarnation", 42u64.to_le_bytes())]))
+    write(&disk, Batch::synced(vec![Change::put(Table::NODE, *b"incarnation", 42u64.to_le_bytes())]))
         .unwrap();
     disk.close();
     // This simulates a start that was interrupted after it had migrated the files.
     fs::write(folder.path().join("incarnation"), 41u64.to_le_bytes()).unwrap();
     let disk = open(folder.path());
-    assert_eq!(disk.get(Table::Node, b"incarnation").unwrap(), Some(42u64.to_le_bytes().to_vec()));
+    assert_eq!(disk.get(Table::NODE, b"incarnation").unwrap(), Some(42u64.to_le_bytes().to_vec()));
     assert_eq!(names(folder.path()), ["database", "identity.key", "lock"]);
     assert!(disk.snapshot().is_ok());
 }
@@ -208,9 +209,9 @@ fn damaged_files_of_the_previous_version_are_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("cluster"), [7; 16]).unwrap();
     fs::write(folder.path().join("incarnation"), b"x").unwrap();
-    let error = RocksDisk::open(folder.path(), SMALL).unwrap_err();
+    let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL).unwrap_err();
     assert!(matches!(&error, OpenError::Damaged { path } if path.ends_with("incarnation")), "{error:?}");
     assert_eq!(fs::read(folder.path().join("incarnation")).unwrap(), b"x");
     fs::write(folder.path().join("incarnation"), 3u64.to_le_bytes()).unwrap();
-    assert_eq!(open(folder.path()).get(Table::Node, b"cluster").unwrap(), Some(vec![7; 16]));
+    assert_eq!(open(folder.path()).get(Table::NODE, b"cluster").unwrap(), Some(vec![7; 16]));
 }

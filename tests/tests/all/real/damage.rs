@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use gritmesh_runtime::{Batch, Change, Disk, Reads, Table};
+use gritmesh_core::disk_tables;
+use gritmesh_runtime::{Batch, Change, Disk, Reads};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 use serde_json::Value;
 
@@ -20,8 +21,8 @@ const DAMAGED: usize = 8;
 
 /// Flips a bit in the last log record of some shards. Returns these shards.
 fn damage(data: &Path) -> BTreeSet<u32> {
-    let disk = RocksDisk::open(data, Options::default()).unwrap();
-    let records = disk.scan(Table::Log, &[0][..]..&[u8::MAX; 16][..], usize::MAX).unwrap();
+    let disk = RocksDisk::open(data, &disk_tables::ALL, Options::default()).unwrap();
+    let records = disk.scan(disk_tables::LOG, &[0][..]..&[u8::MAX; 16][..], usize::MAX).unwrap();
     let shard = |key: &[u8]| u32::from_be_bytes(key[..4].try_into().unwrap());
     let mut last = std::collections::BTreeMap::new();
     for (key, value) in records {
@@ -34,7 +35,7 @@ fn damage(data: &Path) -> BTreeSet<u32> {
     let (mut shards, mut changes) = (BTreeSet::new(), Vec::new());
     for (key, value) in flipped {
         shards.insert(shard(&key));
-        changes.push(Change::put(Table::Log, key, value));
+        changes.push(Change::put(disk_tables::LOG, key, value));
     }
     let (told, written) = mpsc::channel();
     disk.write(Batch::synced(changes).into(), Box::new(move |result| told.send(result).unwrap()));
@@ -110,8 +111,8 @@ fn a_lone_node_with_a_damaged_log_serves_what_is_whole() {
     assert!(status.contains("damaged"), "{status}");
     cluster.nodes[0].kill();
     let log = |data: &Path| {
-        let disk = RocksDisk::open(data, Options::default()).unwrap();
-        let rows = disk.scan(Table::Log, &[0][..]..&[u8::MAX; 16][..], usize::MAX).unwrap();
+        let disk = RocksDisk::open(data, &disk_tables::ALL, Options::default()).unwrap();
+        let rows = disk.scan(disk_tables::LOG, &[0][..]..&[u8::MAX; 16][..], usize::MAX).unwrap();
         disk.close();
         rows.into_iter()
             .filter(|(key, _)| damaged.contains(&u32::from_be_bytes(key[..4].try_into().unwrap())))

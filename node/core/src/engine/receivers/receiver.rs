@@ -9,7 +9,7 @@ use gritmesh_sharding::SnapshotMeta;
 
 use super::loads::{Part, bytes_of};
 use crate::engine::context::Context;
-use crate::engine::effect::{BulkTask, Effect, Run, StreamId};
+use crate::engine::effect::{BulkTask, Effect, Outbound, Run, StreamId};
 use crate::engine::inspection::SnapshotFetch;
 use crate::limits::PullLimits;
 use crate::watcher::Mark;
@@ -211,7 +211,7 @@ impl SnapshotReceiver {
         context.shared.agenda.wake_by(context.now + limits.again);
         let (shard, index) = (self.shard.0, self.meta.index);
         let bulk = Bulk::Pull { shard, index, stream, up_to, request: request.encode() };
-        context.out.push(Effect::SendBulk { to: self.from, bulk });
+        context.out.push(Outbound::Bulk { to: self.from, bulk });
     }
 
     /// Requests as many more chunks as can be in flight.
@@ -227,7 +227,7 @@ impl SnapshotReceiver {
             let (shard, index, stream) = (self.shard.0, self.meta.index, self.stream.number);
             context
                 .out
-                .push(Effect::SendBulk { to: self.from, bulk: Bulk::More { shard, index, stream, up_to } });
+                .push(Outbound::Bulk { to: self.from, bulk: Bulk::More { shard, index, stream, up_to } });
         }
     }
 

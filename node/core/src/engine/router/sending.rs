@@ -9,7 +9,7 @@ use gritmesh_sharding::Version;
 use super::pending::Sent;
 use super::{Router, refuse};
 use crate::engine::context::{Context, Shared};
-use crate::engine::effect::{Effect, Metric};
+use crate::engine::effect::{Effect, Metric, Outbound};
 use crate::engine::routed_call::RoutedCall;
 use crate::wire::{Call, Origin, WireMessage, held_from, refused_for, sender};
 
@@ -64,7 +64,7 @@ impl Router {
         if !one_way {
             self.pending.put(slot, Sent { call, to, since: context.now });
         }
-        context.out.push(Effect::Send { to, slot, body });
+        context.out.push(Outbound::Call { to, slot, body });
     }
 
     fn envelope(

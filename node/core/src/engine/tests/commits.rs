@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use gritmesh_actor::{Draft, InvocationSource, Outgoing, ReminderChange, ReminderInfo, SENDS_PER_STEP_MAX};
-use gritmesh_runtime::{ActorAddress, DiskError, FailureCode, ShardId, Table, UnixTime};
+use gritmesh_runtime::{ActorAddress, DiskError, FailureCode, ShardId, UnixTime};
 use gritmesh_shard::{ActorKey, Command, OutboxLimits, PendingMessage};
 
 use super::world::{Seen, World, ZERO, delivered, on_commit};
+use crate::disk_tables;
 use crate::engine::Event;
 use crate::limits::EngineLimits;
 use crate::shard::{Commit, ShardEvent};
@@ -65,13 +66,17 @@ fn one_write_is_in_flight_and_proposals_wait_for_it() {
     let others: Vec<_> = (0..5).map(|_| world.commit(0, &mut second, b"x")).collect();
     let last = world.commit(0, &mut first, b"2");
     assert_eq!(world.sites[0].writes.len(), 1);
-    let before = world.sites[0].disk.rows_of(Table::Log);
+    let before = world.sites[0].disk.rows_of(disk_tables::LOG);
     world.finish(0);
     assert_eq!(results(&one), [Ok(())]);
     assert_eq!(world.sites[0].writes.len(), 1);
     world.finish(0);
     assert!(others.iter().chain([&last]).all(|on_commit| results(on_commit) == [Ok(())]));
-    assert_eq!(world.sites[0].disk.rows_of(Table::Log), before + 2, "all waiting commands share one entry");
+    assert_eq!(
+        world.sites[0].disk.rows_of(disk_tables::LOG),
+        before + 2,
+        "all waiting commands share one entry"
+    );
     world.advance_ms(500);
     world.finish(0);
     assert_eq!((world.steps(0, "alice"), world.steps(0, "bob")), (2, 5));

@@ -1,10 +1,10 @@
 //! Tests the state after a crash and a restart.
 
-use gritmesh_runtime::Table;
 use gritmesh_sharding::ReplicaLimits;
 use gritmesh_testkit::MemoryDisk;
 
 use super::world::{Seen, World, ZERO};
+use crate::disk_tables;
 use crate::engine::Event;
 
 /// Copies of an engine's disk after each batch, with the number of steps acknowledged by then.
@@ -97,7 +97,7 @@ fn cut_early(are_late: bool) -> Vec<MemoryDisk> {
         lead(&mut world);
     }
     assert!(
-        world.steps(0, "alice") > 50 && images.last().unwrap().rows_of(Table::Log) < 50,
+        world.steps(0, "alice") > 50 && images.last().unwrap().rows_of(disk_tables::LOG) < 50,
         "the log was compacted"
     );
     images

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gritmesh_actor::KeptHistory;
-use gritmesh_runtime::Table;
 use gritmesh_shard::{ActorKey, verify_actor};
 use gritmesh_sharding::ReplicaLimits;
 
 use super::world::{ActorWriter, World, ZERO};
+use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::ShardEvent;
 
@@ -31,7 +31,7 @@ fn cut(world: &mut World, writer: &ActorWriter) {
 
 fn objects(world: &World, site: usize) -> BTreeSet<Vec<u8>> {
     let rows = world.sites[site].disk.rows().into_keys();
-    rows.filter(|(table, _)| *table == Table::Object).map(|(_, key)| key).collect()
+    rows.filter(|(table, _)| *table == disk_tables::OBJECT).map(|(_, key)| key).collect()
 }
 
 fn assert_cut(world: &World, writer: &ActorWriter) {

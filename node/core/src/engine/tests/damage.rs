@@ -5,6 +5,7 @@ use gritmesh_runtime::{Change, ShardId, Table};
 use gritmesh_testkit::TableRows;
 
 use super::world::{ActorWriter, ME, OTHER, Seen, THIRD, World, ZERO};
+use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::ShardEvent;
 
@@ -12,7 +13,7 @@ const ALL: [gritmesh_runtime::NodeId; 3] = [ME, OTHER, THIRD];
 
 /// Whether a row is a field of shard 0's replica. Field 1 is its identity, field 5 its configuration.
 fn is_field(table: Table, key: &[u8], field: u8) -> bool {
-    table == Table::Replica && key == [0, 0, 0, 0, field]
+    table == disk_tables::REPLICA && key == [0, 0, 0, 0, field]
 }
 
 /// The rows of a disk, without the promises of damaged replicas never to vote again.
@@ -23,7 +24,7 @@ fn rows(world: &World, site: usize) -> TableRows {
 }
 
 fn is_log(table: Table, _: &[u8]) -> bool {
-    table == Table::Log
+    table == disk_tables::LOG
 }
 
 fn id(world: &World, site: usize) -> Option<gritmesh_sharding::ReplicaId> {
@@ -89,7 +90,7 @@ fn a_replica_with_any_damaged_field_is_replaced() {
         world.crash(2);
         match noticed {
             true => world.sites[2].disk.damage(|table, key| is_field(table, key, field)),
-            false => world.sites[2].disk.flip(Table::Replica, &[0, 0, 0, 0, field]),
+            false => world.sites[2].disk.flip(disk_tables::REPLICA, &[0, 0, 0, 0, field]),
         }
         world.restart(2);
         assert!(quarantined(&world, 2), "field {field}");
@@ -150,8 +151,8 @@ fn a_damaged_tombstone_and_a_damaged_promise_cost_only_replica_ids() {
     world.want(&[ME, OTHER], ME);
     world.advance_ms(6_000);
     world.crash(2);
-    world.sites[2].disk.flip(Table::Replica, &[0, 0, 0, 0, 6]);
-    world.sites[2].disk.apply(&[Change::put(Table::Replica, [0, 0, 0, 0, 7], &b"no record"[..])]);
+    world.sites[2].disk.flip(disk_tables::REPLICA, &[0, 0, 0, 0, 6]);
+    world.sites[2].disk.apply(&[Change::put(disk_tables::REPLICA, [0, 0, 0, 0, 7], &b"no record"[..])]);
     world.restart(2);
     assert!(quarantined(&world, 2));
     is_replaced(&mut world, 2, before);
@@ -183,7 +184,7 @@ fn damage_found_while_running_affects_only_its_replica() {
         world.restart(site);
         world.advance_ms(1_000);
         assert_eq!(id(&world, site), Some(before));
-        world.sites[site].disk.damage(|table, _| table == Table::Head);
+        world.sites[site].disk.damage(|table, _| table == disk_tables::HEAD);
         let leader = world.leader().unwrap();
         let mut writer = world.writer(leader, "alice");
         let results = world.commit(leader, &mut writer, b"more");
@@ -260,7 +261,7 @@ fn a_flipped_bit_in_a_pack_of_the_log_is_found_at_startup() {
     let head = gritmesh_shard::head(&world.sites[1].disk, &writer.address).unwrap().unwrap();
     let key = [&writer.address.token().0.to_be_bytes()[..], head.id.as_bytes()].concat();
     world.crash(1);
-    world.sites[1].disk.flip(Table::Object, &key);
+    world.sites[1].disk.flip(disk_tables::OBJECT, &key);
     world.restart(1);
     assert!(quarantined(&world, 1));
     is_replaced(&mut world, 1, before);

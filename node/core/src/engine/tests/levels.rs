@@ -1,9 +1,9 @@
 //! Format levels: the replicas of an older release stand aside, and continue after its upgrade.
 
-use gritmesh_runtime::Table;
 use gritmesh_shard::{Command, stored_level};
 
 use super::world::{ME, OTHER, Results, Seen, THIRD, World, ZERO, on_commit};
+use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::{Commit, ShardEvent};
 
@@ -109,7 +109,7 @@ fn an_older_release_restarts_without_reading_the_log_behind_a_newer_level() {
     world.commit(0, &mut writer, b"b");
     start(&mut world, 2, 1);
     let rows = world.sites[2].disk.rows().into_keys();
-    let newer: Vec<_> = rows.filter(|row| row.0 == Table::Object && !known.contains_key(row)).collect();
+    let newer: Vec<_> = rows.filter(|row| row.0 == disk_tables::OBJECT && !known.contains_key(row)).collect();
     assert!(!newer.is_empty(), "the log has the step behind the new level");
     // Objects of a newer format look damaged to this release, so the test flips a bit in each of them.
     let flip = |world: &World| newer.iter().for_each(|(table, key)| world.sites[2].disk.flip(*table, key));

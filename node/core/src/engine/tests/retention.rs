@@ -1,12 +1,13 @@
 //! Answers under an idempotency key and dead letters are kept for their retention periods, and not much longer.
 
 use gritmesh_actor::{Draft, InvocationSource};
-use gritmesh_runtime::{Failure, FailureCode, Table, UnixTime};
+use gritmesh_runtime::{Failure, FailureCode, UnixTime};
 use gritmesh_sharding::ReplicaLimits;
 
 use std::time::Duration;
 
 use super::world::{ANSWERS_KEPT, LETTERS_KEPT, ME, OTHER, Results, THIRD, World, ZERO};
+use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::ShardEvent;
 
@@ -42,7 +43,7 @@ fn second(world: &mut World, unix_ms: u64) {
 }
 
 fn answers(world: &World, site: usize) -> usize {
-    world.sites[site].disk.rows_of(Table::IdempotencyRecord)
+    world.sites[site].disk.rows_of(disk_tables::IDEMPOTENCY_RECORD)
 }
 
 #[test]
@@ -95,7 +96,7 @@ fn dead_letters_expire_after_their_own_retention_period() {
         world.now += pause;
         let shown = wall(&world);
         second(&mut world, shown);
-        [0, 1, 2].map(|site| world.sites[site].disk.rows_of(Table::DeadLetter))
+        [0, 1, 2].map(|site| world.sites[site].disk.rows_of(disk_tables::DEAD_LETTER))
     });
     assert_eq!(left, [[3; 3], [3; 3], [0; 3]]);
 }
@@ -107,7 +108,7 @@ fn a_letter_from_a_clock_that_is_behind_does_not_expire_early() {
         world.now += pause;
         let shown = wall(world);
         second(world, shown);
-        world.sites[0].disk.rows_of(Table::DeadLetter)
+        world.sites[0].disk.rows_of(disk_tables::DEAD_LETTER)
     };
     pass(&mut world, Duration::ZERO);
     pass(&mut world, 2 * LETTERS_KEPT);

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use gritmesh_actor::{Draft, InvocationSource, MisfirePolicy, Outgoing};
-use gritmesh_runtime::{ActorAddress, Change, Table, UnixTime};
+use gritmesh_runtime::{ActorAddress, Change, UnixTime};
 use gritmesh_shard::{ActorKey, Command, OutboxRow, PendingMessage, ReminderRow, keys};
 use gritmesh_store::{Content, Message, Object, ObjectId, ObjectKind};
 
 use super::world::{ActorWriter, OTHER, Seen, World, ZERO};
+use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::{Commit, Shard, ShardEvent};
 
@@ -43,7 +44,7 @@ fn message(sender: &str, receiver: &str, sequence: u64) -> Change {
     };
     let message = Object::new(ObjectKind::Message, message.encode());
     let row = OutboxRow { id: message.id(), message: message.bytes().to_vec().into(), content: None };
-    Change::put(Table::Outbox, keys::outbox(&key(sender), &key(receiver), sequence), row.encode())
+    Change::put(disk_tables::OUTBOX, keys::outbox(&key(sender), &key(receiver), sequence), row.encode())
 }
 
 fn reminder(actor: &str) -> Change {
@@ -55,7 +56,7 @@ fn reminder(actor: &str) -> Change {
         method: "ring".into(),
         arguments: vec![0x90].into(),
     };
-    Change::put(Table::Reminder, keys::reminder(&key(actor), "r"), row.encode())
+    Change::put(disk_tables::REMINDER, keys::reminder(&key(actor), "r"), row.encode())
 }
 
 /// Restarts the first engine with this backlog, and waits until it serves its shard. No receiver answers, so the
@@ -202,7 +203,7 @@ fn pruned_messages_are_not_sent_although_their_rows_are_still_on_the_disk() {
     world.finish(0);
     assert!(is_reading(&world));
     read_all(&mut world);
-    assert_eq!(world.sites[0].disk.rows_of(Table::Outbox), FEWER_PAIRS + 3);
+    assert_eq!(world.sites[0].disk.rows_of(disk_tables::OUTBOX), FEWER_PAIRS + 3);
     assert_eq!(world.sites[0].engine.messages_pending(), FEWER_PAIRS as u64 + 1);
 }
 
@@ -234,8 +235,9 @@ fn large_reminders_are_read_in_many_turns() {
         method: "ring".into(),
         arguments: vec![0; 100_000].into(),
     };
-    let put =
-        |number| Change::put(Table::Reminder, keys::reminder(&key(&format!("a{number}")), "r"), row.encode());
+    let put = |number| {
+        Change::put(disk_tables::REMINDER, keys::reminder(&key(&format!("a{number}")), "r"), row.encode())
+    };
     world.sites[0].disk.apply(&(0..LARGE).map(put).collect::<Vec<_>>());
     world.crash(0);
     world.restart(0);

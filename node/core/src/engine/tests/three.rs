@@ -6,6 +6,7 @@ use gritmesh_runtime::{FailureCode, NodeId, ShardId, Table};
 use gritmesh_sharding::{MessageHeader, ReplicaLimits, Tombstone};
 
 use super::world::{ME, OTHER, Seen, THIRD, World, ZERO};
+use crate::disk_tables;
 use crate::engine::{Event, StreamId};
 use crate::shard::ShardEvent;
 use crate::wire::LogMessages;
@@ -17,7 +18,7 @@ fn short_logs() -> ReplicaLimits {
 
 fn rows(world: &World, site: usize) -> Vec<(Table, Vec<u8>)> {
     let rows = world.sites[site].disk.rows();
-    let of_actors = rows.keys().filter(|(table, _)| Table::OF_ACTORS.contains(table));
+    let of_actors = rows.keys().filter(|(table, _)| disk_tables::OF_ACTORS.contains(table));
     of_actors.cloned().collect()
 }
 
@@ -225,7 +226,7 @@ fn a_removed_replica_leaves_only_its_tombstone() {
     world.advance_ms(6_000);
     assert!(world.take(2).contains(&Seen::Holds(ZERO, false)));
     assert_eq!(rows(&world, 2), []);
-    assert_eq!(world.sites[2].disk.rows_of(Table::Log), 0);
+    assert_eq!(world.sites[2].disk.rows_of(disk_tables::LOG), 0);
     assert!(Tombstone::read(&world.sites[2].disk, ZERO).unwrap().is_some());
     world.restart(2);
     assert!(world.sites[2].engine.shards_here().is_empty());
@@ -282,7 +283,7 @@ fn a_lost_object_is_restored_from_a_peer() {
     let head = gritmesh_shard::head(&world.sites[0].disk, &writer.address).unwrap().unwrap();
     let token = writer.address.token();
     let key = [&token.0.to_be_bytes()[..], head.id.as_bytes()].concat();
-    world.sites[0].disk.alter(|rows| rows.remove(&(Table::Object, key)));
+    world.sites[0].disk.alter(|rows| rows.remove(&(disk_tables::OBJECT, key)));
     let damage = gritmesh_shard::Damage { token, id: head.id };
     world.feed(0, [Event::Shard(ZERO, ShardEvent::ObjectDamaged(damage))]);
     assert!(gritmesh_shard::verify_actor(&world.sites[0].disk, &writer.address, u64::MAX).is_ok());

@@ -8,6 +8,7 @@ use gritmesh_shard::{Cursor, TransferRequest};
 use gritmesh_sharding::ReplicaLimits;
 
 use super::world::{ME, OTHER, Seen, THIRD, World, ZERO};
+use crate::disk_tables;
 use crate::engine::{Event, StreamId};
 use crate::shard::ShardEvent;
 use crate::wire::Bulk;
@@ -53,13 +54,13 @@ fn loading() -> World {
 
 /// Whether the next write of the third node contains only objects of a snapshot.
 fn is_load(world: &World) -> bool {
-    let is_object = |change: &Change| matches!(change, Change::Put { table: Table::Object, .. });
+    let is_object = |change: &Change| matches!(change, Change::Put { table: disk_tables::OBJECT, .. });
     world.sites[2].writes.front().is_some_and(|(_, batch)| batch.changes.iter().all(is_object))
 }
 
 fn rows(world: &World, site: usize) -> BTreeSet<(Table, Vec<u8>)> {
     let rows = world.sites[site].disk.rows();
-    let of_actors = rows.keys().filter(|(table, _)| Table::OF_ACTORS.contains(table));
+    let of_actors = rows.keys().filter(|(table, _)| disk_tables::OF_ACTORS.contains(table));
     of_actors.cloned().collect()
 }
 
@@ -226,7 +227,8 @@ fn lagging_with_answers() -> World {
 }
 
 fn answers_in(batch: &Batch) -> usize {
-    let is_answer = |change: &&Change| matches!(change, Change::Put { table: Table::IdempotencyRecord, .. });
+    let is_answer =
+        |change: &&Change| matches!(change, Change::Put { table: disk_tables::IDEMPOTENCY_RECORD, .. });
     batch.changes.iter().filter(is_answer).count()
 }
 
@@ -290,7 +292,10 @@ fn a_crash_between_two_ranges_of_rows_is_harmless() {
     world.finish(2);
     world.crash(2);
     let tables: BTreeSet<Table> = rows(&world, 2).into_iter().map(|(table, _)| table).collect();
-    assert!(tables.contains(&Table::IdempotencyRecord) && !tables.contains(&Table::Head), "{tables:?}");
+    assert!(
+        tables.contains(&disk_tables::IDEMPOTENCY_RECORD) && !tables.contains(&disk_tables::HEAD),
+        "{tables:?}"
+    );
     world.writes = true;
     world.restart(2);
     assert_arrived(&mut world);

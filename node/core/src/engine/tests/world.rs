@@ -23,6 +23,7 @@ use gritmesh_store::ObjectId;
 use gritmesh_testkit::MemoryDisk;
 use parking_lot::Mutex;
 
+use crate::engine::effect::Outbound;
 use crate::engine::{
     BulkTask, Caller, Effect, Effects, Engine, Event, Options, Persist, Report, RoutedCall, Routes, Run,
     StreamId,
@@ -422,11 +423,13 @@ impl World {
     fn perform(&mut self, site: usize, effect: Effect, next: &mut Vec<Event>) {
         let here = &mut self.sites[site];
         let seen = match effect {
-            Effect::SendConsensus { to, body } => {
+            Effect::Send(Outbound::Consensus { to, body }) => {
                 here.frames.push((to, body.clone()));
                 return self.send(site, to, Packet::Log(body));
             }
-            Effect::SendBulk { to, bulk } => return self.send(site, to, Packet::Bulk(bulk.to_bytes())),
+            Effect::Send(Outbound::Bulk { to, bulk }) => {
+                return self.send(site, to, Packet::Bulk(bulk.to_bytes()));
+            }
             Effect::Run(Run::Bulk(task)) => return self.work(site, *task, next),
             Effect::Run(Run::Notify { on_commit, result }) => return on_commit(result),
             Effect::Lease { shard, until, .. } => {
@@ -444,8 +447,10 @@ impl World {
                 next.extend(self.evicts.then_some(Event::Shard(shard, ShardEvent::Evicted)));
                 Seen::Evict(shard, leads)
             }
-            Effect::Send { to, slot, .. } => Seen::Sent(to, slot),
-            Effect::Redirect { to, location } => Seen::Redirected(to.peer, to.slot, location.target_node()),
+            Effect::Send(Outbound::Call { to, slot, .. }) => Seen::Sent(to, slot),
+            Effect::Send(Outbound::Redirect { to, location }) => {
+                Seen::Redirected(to.peer, to.slot, location.target_node())
+            }
             Effect::Deliver(envelope) | Effect::DeliverAsNonLeader { envelope, .. } => {
                 Seen::Delivered(envelope.header.method.into_owned())
             }

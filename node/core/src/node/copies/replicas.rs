@@ -7,6 +7,7 @@ use gritmesh_runtime::{Disk, NodeId, ShardId, Table, Token};
 use gritmesh_shard::keys::token_range;
 use gritmesh_sharding::Move;
 
+use crate::disk_tables;
 use crate::engine::Engine;
 use crate::node::Node;
 use crate::shard::Follower;
@@ -50,7 +51,7 @@ fn left(disk: &dyn Disk, (first, last): (Token, Token), unsent: Option<(Table, T
         disk.range_bytes(table, &range.start..&range.end).unwrap_or(0)
     };
     let (mut all_bytes, mut left_bytes) = (0, 0);
-    for table in Table::OF_ACTORS.into_iter().filter(|table| *table != Table::Head) {
+    for table in disk_tables::OF_ACTORS.into_iter().filter(|table| *table != disk_tables::HEAD) {
         let bytes = bytes_from(table, first);
         all_bytes += bytes;
         left_bytes += match table.cmp(&next_table) {
@@ -75,11 +76,16 @@ mod tests {
         let disk = MemoryDisk::default();
         let row =
             |table, token: u64, bytes: usize| Change::put(table, token.to_be_bytes(), vec![0; bytes - 8]);
-        let answers = [1, 5].map(|token| row(Table::IdempotencyRecord, token, 400));
-        disk.apply(&[&[row(Table::Object, 1, 100), row(Table::Object, 5, 100)][..], &answers].concat());
+        let answers = [1, 5].map(|token| row(disk_tables::IDEMPOTENCY_RECORD, token, 400));
+        disk.apply(
+            &[&[row(disk_tables::OBJECT, 1, 100), row(disk_tables::OBJECT, 5, 100)][..], &answers].concat(),
+        );
         let at = |table, token| left(&disk, (Token(0), Token(9)), Some((table, Token(token))));
-        assert_eq!([at(Table::Object, 0), at(Table::Object, 2)], [(0, 1000), (10, 900)]);
-        assert_eq!([at(Table::Outbox, 0), at(Table::IdempotencyRecord, 2)], [(20, 800), (60, 400)]);
+        assert_eq!([at(disk_tables::OBJECT, 0), at(disk_tables::OBJECT, 2)], [(0, 1000), (10, 900)]);
+        assert_eq!(
+            [at(disk_tables::OUTBOX, 0), at(disk_tables::IDEMPOTENCY_RECORD, 2)],
+            [(20, 800), (60, 400)]
+        );
         assert_eq!(left(&disk, (Token(0), Token(9)), None), (100, 0));
     }
 }

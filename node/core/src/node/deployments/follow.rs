@@ -23,7 +23,7 @@ const RECORD: &[u8] = b"deployments";
 /// Restores the table that this node knew before it stopped, so that calls to deployed types wait for their code
 /// instead of failing.
 pub(super) fn restore(node: &Node) {
-    let record = node.environment.disk.get(Table::Node, RECORD).ok().flatten();
+    let record = node.environment.disk.get(Table::NODE, RECORD).ok().flatten();
     if let Some(table) = record.and_then(|record| codec::decode(&record).ok()) {
         learn(node, table);
     }
@@ -33,7 +33,7 @@ pub(super) fn restore(node: &Node) {
 pub(super) fn learn(node: &Node, table: BuildTable) {
     let record = codec::encode(&table).expect("texts and numbers can be encoded");
     if node.hosting.builds.replace(table) {
-        let batch = Batch::synced(vec![Change::put(Table::Node, RECORD, record)]);
+        let batch = Batch::synced(vec![Change::put(Table::NODE, RECORD, record)]);
         node.environment.disk.write(batch.into(), Box::new(drop));
         load_missing(node);
         apply(node);

@@ -21,7 +21,6 @@ use super::report::{DeploymentReport, ask_all, members, own};
 use super::survey::why_needed;
 use crate::deployments::{DeploymentActor, decider, decider_of, refused};
 use crate::node::Node;
-use crate::options::Sabotage;
 
 /// Learns newer decisions, and continues the work on builds. Must be called every second.
 pub(in crate::node) fn look(node: &Node) {
@@ -118,7 +117,7 @@ async fn complete(node: &Arc<Node>) {
                 }
             }
             if let DeploymentEvent::Loaded { loaded, nodes, .. } = &mut event
-                && node.options.sabotage == Sabotage::RunBuildsEarly
+                && node.options.sabotage.runs_builds_early()
             {
                 *nodes = *loaded;
             }

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use gritmesh_runtime::{Clock, Disk, Instant, Table};
+use gritmesh_runtime::{Clock, Disk, Instant};
 use gritmesh_store::exchange::Piece;
 
 use super::{POSITIONS, READ_BYTES, ROWS_MAX, STRIDE, table_bytes};
 use crate::admin::yield_once;
+use crate::disk_tables;
 use crate::objects::{claims_after, piece_key, read_claim};
 
 /// The space of all pieces on a disk.
@@ -25,7 +26,7 @@ pub(super) struct PieceUsage {
 /// Measures the space of each tenant's pieces. If a node has few pieces, all of them are read. Otherwise, the
 /// shares of the tenants are estimated from a sample, which ends at the time `until` at the latest.
 pub(super) async fn measure(disk: &dyn Disk, clock: &dyn Clock, until: Instant) -> PieceUsage {
-    let mut usage = PieceUsage { bytes: table_bytes(disk, Table::Piece), ..PieceUsage::default() };
+    let mut usage = PieceUsage { bytes: table_bytes(disk, disk_tables::PIECE), ..PieceUsage::default() };
     if usage.bytes <= READ_BYTES {
         for piece in first_pieces(disk) {
             usage.add(disk, &piece);
@@ -50,7 +51,7 @@ pub(super) async fn measure(disk: &dyn Disk, clock: &dyn Clock, until: Instant) 
 impl PieceUsage {
     fn add(&mut self, disk: &dyn Disk, piece: &Piece) {
         // An error is ignored here, because the scrubber reports it.
-        if let Ok(Some(bytes)) = disk.get(Table::Piece, &piece_key(piece)) {
+        if let Ok(Some(bytes)) = disk.get(disk_tables::PIECE, &piece_key(piece)) {
             *self.tenants.entry(piece.tenant.to_string()).or_default() += bytes.len() as u64;
         }
     }
@@ -58,7 +59,7 @@ impl PieceUsage {
 
 fn first_pieces(disk: &dyn Disk) -> Vec<Piece> {
     let range = claims_after(None);
-    let claims = disk.scan(Table::Piece, &range.start..&range.end, ROWS_MAX).unwrap_or_default();
+    let claims = disk.scan(disk_tables::PIECE, &range.start..&range.end, ROWS_MAX).unwrap_or_default();
     let mut pieces: Vec<Piece> = claims.iter().filter_map(|(key, _)| Some(read_claim(key)?.piece)).collect();
     pieces.dedup();
     pieces
@@ -69,6 +70,6 @@ fn first_pieces(disk: &dyn Disk) -> Vec<Piece> {
 fn piece_at(disk: &dyn Disk, position: u64) -> Option<Piece> {
     let range = claims_after(None);
     let from = [&range.start[..], &(u64::MAX / POSITIONS * position).to_be_bytes()].concat();
-    let claims = disk.scan(Table::Piece, &from..&range.end, 1).ok()?;
+    let claims = disk.scan(disk_tables::PIECE, &from..&range.end, 1).ok()?;
     Some(read_claim(&claims.first()?.0)?.piece)
 }

@@ -8,16 +8,17 @@ use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_testkit::{ManualClock, MemoryDisk};
 
 use super::*;
+use crate::disk_tables;
 use crate::objects::{claim_key, piece_key};
 
 /// Stores an actor with some objects of the same size.
 fn add(disk: &MemoryDisk, actor: &str, objects: u64, object_bytes: usize) {
     let address: ActorAddress = actor.parse().unwrap();
     disk.alter(|rows| {
-        rows.insert((Table::Head, ActorKey::of(&address).as_bytes().to_vec()), Vec::new());
+        rows.insert((disk_tables::HEAD, ActorKey::of(&address).as_bytes().to_vec()), Vec::new());
         for number in 0..objects {
             let id = ObjectId::of(ObjectKind::Blob, &number.to_be_bytes());
-            rows.insert((Table::Object, keys::object(address.token(), &id)), vec![0; object_bytes]);
+            rows.insert((disk_tables::OBJECT, keys::object(address.token(), &id)), vec![0; object_bytes]);
         }
     });
 }
@@ -34,8 +35,8 @@ fn large_objects_count_for_their_tenants() {
                 upload: UploadId::new(UnixTime(1), number),
             };
             disk.alter(|rows| {
-                rows.insert((Table::Piece, piece_key(&claim.piece)), vec![0; size]);
-                rows.insert((Table::Piece, claim_key(&claim)), Vec::new());
+                rows.insert((disk_tables::PIECE, piece_key(&claim.piece)), vec![0; size]);
+                rows.insert((disk_tables::PIECE, claim_key(&claim)), Vec::new());
             });
             *expected.entry(tenant.to_owned()).or_default() += size as u64;
         }
@@ -65,8 +66,8 @@ fn one_huge_actor_and_many_small_ones_get_their_shares() {
         add(&disk, &format!("cart/{number}"), 1, 1000);
         add(&disk, &format!("user/{number}"), 1, 100);
     }
-    let total = table_bytes(&disk, Table::Object);
-    let mut sample = Sample { tables: vec![(Table::Object, total)], ..Sample::default() };
+    let total = table_bytes(&disk, disk_tables::OBJECT);
+    let mut sample = Sample { tables: vec![(disk_tables::OBJECT, total)], ..Sample::default() };
     while sample.examine_next(&disk) {}
     assert_eq!((sample.examined, sample.margin_percent()), (POSITIONS, 5));
     let owners: BTreeMap<Owner, u64> = sample.into_owners().collect();
@@ -83,10 +84,12 @@ fn one_huge_actor_and_many_small_ones_get_their_shares() {
 fn the_first_positions_are_evenly_spaced_among_all_tables() {
     let disk = MemoryDisk::read_only();
     add(&disk, "order/1", 100, 1000);
-    let bytes = table_bytes(&disk, Table::Object);
+    let bytes = table_bytes(&disk, disk_tables::OBJECT);
     // The second table is empty now, so nobody owns the positions in it.
-    let mut sample =
-        Sample { tables: vec![(Table::Object, bytes), (Table::Outbox, bytes)], ..Sample::default() };
+    let mut sample = Sample {
+        tables: vec![(disk_tables::OBJECT, bytes), (disk_tables::OUTBOX, bytes)],
+        ..Sample::default()
+    };
     (0..POSITIONS / 4).for_each(|_| assert!(sample.examine_next(&disk)));
     assert_eq!(sample.margin_percent(), 10);
     let owners: Vec<(Owner, u64)> = sample.into_owners().collect();
@@ -103,13 +106,13 @@ fn rows_belong_to_the_actor_in_their_key() {
     let (order, user) = (ActorKey::of(&order), ActorKey::of(&user));
     let owner = |table, key| owner_of(&disk, table, key).map(|(kind, tenant, _)| (kind, tenant));
     let of_acme = |kind| Some((kind, "acme".to_owned()));
-    assert_eq!(owner(Table::Outbox, keys::outbox(&order, &user, 1)), of_acme("outboxes"));
-    assert_eq!(owner(Table::DeadLetter, keys::dead_letter(&order, &user, 1)), of_acme("dead_letters"));
-    assert_eq!(owner(Table::Reminder, keys::reminder(&order, "renew")), of_acme("reminders"));
+    assert_eq!(owner(disk_tables::OUTBOX, keys::outbox(&order, &user, 1)), of_acme("outboxes"));
+    assert_eq!(owner(disk_tables::DEAD_LETTER, keys::dead_letter(&order, &user, 1)), of_acme("dead_letters"));
+    assert_eq!(owner(disk_tables::REMINDER, keys::reminder(&order, "renew")), of_acme("reminders"));
     let id = ObjectId::of(ObjectKind::Blob, b"");
-    assert_eq!(owner(Table::Object, keys::object(order.token(), &id)), of_acme("history"));
-    assert_eq!(owner(Table::Object, keys::object(user.token(), &id)), None, "it has no head");
-    assert_eq!(owner(Table::Object, b"short".to_vec()), None);
+    assert_eq!(owner(disk_tables::OBJECT, keys::object(order.token(), &id)), of_acme("history"));
+    assert_eq!(owner(disk_tables::OBJECT, keys::object(user.token(), &id)), None, "it has no head");
+    assert_eq!(owner(disk_tables::OBJECT, b"short".to_vec()), None);
 }
 
 #[test]
@@ -117,7 +120,7 @@ fn small_tables_are_read() {
     let disk = MemoryDisk::read_only();
     add(&disk, "order/1", 2, 100);
     let mut owners = BTreeMap::new();
-    assert_eq!(add_rows(&disk, Table::Object, &mut owners), 280);
+    assert_eq!(add_rows(&disk, disk_tables::OBJECT, &mut owners), 280);
     assert_eq!(owners, [(history_of("default", "order"), 280)].into());
     assert_eq!(by_kind(&disk)["outboxes"], 0);
 }

@@ -20,13 +20,14 @@ use std::sync::{Arc, Weak};
 use futures::channel::oneshot;
 use futures::future::join_all;
 use gritmesh_actor::Actor;
-use gritmesh_runtime::{DiskError, NodeId, Table, Token};
+use gritmesh_runtime::{DiskError, NodeId, Token};
 use gritmesh_store::exchange::{Answer, Claim, Holding, Operation, Outcome, UploadId};
 
 use super::attachments;
 use super::places::{Places, can_hold, places};
 use super::serving::read;
 use crate::admin::yield_once;
+use crate::disk_tables;
 use crate::node::cluster_view::shards;
 use crate::node::{Node, copies, counts};
 use crate::objects::{CATALOG_ID, Catalog, CatalogRef, Event, claims_after, read_claim};
@@ -94,7 +95,7 @@ pub(in crate::node) fn start(node: &Arc<Node>) {
 /// soon as all their holders have them. A disk that cannot be read counts as a disk with pieces.
 pub(in crate::node) fn has_pieces(node: &Node) -> bool {
     let range = claims_after(None);
-    let found = node.environment.disk.scan(Table::Piece, &range.start..&range.end, 1);
+    let found = node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, 1);
     !found.is_ok_and(|rows| rows.is_empty())
 }
 
@@ -207,7 +208,8 @@ async fn run_page(
     asked: &mut Asked,
 ) -> Result<Page, DiskError> {
     let (range, limits) = (claims_after(after.as_deref()), &node.options.limits.objects);
-    let rows = node.environment.disk.scan(Table::Piece, &range.start..&range.end, limits.offered.max(1))?;
+    let rows =
+        node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, limits.offered.max(1))?;
     let claims: Vec<Claim> = rows.iter().filter_map(|(key, _)| read_claim(key)).collect();
     let last = rows.into_iter().next_back().map(|(key, _)| key);
     ask_catalogs(node, &claims, asked).await;

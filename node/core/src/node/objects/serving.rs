@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use gritmesh_runtime::{DiskError, NodeId, Reads, Table, TrafficClass};
+use gritmesh_runtime::{DiskError, NodeId, Reads, TrafficClass};
 use gritmesh_store::exchange::{Answer, Claim, Operation, Outcome, Piece, Question};
 use gritmesh_store::{LEAF_BYTES, ObjectId, ObjectKind};
 
 use super::places::{other_nodes, places};
+use crate::disk_tables;
 use crate::node::{Node, counts};
 use crate::objects::{Event, claim_key, claims_of, piece_key, read_claim};
 use crate::watcher::ObjectMark;
@@ -41,7 +42,7 @@ pub(in crate::node) fn asked(node: &Node, from: NodeId, number: u64, question: Q
 fn unreadable(node: &Node, from: NodeId, claims: &[Claim]) -> BTreeSet<Piece> {
     let is_known = |claim: &Claim| {
         places(node, &claim.piece).holders.contains(&from)
-            && matches!(node.environment.disk.get(Table::Piece, &claim_key(claim)), Ok(Some(_)))
+            && matches!(node.environment.disk.get(disk_tables::PIECE, &claim_key(claim)), Ok(Some(_)))
     };
     let pieces = claims.iter().filter(|claim| !is_known(claim)).map(|claim| &claim.piece);
     pieces.filter(|piece| !matches!(read(node, piece), Answer::Found { .. })).cloned().collect()
@@ -59,7 +60,7 @@ pub(in crate::node) fn reply(node: &Node, to: NodeId, number: u64, answer: Answe
 /// Reads a piece from the disk of this node. A piece that is damaged, or of which only the claims are left, counts as
 /// missing and is replaced.
 pub(super) fn read(node: &Node, piece: &Piece) -> Answer {
-    match node.environment.disk.get(Table::Piece, &piece_key(piece)) {
+    match node.environment.disk.get(disk_tables::PIECE, &piece_key(piece)) {
         Ok(None) => {
             if is_lost(&*node.environment.disk, piece) {
                 restore(node, piece);
@@ -140,11 +141,11 @@ async fn repair(node: &Node, piece: &Piece) {
 /// written together, and both may have arrived since the first read. So the piece is read again.
 fn is_lost(disk: &dyn Reads, piece: &Piece) -> bool {
     matches!(claim_of(disk, piece), Ok(Some(_)))
-        && matches!(disk.get(Table::Piece, &piece_key(piece)), Ok(None))
+        && matches!(disk.get(disk_tables::PIECE, &piece_key(piece)), Ok(None))
 }
 
 fn claim_of(disk: &dyn Reads, piece: &Piece) -> Result<Option<Claim>, DiskError> {
     let range = claims_of(piece);
-    let rows = disk.scan(Table::Piece, &range.start..&range.end, 1)?;
+    let rows = disk.scan(disk_tables::PIECE, &range.start..&range.end, 1)?;
     Ok(rows.first().and_then(|(key, _)| read_claim(key)))
 }

@@ -8,6 +8,7 @@ use gritmesh_shard::Damage;
 use gritmesh_shard::keys::{object, token_range};
 use gritmesh_store::ObjectId;
 
+use crate::disk_tables;
 use crate::records::SCRUB;
 
 const VERSION: u8 = 2;
@@ -34,7 +35,7 @@ impl Stage {
     /// All stages in their order. The record contains the position of the current stage in this order. So if
     /// a release changes the order, the round that is running may skip a table.
     fn all() -> impl Iterator<Item = Self> {
-        let tables = Table::OF_ACTORS.into_iter().map(Self::Table);
+        let tables = disk_tables::OF_ACTORS.into_iter().map(Self::Table);
         [Self::Waiting].into_iter().chain(tables).chain([Self::Pieces, Self::Repairs])
     }
 }
@@ -100,11 +101,12 @@ impl Progress {
             Stage::Pieces => {
                 // The next key is that of a claim. The key of its piece differs in the first byte.
                 let claim = self.next.get(1..).unwrap_or_default();
-                bytes(Table::Piece, &[&[0][..], claim].concat())
+                bytes(disk_tables::PIECE, &[&[0][..], claim].concat())
             }
-            Stage::Repairs => bytes(Table::Piece, &end),
+            Stage::Repairs => bytes(disk_tables::PIECE, &end),
         };
-        let complete = Table::OF_ACTORS.into_iter().take_while(|table| self.stage != Stage::Table(*table));
+        let complete =
+            disk_tables::OF_ACTORS.into_iter().take_while(|table| self.stage != Stage::Table(*table));
         Some(current + complete.map(|table| bytes(table, &end)).sum::<u64>())
     }
 
@@ -116,7 +118,7 @@ impl Progress {
         let found: Vec<Vec<u8>> = found.map(|damage| object(damage.token, &damage.id)).collect();
         let head = [VERSION, stage as u8, found.len() as u8];
         let row = [&head[..], numbers.as_flattened(), &found.concat(), &self.next].concat();
-        Change::put(Table::Node, SCRUB, row)
+        Change::put(Table::NODE, SCRUB, row)
     }
 
     /// Reads the record. `None` if it is malformed.
@@ -166,7 +168,7 @@ mod tests {
             progress.next_stage();
             assert!(progress.next.is_empty());
         }
-        assert_eq!(tables, Table::OF_ACTORS);
+        assert_eq!(tables, disk_tables::OF_ACTORS);
         progress.end(90, 2);
         assert_eq!(progress, Progress { completed_ms: 90, unrepaired: 2, ..Progress::waiting(15) });
     }

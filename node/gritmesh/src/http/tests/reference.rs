@@ -21,7 +21,7 @@ fn every_kind_of_difference_is_found() {
         ("`older_than`", "`older`", "GET /v1/stuck: `older_than` is not mentioned"),
         ("`take_over`", "`takeover`", "POST /v1/activate: `take_over` is not mentioned"),
         ("`X-Deadline`", "`Deadline`", "POST /v1/call/{type}/{id}/{method}: `X-Deadline` is not mentioned"),
-        ("ends the drain. **Token**", "ends the drain", "POST /v1/node/undrain: the mark **Token** is wrong"),
+        ("`node`. **Token**", "`node`", "POST /v1/node/undrain: the mark **Token** is wrong"),
         ("`GET /livez`", "`GET /alive`", "GET /livez is not described"),
         ("`GET /livez`", "`GET /alive`", "GET /alive does not exist"),
     ] {

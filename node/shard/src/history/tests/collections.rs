@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use gritmesh_actor::{Collection, Draft, InvocationSource, Persistence};
-use gritmesh_runtime::Table;
 use proptest::prelude::*;
 
 use super::{ALICE, address};
+use crate::disk_tables;
 use crate::scenario::{Shard, on_commit};
 
 fn flush(history: &mut dyn Persistence, collection: &mut dyn Collection) {
@@ -36,11 +36,11 @@ fn one_changed_entry_of_many_writes_little() {
     let mut entries = history.read("entries").unwrap();
     assert_eq!(entries.len(), 5_000);
     for round in 0..40 {
-        let before = shard.replica.tables.rows_of(Table::Object);
+        let before = shard.replica.tables.rows_of(disk_tables::OBJECT);
         entries.put(&key(round * 100), vec![2; 50]);
         flush(&mut *history, &mut *entries);
         shard.commit_proposals();
-        let written = shard.replica.tables.rows_of(Table::Object) - before;
+        let written = shard.replica.tables.rows_of(disk_tables::OBJECT) - before;
         assert!(written <= 9, "{written} rows for one entry");
     }
     let entries = shard.open(ALICE).read("entries").unwrap();

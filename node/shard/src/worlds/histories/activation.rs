@@ -6,13 +6,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use gritmesh_actor::{Collection, Draft, InvocationSource, Persistence};
-use gritmesh_runtime::{Rng, Table};
+use gritmesh_runtime::Rng;
 use gritmesh_store::ObjectId;
 
 use super::draws::pick;
 use super::leader::{Leader, ProposedStep};
 use super::model::{ActorData, Fill, ModelStep, Place, address, entry_key, key};
 use super::violation::{Checked, demand, same};
+use crate::disk_tables;
 use crate::fixtures::on_commit;
 use crate::{Command, Histories, HistoryLimits, ReminderRow, StepCommand, keys};
 
@@ -106,7 +107,7 @@ impl Activation {
     }
 
     pub(super) fn reminder_place(&self, name: &str) -> Place {
-        (Table::Reminder, keys::reminder(&key(self.actor), name))
+        (disk_tables::REMINDER, keys::reminder(&key(self.actor), name))
     }
 }
 

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gritmesh_actor::KeptHistory;
-use gritmesh_runtime::{Rng, Table};
+use gritmesh_runtime::Rng;
 
 use super::draws::{pick, small_limits};
 use super::leader::Leader;
 use super::model::{ACTORS, ModelHistory, key};
 use super::violation::{Checked, demand, same};
+use crate::disk_tables;
 use crate::fixtures::ALL;
 use crate::{
     Command, CutCommand, CutLimits, CutPlanner, DeadLetterRow, IdempotencyRow, PausedRow, ReadLimits,
@@ -177,11 +178,11 @@ fn expired(rng: &mut Rng, before: u64, leader: &Leader) -> Checked<Vec<Command>>
         }
     }
     let (mut old_answers, mut old_letters) = (Vec::new(), Vec::new());
-    for (key, row) in model.rows_of(Table::IdempotencyRecord) {
+    for (key, row) in model.rows_of(disk_tables::IDEMPOTENCY_RECORD) {
         old_answers
             .extend((IdempotencyRow::decode(row.clone())?.time_unix_ms < before).then(|| key.clone().into()));
     }
-    for (key, row) in model.rows_of(Table::DeadLetter) {
+    for (key, row) in model.rows_of(disk_tables::DEAD_LETTER) {
         let (receiver, sender, sequence) = keys::read_dead_letter(&key.clone().into())?;
         let is_old = DeadLetterRow::decode(row.clone())?.time_unix_ms < before;
         old_letters.extend(is_old.then_some(Command::DropDeadLetter { receiver, sender, sequence }));

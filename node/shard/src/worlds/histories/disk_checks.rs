@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use gritmesh_runtime::{Reads, Table};
+use gritmesh_runtime::Reads;
 use gritmesh_store::{ObjectId, SortedMap, Value};
 use gritmesh_testkit::TableRows;
 
 use super::model::{ACTORS, COLLECTIONS, Fill, Model, ModelStep, address, key};
 use super::object_rows::{check_object_rows, step_of};
 use super::violation::{Checked, demand, same};
+use crate::disk_tables;
 use crate::fixtures::{ALL, Replica};
 use crate::history::FIELD;
 use crate::keys::{self, ID_BYTES};
@@ -40,7 +41,7 @@ impl StoredShard {
     fn common_rows(&self, strays: &BTreeSet<&ObjectId>) -> TableRows {
         let mut rows = self.replica.tables.rows();
         rows.retain(|(table, key), row| {
-            let step = step_of(key, row).filter(|_| *table == Table::Object);
+            let step = step_of(key, row).filter(|_| *table == disk_tables::OBJECT);
             step.is_none_or(|step| row.len() != ID_BYTES && !strays.contains(&step))
         });
         rows
@@ -122,7 +123,12 @@ fn check_step(reads: &dyn Reads, actor: usize, step: &ModelStep) -> Checked {
 /// Checks the tables that no command reads. Of the outbox, it checks the messages of one actor.
 fn check_rows(reads: &dyn Reads, model: &Model, actor: usize) -> Checked {
     let range = keys::token_range(ALL.0, ALL.1);
-    for table in [Table::Reminder, Table::IdempotencyRecord, Table::DeadLetter, Table::Paused] {
+    for table in [
+        disk_tables::REMINDER,
+        disk_tables::IDEMPOTENCY_RECORD,
+        disk_tables::DEAD_LETTER,
+        disk_tables::PAUSED,
+    ] {
         let found = reads.scan(table, &range.start..&range.end, usize::MAX)?;
         let expected: Vec<_> = model.rows_of(table).map(|(key, row)| (key.clone(), row.to_vec())).collect();
         demand(found == expected, || format!("the table {} differs from the model", table.as_str()))?;
@@ -132,6 +138,6 @@ fn check_rows(reads: &dyn Reads, model: &Model, actor: usize) -> Checked {
         let key = keys::outbox(&sender, &keys::ActorKey::of(&message.receiver), message.sequence);
         found.insert(key, Bytes::from_owner(message.arguments));
     }
-    let expected = model.rows_of(Table::Outbox).filter(|(key, _)| key.starts_with(sender.as_bytes()));
+    let expected = model.rows_of(disk_tables::OUTBOX).filter(|(key, _)| key.starts_with(sender.as_bytes()));
     demand(found.iter().eq(expected), || "the outbox differs from the model".into())
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use gritmesh_runtime::{ActorAddress, Table};
 use gritmesh_store::ObjectId;
 
+use crate::disk_tables;
 use crate::{ActorKey, Command, CutCommand, ReminderRow, keys};
 
 pub(super) const ACTORS: usize = 3;
@@ -131,19 +132,19 @@ impl Model {
         let (table, deleted) = match command {
             Command::CutHistory(cut) => return self.histories[actor].apply_cut(cut),
             Command::Pause { actor, row } => {
-                self.rows.insert((Table::Paused, actor.as_bytes().to_vec()), row.encode().into());
+                self.rows.insert((disk_tables::PAUSED, actor.as_bytes().to_vec()), row.encode().into());
                 return true;
             }
-            Command::Resume { actor } => (Table::Paused, vec![actor.as_bytes().to_vec()]),
+            Command::Resume { actor } => (disk_tables::PAUSED, vec![actor.as_bytes().to_vec()]),
             Command::Acknowledged { sender, receiver, up_to } => (
-                Table::Outbox,
+                disk_tables::OUTBOX,
                 (1..=*up_to).map(|sequence| keys::outbox(sender, receiver, sequence)).collect(),
             ),
             Command::ExpireIdempotencyRecords { keys } => {
-                (Table::IdempotencyRecord, keys.iter().map(|key| key.to_vec()).collect())
+                (disk_tables::IDEMPOTENCY_RECORD, keys.iter().map(|key| key.to_vec()).collect())
             }
             Command::DropDeadLetter { receiver, sender, sequence } => {
-                (Table::DeadLetter, vec![keys::dead_letter(receiver, sender, *sequence)])
+                (disk_tables::DEAD_LETTER, vec![keys::dead_letter(receiver, sender, *sequence)])
             }
             Command::Step(_)
             | Command::OutsideMessage { .. }
@@ -162,7 +163,7 @@ impl Model {
 
     /// The keys of an actor's dead letters.
     pub(super) fn letters(&self, actor: usize) -> Vec<&Vec<u8>> {
-        let (actor, letters) = (key(actor), self.rows_of(Table::DeadLetter));
+        let (actor, letters) = (key(actor), self.rows_of(disk_tables::DEAD_LETTER));
         letters.map(|(key, _)| key).filter(|key| key.starts_with(actor.as_bytes())).collect()
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use gritmesh_runtime::{Reads, Table, Token};
+use gritmesh_runtime::{Reads, Token};
 use gritmesh_store::{ObjectId, Pack, StateRoots, occurrence_changes};
 
 use super::violation::{Checked, demand, same};
+use crate::disk_tables;
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
 use crate::objects::StepObjects;
@@ -15,7 +16,7 @@ use crate::step_index::indexed_steps;
 
 fn rows_of(reads: &dyn Reads, token: Token) -> Checked<BTreeMap<Vec<u8>, Vec<u8>>> {
     let range = keys::token_range(token, token);
-    Ok(reads.scan(Table::Object, &range.start..&range.end, usize::MAX)?.into_iter().collect())
+    Ok(reads.scan(disk_tables::OBJECT, &range.start..&range.end, usize::MAX)?.into_iter().collect())
 }
 
 /// The step that a pack belongs to, or that a location row names. `None` for other rows.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gritmesh_actor::{
     DedupResult, Draft, InvocationSource, MisfirePolicy, Outgoing, ReminderChange, ReminderInfo,
 };
-use gritmesh_runtime::{Failure, FailureCode, Rng, Table};
+use gritmesh_runtime::{Failure, FailureCode, Rng};
 use gritmesh_store::ObjectId;
 
 use super::activation::{Activation, KEYS, check_collection, check_reminders, check_state};
@@ -15,6 +15,7 @@ use super::draws::{any_value, pick, value};
 use super::leader::Leader;
 use super::model::{ACTORS, COLLECTIONS, Fill, Place, address, entry_key, key};
 use super::violation::{Checked, demand, same};
+use crate::disk_tables;
 use crate::{DeadLetterRow, IdempotencyRow, ReminderRow, StepCommand, keys, replay_key};
 
 const REMINDERS: [&str; 2] = ["r", "r2"];
@@ -87,7 +88,8 @@ impl ModelTurn<'_> {
         // Most replays have a new key, and other calls often repeat one. Long keys are stored as hashes.
         let own = self.rng.below(if letter.is_some() { 50 } else { 5 }).to_string();
         let own = own.repeat(pick(self.rng, &[1, 200]));
-        let place = (Table::IdempotencyRecord, key(actor).with(&keys::idempotency_suffix(own.as_bytes())));
+        let place =
+            (disk_tables::IDEMPOTENCY_RECORD, key(actor).with(&keys::idempotency_suffix(own.as_bytes())));
         let key = match &letter {
             Some(letter) => {
                 let (_, sender, sequence) = keys::read_dead_letter(&letter.clone().into())?;
@@ -95,7 +97,7 @@ impl ModelTurn<'_> {
             }
             None => own,
         };
-        let letter = letter.map(|letter| (Table::DeadLetter, letter));
+        let letter = letter.map(|letter| (disk_tables::DEAD_LETTER, letter));
         let request = pick(self.rng, &[None, Some([1; 16]), Some([1; 16]), Some([2; 16])]);
         let verdict = self.deduplicate(InvocationSource::Keyed { key: key.as_bytes().into(), request });
         // An answer that has expired may still be in the memory of the activation that gave it.
@@ -161,7 +163,7 @@ impl ModelTurn<'_> {
             let arguments = Some(arguments.into());
             let row =
                 DeadLetterRow { id, time_unix_ms, method, failure: refusal(), arguments, reminder: None };
-            let place = (Table::DeadLetter, keys::dead_letter(&key(actor), &key(peer), sequence));
+            let place = (disk_tables::DEAD_LETTER, keys::dead_letter(&key(actor), &key(peer), sequence));
             self.rows.push((place, Some(row.encode().into())));
             self.draft.dead_letter = Some(refusal());
             self.activation.letters.0 += 1;
@@ -176,9 +178,9 @@ impl ModelTurn<'_> {
         let has_room = self.activation.history.why_no_letter(&self.draft.origin).is_none();
         let Self { activation, leader, .. } = self;
         let written = leader.written().letters(activation.actor).into_iter();
-        let own = activation.rows.keys().filter(|(table, _)| *table == Table::DeadLetter).cloned();
+        let own = activation.rows.keys().filter(|(table, _)| *table == disk_tables::DEAD_LETTER).cloned();
         let places: BTreeSet<Place> =
-            written.map(|key| (Table::DeadLetter, key.clone())).chain(own).collect();
+            written.map(|key| (disk_tables::DEAD_LETTER, key.clone())).chain(own).collect();
         let letters = places.iter().filter(|place| activation.row(place, leader).is_some()).count();
         let (ever, limit) = activation.letters;
         let is_right = if has_room { letters < limit } else { ever >= limit };
@@ -247,7 +249,7 @@ impl ModelTurn<'_> {
             if durable {
                 self.activation.data.sent[peer] += 1;
                 let key = keys::outbox(&key(actor), &key(peer), self.activation.data.sent[peer]);
-                self.rows.push(((Table::Outbox, key), Some(arguments.clone().into())));
+                self.rows.push(((disk_tables::OUTBOX, key), Some(arguments.clone().into())));
             }
             let (from, to) = (address(actor), address(peer));
             self.draft.sends.push(Outgoing { from, to, method: "pay".into(), arguments, durable });
