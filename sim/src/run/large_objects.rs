@@ -20,9 +20,9 @@ use crate::world::NodeIndex;
 /// Share of the clients' calls that are followed by the use of a large object.
 const USED_SHARE: f64 = 0.05;
 
-/// Time limit for all objects to be readable. The limit is long, because the only copy of a piece may be on a
-/// former holder. With small limits, other nodes do not ask a former holder, and it sends only one piece in
-/// each round.
+/// How long to wait until all objects are readable. This takes long if the only copy of a piece is on a former holder.
+/// In runs with small limits, other nodes do not fetch pieces from a former holder. They wait until it sends them, one
+/// piece in each round.
 const READ_LIMIT: Duration = Duration::from_secs(300);
 
 /// Time between two attempts to read an object.

@@ -106,7 +106,7 @@ async fn wait_for_relayed_calls(node: &Node) {
     wait_for_calls(node, |sent| sent.call.from.is_some() || sent.since < quiet_at, RELAYED_LIMIT).await;
 }
 
-/// Waits until `matches_call` is false for all pending calls, and no call is searching for another build.
+/// Waits until no pending call satisfies `matches_call`, and no call still looks for a node whose build can run it.
 async fn wait_for_calls(node: &Node, matches_call: impl Fn(&engine::Sent) -> bool, limit: Duration) {
     let (clock, spawn) = (&node.environment.clock, &node.environment.spawn);
     let end = clock.now() + limit;

@@ -73,7 +73,8 @@ impl LooseChanges {
         let horizon = head.and_then(|head| head.horizon);
         let before = horizon.map(|horizon| StepObjects::read(reads, actor, &horizon.oldest)).transpose()?;
         let nothing = StateRoots { objects: &after, core: None, inbox: None, outbox: None };
-        // All objects that the state before the cut lacks are in the packs of later steps.
+        // `before` is the oldest step that the previous cut kept. An object that is in `after` but not in `before` was
+        // added by a later step, so it is in that step's pack.
         let later = steps.iter().skip(usize::from(before.is_some()));
         let new: BTreeSet<&ObjectId> = later.flat_map(|step| &step.located).collect();
         let changes = occurrence_changes(

@@ -36,8 +36,8 @@ pub(crate) struct NewCall<'a> {
     pub(crate) what: String,
 }
 
-/// The end of a call: the number of the operation and the value that the actor returned, or a failure. For a volatile
-/// actor, the number is that of the call.
+/// The result of a call: a number and the value that the actor returned, or a failure. For a durable actor, the number
+/// is the index in the history's operations. For a volatile actor, it is the call's own number.
 pub(super) type CallResult = Result<(u64, u64), FailureCode>;
 
 impl CallerNode<'_> {

@@ -1,7 +1,7 @@
 //! Estimates how much space the large objects of each tenant take.
 //!
-//! The ids of pieces are hashes, so the pieces at evenly spaced ids are a random sample. It is small enough to
-//! read the pieces themselves, which have different sizes.
+//! The ids of pieces are hashes, so the pieces at evenly spaced ids are a random sample. Pieces differ in size, so each
+//! piece of the sample is read. The sample is small, so this is cheap.
 
 use std::collections::BTreeMap;
 

@@ -156,7 +156,8 @@ pub(super) fn tidy(rng: &mut Rng, actor: usize, leader: &mut Leader) -> Checked 
     Ok(())
 }
 
-/// The commands that delete old answers and letters. The scans must find exactly those of the model.
+/// The commands that delete expired idempotency records and dead letters. Checks that the scans of the disk find
+/// exactly the rows that are expired in the model.
 fn expired(rng: &mut Rng, before: u64, leader: &Leader) -> Checked<Vec<Command>> {
     let (reads, model, limits) = (leader.store.reads(), leader.written(), small_limits::<ReadLimits>(rng));
     let (page, mut answers, mut commands) = (pick(rng, &[1, 2, 100]), Vec::new(), Vec::new());
