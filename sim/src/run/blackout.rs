@@ -8,7 +8,7 @@ use std::time::Duration;
 use gritmesh_runtime::Seed;
 
 use super::load;
-use super::phases::{Phases, RECOVERY_LIMIT};
+use super::phases::Phases;
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
@@ -41,10 +41,6 @@ impl Phases<'_> {
         (0..nodes).for_each(|node| self.sim.crash(node));
         (0..nodes).for_each(|node| self.sim.restart(node));
         self.fault_free_since = self.sim.now();
-        if self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
-            return true;
-        }
-        self.not_recovered("after the power came back");
-        false
+        self.recovers(Sim::is_ready, "after the power came back")
     }
 }

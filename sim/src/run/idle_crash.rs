@@ -6,7 +6,7 @@ use std::time::Duration;
 use gritmesh_runtime::Seed;
 
 use super::partitions;
-use super::phases::{Phases, RECOVERY_LIMIT};
+use super::phases::Phases;
 use crate::cluster::Sim;
 use crate::faults::Plan;
 use crate::world::NodeIndex;
@@ -50,8 +50,6 @@ impl Phases<'_> {
         }
         self.sim.restart(dead.0);
         self.fault_free_since = self.sim.now();
-        if !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
-            self.not_recovered("after a crash in an idle cluster");
-        }
+        self.recovers(Sim::is_ready, "after a crash in an idle cluster");
     }
 }

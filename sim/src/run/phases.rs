@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gritmesh_core::Mark;
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed};
 use parking_lot::Mutex;
 
@@ -42,8 +43,8 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
 /// The maximum number of extensions of the recovery's time limit, and the length of each. Small limits make a
-/// snapshot slow, for example two chunks of 1,000 bytes for each round trip. The limit is extended again only if
-/// chunks have arrived during the previous extension.
+/// snapshot slow, for example two chunks of 1,000 bytes for each round trip. The limit is extended only if chunks
+/// were sent during the last period of that length.
 const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (12, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.
@@ -214,34 +215,41 @@ impl<'a> Phases<'a> {
                 self.sim.restart(node);
             }
         }
-        let (shards, replaced) = (self.voters.keys().copied(), self.history.lock().disk_is_replaced);
+        let shards: Vec<_> = self.voters.keys().copied().collect();
+        let replaced = self.history.lock().disk_is_replaced;
         let is_whole = |sim: &Sim| {
-            sim.is_ready() && (!replaced || partitions::have_no_lost_replica(sim, shards.clone()))
+            sim.is_ready() && (!replaced || partitions::have_no_lost_replica(sim, shards.iter().copied()))
         };
-        if self.sim.run_until(RECOVERY_LIMIT, is_whole) {
-            return true;
-        }
-        let (extensions, extension) = SLOW_SNAPSHOT_EXTENSIONS;
-        let extensions = if self.history.lock().limits_are_small { extensions } else { 0 };
-        let mut before = Vec::new();
-        for _ in 0..extensions {
-            let chunks = snapshot_chunks(self.sim);
-            if chunks == std::mem::replace(&mut before, chunks.clone()) {
-                break;
-            }
-            if self.sim.run_until(extension, is_whole) {
-                return true;
-            }
-        }
-        self.not_recovered("after the last fault");
-        false
+        self.recovers(is_whole, "after the last fault")
     }
 
-    /// Records that the cluster did not recover in time.
-    pub(super) fn not_recovered(&mut self, since: &str) {
+    /// Waits until the cluster is whole, and returns whether it is. If not, records a finding. `since` says when the
+    /// wait began.
+    pub(super) fn recovers(&mut self, is_whole: impl Fn(&Sim) -> bool, since: &str) -> bool {
+        let (extensions, period) = SLOW_SNAPSHOT_EXTENSIONS;
+        let extensions = if self.history.lock().limits_are_small { extensions } else { 0 };
+        if self.sim.run_until(RECOVERY_LIMIT - period, &is_whole) {
+            return true;
+        }
+        for _ in 0..=extensions {
+            let before = self.sent_chunks();
+            if self.sim.run_until(period, &is_whole) {
+                return true;
+            }
+            if self.sent_chunks() == before {
+                break;
+            }
+        }
         let wrong = format!("{RECOVERY_LIMIT:?} {since}:{}", describe(self.sim));
         self.history.lock().not_recovered = Some((self.sim.now(), wrong));
         self.sim.advance(LAST_CALLS);
+        false
+    }
+
+    /// The number of snapshot chunks that all nodes have sent so far.
+    fn sent_chunks(&self) -> u64 {
+        let reached = self.aiming.lock().reached();
+        [Mark::SendsPart, Mark::SendsLastPart].iter().filter_map(|mark| reached.get(mark)).sum()
     }
 
     /// Checks that every actor answers through every node and is active on only one node. Then waits until no
@@ -363,10 +371,4 @@ fn agreement(sim: &Sim) -> Option<Agreement> {
         }
     }
     Some((views, table?))
-}
-
-/// The number of chunks that each running snapshot transfer has received.
-fn snapshot_chunks(sim: &Sim) -> Vec<u64> {
-    let replicas = sim.running().flat_map(|(_, node)| node.replicas());
-    replicas.filter_map(|replica| replica.pull).map(|pull| pull.chunks).collect()
 }
