@@ -125,6 +125,7 @@ impl Placement {
                     self.send_table(now, from, out);
                 }
             }
+            Event::HasLearner(shard) => self.moves.handle_learner(shard),
             Event::Declined(shard) => self.moves.handle_declined(shard),
             Event::Needed { shard, node } => {
                 if self.targets.handle_needed(now, shard, node) {

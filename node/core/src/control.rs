@@ -30,7 +30,7 @@ use gritmesh_sharding::{Candidate, Descriptor, Placement, Routing, Shard, ShardT
 
 pub(crate) use event::{Destination, Effect, Effects, Event, Persist, Persisting, Start};
 use format_levels::FormatLevels;
-use translation::{Hosts, broadcast_version, candidate, failed_dial, notify_if_older, send};
+use translation::{Hosts, broadcast_version, candidate, failed_dial, for_placement, notify_if_older, send};
 
 use crate::engine::{Report, Routes};
 use crate::limits::ControlLimits;
@@ -353,22 +353,13 @@ impl Machine for Control {
             Event::Persisted { result: Err(error), .. } => {
                 out.push(Effect::Fatal(format!("the node's own records cannot be written: {error}")));
             }
-            Event::Report(Report::Learn { shard, version, leader: Some(leader) }) => {
-                let descriptor = Descriptor::led_by(shard, version, leader);
-                self.tell_placement(now, sharding::Event::Descriptor(descriptor));
-            }
-            Event::Report(Report::Learn { leader: None, .. }) => {}
-            Event::Report(Report::Own(shard)) => self.tell_placement(now, sharding::Event::OwnReport(shard)),
-            Event::Report(Report::LostLeadership(id)) => {
-                self.tell_placement(now, sharding::Event::LostLeadership(id))
-            }
             Event::Declined(shard) => self.tell_placement(now, sharding::Event::Declined(shard)),
             Event::Needed(shard, node) => self.tell_placement(now, sharding::Event::Needed { shard, node }),
-            Event::Report(Report::Holds { shard, holds }) => {
-                self.tell_placement(now, sharding::Event::Holds { shard, holds });
-            }
             Event::Report(Report::Founded) => self.founded(out),
             Event::Report(Report::Level(level)) => self.format_level_found(now, level, out),
+            Event::Report(report) => {
+                for_placement(report).into_iter().for_each(|it| self.tell_placement(now, it))
+            }
             Event::Drain => self.drain(now, membership::Event::SetWeight(0), out),
             Event::Stop => self.drain(now, membership::Event::AnnounceStop, out),
             Event::Undrain { weight } => {

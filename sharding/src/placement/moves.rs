@@ -1,6 +1,6 @@
 //! Requests moves from the leaders on this node, until each of their shards has reached its target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gritmesh_runtime::{Instant, ShardId};
@@ -22,6 +22,8 @@ pub(super) struct Moves {
     settle: Duration,
     limits: PlacementLimits,
     pending: BTreeMap<ShardId, PendingMove>,
+    /// Shards whose move an earlier leader has begun. A shard may be here before its leader's first report.
+    begun: BTreeSet<ShardId>,
     debounce: Option<Debounce>,
     review: Review,
 }
@@ -70,6 +72,7 @@ impl Moves {
             settle: options.settle_moves,
             limits: options.limits,
             pending: BTreeMap::new(),
+            begun: BTreeSet::new(),
             debounce: None,
             review: Review::OnEvent,
         }
@@ -132,6 +135,7 @@ impl Moves {
         let settled = is_draining || self.debounce.is_none_or(|debounce| debounce.until <= now);
         let mut waiting: Vec<LedShard> = Vec::new();
         for shard in led {
+            let is_begun = settled && self.begun.remove(&shard.id);
             match self.pending.get(&shard.id) {
                 Some(pending) if pending.target == shard.target => {
                     if shard.has_reached_target {
@@ -146,8 +150,11 @@ impl Moves {
                         self.pending.remove(&shard.id);
                     }
                 }
-                None if !shard.has_reached_target => waiting.push(shard),
-                Some(_) | None => {}
+                None if shard.has_reached_target => {}
+                // If the move waited, the leader would remove the learner with all the data that it has copied.
+                None if is_begun => self.request_move(now, shard.id, shard.target, out),
+                None => waiting.push(shard),
+                Some(_) => {}
             }
         }
         if settled {
@@ -185,6 +192,12 @@ impl Moves {
         let since = before.map_or(now, |pending| pending.since);
         let repeat = now + self.limits.repeat_after;
         self.pending.insert(shard, PendingMove { target, since, repeat, declined: false });
+    }
+
+    /// Records that a shard has a learner for which this node has requested no move.
+    pub(super) fn handle_learner(&mut self, shard: ShardId) {
+        self.begun.insert(shard);
+        self.review = Review::Now;
     }
 
     /// Records that a shard's leader cannot carry out its move for now.

@@ -355,6 +355,23 @@ fn a_declined_move_does_not_block_other_shards() {
 }
 
 #[test]
+fn a_move_that_an_earlier_leader_began_does_not_wait_for_other_moves() {
+    let limits = PlacementLimits { moves_at_once: 1, ..PlacementLimits::PRODUCTION };
+    let mut fixture = Fixture::with(1, Options { limits, ..Options::default() });
+    fixture.handle(Event::Table(ShardTable::initial(SHARDS).unwrap()));
+    for shard in 0..3 {
+        fixture.handle(Event::OwnReport(described(shard, 1, 1, 1, &[1])));
+    }
+    fixture.handle(view(&[1, 2, 3]));
+    assert_eq!(wants(fixture.after(200)).into_keys().collect::<Vec<_>>(), [0]);
+    assert_eq!(wants(fixture.handle(Event::HasLearner(ShardId(2)))).into_keys().collect::<Vec<_>>(), [2]);
+    // The two reports of a new leader may come in this order, too.
+    fixture.handle(Event::HasLearner(ShardId(3)));
+    fixture.handle(Event::OwnReport(described(3, 1, 1, 1, &[1])));
+    assert_eq!(wants(fixture.after(1_000)).into_keys().collect::<Vec<_>>(), [0, 2, 3]);
+}
+
+#[test]
 fn a_move_is_cancelled_when_its_reason_is_gone() {
     let mut fixture = Fixture::leading(1, &[1], &[1, 2]);
     assert_eq!(fixture.after(200).len(), SHARDS as usize);

@@ -10,6 +10,7 @@ use gritmesh_sharding as sharding;
 use gritmesh_sharding::{Candidate, Descriptor, Hosting, Version};
 
 use super::event::{Destination, Effect, Effects};
+use crate::engine::Report;
 use crate::wire::Topic;
 
 pub(super) fn send(to: NodeId, topic: &Topic, out: &mut Effects) {
@@ -114,6 +115,21 @@ fn is_mixed(hosts: &[sharding::RoutingMember]) -> bool {
         lists.insert(host.types.as_deref().unwrap_or_default(), ());
     }
     lists.len() > 1
+}
+
+/// The event for placement that follows from an engine's report, if there is one.
+pub(super) fn for_placement(report: Report) -> Option<sharding::Event> {
+    use sharding::Event;
+    Some(match report {
+        Report::Own(shard) => Event::OwnReport(shard),
+        Report::LostLeadership(shard) => Event::LostLeadership(shard),
+        Report::HasLearner(shard) => Event::HasLearner(shard),
+        Report::Holds { shard, holds } => Event::Holds { shard, holds },
+        Report::Learn { shard, version, leader } => {
+            Event::Descriptor(Descriptor::led_by(shard, version, leader?))
+        }
+        Report::Founded | Report::Level(_) => return None,
+    })
 }
 
 #[cfg(test)]

@@ -33,6 +33,8 @@ pub(crate) enum Report {
     Own(Descriptor),
     /// This node no longer leads the shard.
     LostLeadership(ShardId),
+    /// The shard is led here, and has a learner for which no move was requested.
+    HasLearner(ShardId),
     /// Whether this node holds a replica of the shard.
     Holds { shard: ShardId, holds: bool },
     /// All shards that this engine had to create are on the disk.

@@ -77,7 +77,11 @@ pub(super) fn leadership(node: &Node, news: &Report) {
         Report::LostLeadership(_) => {
             node.metrics.leaderships_lost.inc();
         }
-        Report::Holds { .. } | Report::Founded | Report::Level(_) | Report::Learn { .. } => {}
+        Report::HasLearner(_)
+        | Report::Holds { .. }
+        | Report::Founded
+        | Report::Level(_)
+        | Report::Learn { .. } => {}
     }
 }
 

@@ -354,6 +354,7 @@ impl Shard {
         match step {
             Step::None | Step::Arrived => {}
             Step::Proposed => context.shared.agenda.advance(self.id),
+            Step::AskForTarget => context.out.push(Effect::Report(Report::HasLearner(self.id))),
             Step::HandOver(successor) => self.hand_over(successor, context),
         }
     }

@@ -13,7 +13,7 @@ use crate::watcher::Mark;
 ///
 /// If there is a learner but no target placement, the learner is removed after the same time, not at once. It
 /// may belong to a move that an earlier leader began, and may already have a part of the data. The new
-/// leader gets the target of that move within a second.
+/// leader asks Control for the target of that move.
 const TARGET_EXPIRES_AFTER: Duration = Duration::from_secs(10);
 
 /// Moves a shard towards the target placement that Control has set last.
@@ -63,7 +63,10 @@ impl Rebalancer {
             self.learner_since = None;
             return Step::None;
         }
-        let since = *self.learner_since.get_or_insert(now);
+        let Some(since) = self.learner_since else {
+            self.learner_since = Some(now);
+            return Step::AskForTarget;
+        };
         if now.saturating_since(since) < TARGET_EXPIRES_AFTER {
             Step::None
         } else {
@@ -91,6 +94,8 @@ pub(super) enum Step {
     Proposed,
     /// The leadership must first move to the given node.
     HandOver(NodeId),
+    /// The shard has a learner but no target placement. Control must send one soon, or the learner is removed.
+    AskForTarget,
     /// The shard has reached its target placement.
     Arrived,
 }
@@ -234,6 +239,16 @@ mod tests {
             self.settle();
             self.replica.status().config.members.iter().map(|member| member.role).collect()
         }
+    }
+
+    #[test]
+    fn a_learner_without_a_target_is_reported_once() {
+        let mut bench = Bench::new();
+        bench.replica.reconfigure(bench.now, &[ME, OTHER]).unwrap();
+        bench.settle();
+        let config = bench.replica.status().config;
+        let mut step = || bench.rebalancer.next_step(bench.now, ME, &mut bench.replica, &config);
+        assert_eq!([step(), step()], [Step::AskForTarget, Step::None]);
     }
 
     #[test]
