@@ -108,7 +108,10 @@ impl Placement {
                 self.reports.handle_descriptor(now, descriptor, &self.members, out)
             }
             Event::OwnReport(descriptor) => self.reports.handle_own_report(now, descriptor, out),
-            Event::LostLeadership(shard) => self.reports.handle_lost_leadership(shard),
+            Event::LostLeadership(shard) => {
+                self.reports.handle_lost_leadership(shard);
+                self.moves.handle_lost_leadership(shard);
+            }
             Event::Holds { shard, holds: true } => {
                 self.held.insert(shard);
             }

@@ -41,4 +41,21 @@ mod tests {
         assert_eq!(ALL.map(Table::as_str), names);
         assert_eq!(ALL.map(Table::number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
     }
+
+    #[test]
+    fn only_tables_with_special_needs_are_not_scanned() {
+        use AccessPattern::{BulkLookups, LargeValues, Lookups, Queue, Scans};
+        let special: Vec<_> =
+            ALL.into_iter().map(|it| (it, it.access())).filter(|it| it.1 != Scans).collect();
+        assert_eq!(
+            special,
+            [
+                (LOG, Queue),
+                (HEAD, Lookups),
+                (OBJECT, BulkLookups),
+                (IDEMPOTENCY_RECORD, Lookups),
+                (PIECE, LargeValues)
+            ]
+        );
+    }
 }

@@ -16,7 +16,7 @@
 //!        history, delivery, reminders, transfer to lagging replicas ◄────┘
 //! ```
 //!
-//! * `keys` and `rows` define the tables, `command` defines the log entries, `codec` keeps packs (the
+//! * `disk_tables`, `keys` and `rows` define the tables, `command` defines the log entries, `codec` keeps packs (the
 //!   objects of steps) out of the log.
 //! * `state` applies commands. A step is a compare-and-set on the head, so a step has at most one committed child.
 //! * `history` gives an activation access to its past and builds its next step.

@@ -9,7 +9,7 @@ limits! {
     pub struct PlacementLimits in "placement" {
         /// Maximum number of shards that the leaders on one node move at the same time. Each move may copy
         /// the whole state to another node, so a node that gives half of its shards away does so a few at a
-        /// time.
+        /// time. Moves that an earlier leader has begun continue even beyond this limit.
         moves_at_once: usize = 16, small ["1"];
         /// A move that takes longer than this no longer counts towards `moves_at_once`. It may copy much
         /// data, or wait for a node that has failed.

@@ -22,7 +22,7 @@ pub(super) struct Moves {
     settle: Duration,
     limits: PlacementLimits,
     pending: BTreeMap<ShardId, PendingMove>,
-    /// Shards whose move an earlier leader has begun. A shard may be here before its leader's first report.
+    /// Shards whose move an earlier leader has begun.
     begun: BTreeSet<ShardId>,
     debounce: Option<Debounce>,
     review: Review,
@@ -198,6 +198,10 @@ impl Moves {
     pub(super) fn handle_learner(&mut self, shard: ShardId) {
         self.begun.insert(shard);
         self.review = Review::Now;
+    }
+
+    pub(super) fn handle_lost_leadership(&mut self, shard: ShardId) {
+        self.begun.remove(&shard);
     }
 
     /// Records that a shard's leader cannot carry out its move for now.

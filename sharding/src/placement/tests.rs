@@ -365,10 +365,11 @@ fn a_move_that_an_earlier_leader_began_does_not_wait_for_other_moves() {
     fixture.handle(view(&[1, 2, 3]));
     assert_eq!(wants(fixture.after(200)).into_keys().collect::<Vec<_>>(), [0]);
     assert_eq!(wants(fixture.handle(Event::HasLearner(ShardId(2)))).into_keys().collect::<Vec<_>>(), [2]);
-    // The two reports of a new leader may come in this order, too.
+    // The report of a learner is valid only until the leadership ends.
     fixture.handle(Event::HasLearner(ShardId(3)));
+    fixture.handle(Event::LostLeadership(ShardId(3)));
     fixture.handle(Event::OwnReport(described(3, 1, 1, 1, &[1])));
-    assert_eq!(wants(fixture.after(1_000)).into_keys().collect::<Vec<_>>(), [0, 2, 3]);
+    assert_eq!(wants(fixture.after(1_000)).into_keys().collect::<Vec<_>>(), [0, 2]);
 }
 
 #[test]

@@ -226,7 +226,7 @@ impl<'a> Phases<'a> {
     /// Waits until the cluster is whole, and returns whether it is. If not, records a finding. `since` says when the
     /// wait began.
     pub(super) fn recovers(&mut self, is_whole: impl Fn(&Sim) -> bool, since: &str) -> bool {
-        let (extensions, period) = SLOW_SNAPSHOT_EXTENSIONS;
+        let (begin, (extensions, period)) = (self.sim.now(), SLOW_SNAPSHOT_EXTENSIONS);
         let extensions = if self.history.lock().limits_are_small { extensions } else { 0 };
         if self.sim.run_until(RECOVERY_LIMIT - period, &is_whole) {
             return true;
@@ -240,7 +240,7 @@ impl<'a> Phases<'a> {
                 break;
             }
         }
-        let wrong = format!("{RECOVERY_LIMIT:?} {since}:{}", describe(self.sim));
+        let wrong = format!("{:.0?} {since}:{}", self.sim.now() - begin, describe(self.sim));
         self.history.lock().not_recovered = Some((self.sim.now(), wrong));
         self.sim.advance(LAST_CALLS);
         false

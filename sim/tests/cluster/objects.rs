@@ -245,7 +245,7 @@ fn an_object_without_a_pin_expires_everywhere() {
     let mut cluster = Cluster::start(13, 3, options);
     let (pinned, other) = (cluster.store(0, 1), cluster.store(1, 2));
     let set_pin = |cluster: &mut Cluster, is_pinned| {
-        let objects = cluster.objects(2);
+        let objects = cluster.0.client().objects("default").unwrap();
         cluster.0.block_on(async { objects.pin(pinned, is_pinned).await }).unwrap().unwrap()
     };
     set_pin(&mut cluster, true);

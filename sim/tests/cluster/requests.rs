@@ -156,7 +156,7 @@ fn who_cannot_be_asked_is_told_apart() {
 fn every_node_reports_whose_data_is_on_its_disk() {
     let mut sim = Sim::new(11).nodes(3).register::<Tally>().start();
     let add = |sim: &mut Sim, tenant: &str, id: u32| {
-        let tally = sim.node(0).unwrap().tenant(tenant).actor::<Tally>(&id.to_string());
+        let tally = sim.client().tenant(tenant).actor::<Tally>(&id.to_string());
         sim.block_on(async { tally.add(1).await }).unwrap().unwrap()
     };
     for id in 0..30 {

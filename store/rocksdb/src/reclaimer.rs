@@ -50,7 +50,7 @@ impl Reclaimer {
         let shared = Arc::new(Shared::default());
         let waits = Arc::clone(&shared);
         let large = tables.iter().filter(|table| table.access() == AccessPattern::LargeValues);
-        // When the database is opened, the copying of pieces is disabled.
+        // When the database is opened, the copying of large values is disabled.
         let mut copying: Vec<(Table, bool)> = large.map(|table| (*table, false)).collect();
         let thread = std::thread::Builder::new().name("disk-reclaim".into()).spawn(move || {
             while waits.pause() {
@@ -94,7 +94,7 @@ impl Shared {
     }
 }
 
-/// The size of deleted pieces, and of all files that contain pieces.
+/// The size of a table's deleted large values, and of all its blob files.
 fn garbage(database: &DB, table: Table) -> (u64, u64) {
     let size = |property| database.property_int_value_cf(family(database, table), property);
     let [garbage, all] = [GARBAGE_BYTES, SEPARATE_BYTES].map(|name| size(name).ok().flatten().unwrap_or(0));

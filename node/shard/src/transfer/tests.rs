@@ -1,6 +1,6 @@
 //! After a transfer, the replica has the same rows as its source.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -78,11 +78,6 @@ fn stream(
     Ok((assembly, packs))
 }
 
-/// All rows of actors.
-fn rows(tables: &MemoryDisk) -> BTreeMap<(Table, Vec<u8>), Vec<u8>> {
-    tables.rows().into_iter().filter(|((table, _), _)| disk_tables::OF_ACTORS.contains(table)).collect()
-}
-
 fn history(steps: &[(u8, u16)], old: usize) -> (MemoryDisk, Arc<MemoryDisk>) {
     let mut shard = Shard::new();
     steps[..old].iter().for_each(|(of, seed)| shard.varied_step(*of, *seed));
@@ -101,9 +96,9 @@ proptest! {
         chunk_bytes in prop_oneof![Just(1), 500..3_000_usize, Just(LIMITS.chunk_bytes)],
     ) {
         let (before, after) = history(&steps, old.index(steps.len() + 1));
-        let had: BTreeSet<Vec<u8>> = rows(&before).into_keys().map(|(_, key)| key).collect();
+        let had: BTreeSet<Vec<u8>> = before.rows().into_keys().map(|(_, key)| key).collect();
         let written = transfer(&after, &before, chunk_bytes).unwrap();
-        prop_assert_eq!(rows(&before), rows(&after));
+        prop_assert_eq!(before.rows(), after.rows());
         // Location rows of objects that were sent again are rewritten; packs are not.
         let packs = written.iter().filter(|key| {
             let row = &after.rows()[&(disk_tables::OBJECT, (*key).clone())];
@@ -133,7 +128,7 @@ proptest! {
         let all = stream((&after, &scratch), SnapshotAssembly::new(ALL, LIMITS), chunk_bytes, usize::MAX).unwrap().1;
         let (assembly, rest) = stream((&after, &before), assembly.restart(), chunk_bytes, usize::MAX).unwrap();
         before.apply(&assembly.finish());
-        prop_assert_eq!(rows(&before), rows(&after));
+        prop_assert_eq!(before.rows(), after.rows());
         prop_assert!(rest <= all, "{} packs were sent, but only {} without the first {}", rest, all, first);
         if is_complete {
             prop_assert!(rest <= all - whole, "received packs were sent again: {} of {}", rest, all);
@@ -164,7 +159,7 @@ proptest! {
 
         let mut replica = Replica::on(behind.into(), applied as u64);
         shard.replica.log[applied..].iter().for_each(|commands| drop(replica.commit(commands)));
-        prop_assert_eq!(rows(&replica.tables), rows(&shard.replica.tables));
+        prop_assert_eq!(replica.tables.rows(), shard.replica.tables.rows());
     }
 
     #[test]
@@ -196,7 +191,7 @@ proptest! {
         before.apply(&assembly.finish());
         // If several packs have an object, its location row may name any of them.
         let compared = |tables: &MemoryDisk| {
-            let mut rows = rows(tables);
+            let mut rows = tables.rows();
             rows.values_mut().filter(|row| row.len() == crate::keys::ID_BYTES).for_each(Vec::clear);
             rows
         };
@@ -247,7 +242,7 @@ fn a_window_that_is_too_small_for_all_heads_moves_forward() {
     shard.step("account/7", b"new");
     shard.step("account/another", b"new");
     let written = transfer(&shard.replica.tables, &before, LIMITS.chunk_bytes).unwrap();
-    assert_eq!(rows(&before), rows(&shard.replica.tables));
+    assert_eq!(before.rows(), shard.replica.tables.rows());
     assert_eq!(written.len(), 4, "only the two missing packs, each with its row in the index");
 }
 
@@ -258,7 +253,7 @@ fn the_leader_waits_for_a_new_request_at_the_end_of_a_window() {
     let assembly = SnapshotAssembly::new(ALL, TransferLimits { window_heads: 2, ..LIMITS });
     let (assembly, packs) = stream((&after, &before), assembly, LIMITS.chunk_bytes, usize::MAX).unwrap();
     before.apply(&assembly.finish());
-    assert_eq!((rows(&before), packs), (rows(&after), 5));
+    assert_eq!((before.rows(), packs), (after.rows(), 5));
 }
 
 #[test]
@@ -353,7 +348,7 @@ fn both_sides_agree_on_the_order_of_packs_for_histories_of_any_length() {
             replica.apply(&assembly.take(chunk, &replica).unwrap());
         }
         replica.apply(&assembly.finish());
-        assert_eq!(rows(&replica), rows(leader));
+        assert_eq!(replica.rows(), leader.rows());
     }
 }
 
@@ -410,7 +405,7 @@ fn a_verifying_leader_finds_every_damaged_pack() {
     let is_pack = |(table, key): &(Table, Vec<u8>), row: &[u8]| {
         *table == disk_tables::OBJECT && key.len() == 8 + 32 && row.len() > 32
     };
-    let packs = rows(&after).into_iter().filter(|(key, row)| is_pack(key, row));
+    let packs = after.rows().into_iter().filter(|(key, row)| is_pack(key, row));
     for ((_, key), pack) in packs {
         for at in 0..pack.len() {
             let mut damaged = pack.clone();

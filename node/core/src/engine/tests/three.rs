@@ -37,6 +37,20 @@ fn steps_are_on_all_replicas() {
 }
 
 #[test]
+fn a_new_leader_reports_the_learner_of_an_unfinished_move() {
+    let mut world = World::new(2, 1);
+    world.found();
+    world.isolate(1);
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters: vec![ME, OTHER], leader: ME })]);
+    world.advance_ms(500);
+    assert!(!world.take(0).contains(&Seen::HasLearner(ZERO)), "the first leader knows the target");
+    world.crash(0);
+    world.restart(0);
+    world.advance_ms(3_000);
+    assert_eq!(world.take(0).iter().filter(|seen| **seen == Seen::HasLearner(ZERO)).count(), 1);
+}
+
+#[test]
 fn a_leader_reports_the_old_voters_or_the_new_ones_and_never_only_those_that_stay() {
     let mut world = World::three();
     world.want(&[ME, OTHER], ME);

@@ -64,6 +64,7 @@ pub(super) enum Seen {
     Founded,
     Level(u8),
     LostLeadership(ShardId),
+    HasLearner(ShardId),
     Message(u64),
     Fired(String, bool),
     Pause(String),
@@ -442,7 +443,7 @@ impl World {
                 return calls.into_iter().for_each(|(_, envelope)| envelope.payload.answer(late()));
             }
             Effect::Count(_) | Effect::Reach(..) | Effect::Run(Run::Stopped) => return,
-            Effect::Report(Report::HasLearner(_)) => return,
+            Effect::Report(Report::HasLearner(shard)) => Seen::HasLearner(shard),
             Effect::Report(Report::Own(_)) => unreachable!("the caller has handled it"),
             Effect::Run(Run::Evict { shard, leads }) => {
                 next.extend(self.evicts.then_some(Event::Shard(shard, ShardEvent::Evicted)));

@@ -16,7 +16,7 @@ fn the_reference_agrees_with_the_routes() {
 }
 
 #[test]
-fn every_kind_of_difference_is_found() {
+fn missing_names_wrong_marks_and_unknown_routes_are_found() {
     for (old, new, expected) in [
         ("`older_than`", "`older`", "GET /v1/stuck: `older_than` is not mentioned"),
         ("`take_over`", "`takeover`", "POST /v1/activate: `take_over` is not mentioned"),
