@@ -87,7 +87,7 @@ impl RocksDisk {
         let ingester = Ingester::start(Arc::clone(&database), space.clone(), &path)
             .map_err(|source| OpenError::directory(directory, source))?;
         let journal = Journal::new(database_options.clone(), tables, space.clone());
-        let reclaimer = Reclaimer::start(Arc::clone(&database), tables, journal)
+        let reclaimer = Reclaimer::start(Arc::clone(&database), tables, space.clone(), journal)
             .map_err(|source| OpenError::directory(directory, source))?;
         let (database, options) = (RwLock::new(Some(database)), database_options);
         Ok(Self { writer, ingester, reclaimer, database, options, space, tables })

@@ -8,6 +8,9 @@
 //! **Design.** A thread measures the share of deleted pieces in the blob files. It lets the database copy pieces only
 //! while this share is large. The database then compacts even without new writes. It copies only a small fraction
 //! of the files at a time, oldest first, so the copies need little free space.
+//!
+//! The database notices deleted pieces only after their deletions were flushed. Deletions are too small to fill a
+//! memtable, and a full disk gets no other writes. So the thread flushes them.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +19,11 @@ use std::time::Duration;
 
 use gritmesh_runtime::{AccessPattern, Table};
 use parking_lot::{Condvar, Mutex};
-use rocksdb::DB;
+use rocksdb::{DB, FlushOptions};
 
 use crate::journal::Journal;
 use crate::snapshot::{SEPARATE_BYTES, family};
+use crate::space::{Space, WriteKind};
 
 /// How often the thread measures the files. Under a light load, the write-ahead log holds the changes of about one
 /// such interval.
@@ -28,6 +32,10 @@ const MEASURED_EVERY: Duration = Duration::from_secs(10);
 /// The percentages of deleted pieces in the files at which copying begins and ends. To free a byte, the database
 /// copies about four others.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
+
+/// Deletions are flushed when they remove at least one in this many keys of their table. The flush may cause a
+/// compaction of all keys, so fewer deletions wait, unless the disk is full.
+const FLUSHED_PART: u64 = 20;
 
 /// The RocksDB property with the size of the deleted values in a table's blob files.
 const GARBAGE_BYTES: &str = "rocksdb.live-blob-file-garbage-size";
@@ -46,7 +54,12 @@ struct Shared {
 }
 
 impl Reclaimer {
-    pub(crate) fn start(database: Arc<DB>, tables: &[Table], mut journal: Journal) -> io::Result<Self> {
+    pub(crate) fn start(
+        database: Arc<DB>,
+        tables: &[Table],
+        space: Space,
+        mut journal: Journal,
+    ) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let waits = Arc::clone(&shared);
         let large = tables.iter().filter(|table| table.access() == AccessPattern::LargeValues);
@@ -56,6 +69,7 @@ impl Reclaimer {
             while waits.pause() {
                 journal.shorten(&database);
                 for (table, is_copying) in &mut copying {
+                    flush_deletions(&database, *table, &space);
                     let should_copy = should_copy(*is_copying, garbage(&database, *table));
                     if should_copy != *is_copying && copy(&database, *table, should_copy).is_ok() {
                         *is_copying = should_copy;
@@ -94,11 +108,27 @@ impl Shared {
     }
 }
 
+/// Begins to flush a table if its deletions are worth it, and if the flush fits into the reserve.
+fn flush_deletions(database: &DB, table: Table, space: &Space) {
+    let deletions = property(database, table, "rocksdb.num-deletes-active-mem-table");
+    let are_many = deletions * FLUSHED_PART >= property(database, table, "rocksdb.estimate-num-keys");
+    let is_due = deletions > 0 && (are_many || space.now().is_full());
+    let bytes = property(database, table, "rocksdb.cur-size-all-mem-tables");
+    if is_due && space.measure().grant(bytes, WriteKind::Removal) {
+        let mut options = FlushOptions::default();
+        options.set_wait(false);
+        // If the disk fails, the next write reports it.
+        let _ = database.flush_cf_opt(family(database, table), &options);
+    }
+}
+
+fn property(database: &DB, table: Table, name: &str) -> u64 {
+    database.property_int_value_cf(family(database, table), name).ok().flatten().unwrap_or(0)
+}
+
 /// The size of a table's deleted large values, and of all its blob files.
 fn garbage(database: &DB, table: Table) -> (u64, u64) {
-    let size = |property| database.property_int_value_cf(family(database, table), property);
-    let [garbage, all] = [GARBAGE_BYTES, SEPARATE_BYTES].map(|name| size(name).ok().flatten().unwrap_or(0));
-    (garbage, all)
+    (property(database, table, GARBAGE_BYTES), property(database, table, SEPARATE_BYTES))
 }
 
 fn should_copy(is_copying: bool, (garbage, all): (u64, u64)) -> bool {

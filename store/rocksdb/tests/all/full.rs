@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use gritmesh_runtime::disk_conformance::tables;
-use gritmesh_runtime::{Batch, Change, DiskError, Reads};
+use gritmesh_runtime::{Batch, Change, Disk, DiskError, Reads};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
 use crate::{SMALL, open, put, write};
@@ -129,6 +129,28 @@ fn a_full_disk_refuses_writes_until_space_is_free() {
     drop(disk);
     let disk = open_with_reserve(&mount.data(), 32 << 20);
     assert_eq!(disk.get(tables::KEYED, b"last").unwrap(), Some(refused.to_be_bytes().to_vec()));
+}
+
+#[test]
+fn deleted_large_values_free_a_full_disk_without_further_writes() {
+    const VALUES: u32 = 300;
+    let Some(mount) = Mount::new() else { return };
+    let disk = open_with_reserve(&mount.data(), 32 << 20);
+    for number in 0..VALUES {
+        write(&disk, Batch::synced(vec![put(tables::LARGE, &number.to_be_bytes(), &object(number))]))
+            .unwrap();
+    }
+    // After a restart, all values are in blob files, so nothing else can free space.
+    drop(disk);
+    let disk = open_with_reserve(&mount.data(), 96 << 20);
+    let deletions = (0..VALUES).map(|number| Change::delete(tables::LARGE, number.to_be_bytes()));
+    write(&disk, Batch::synced(deletions.collect())).unwrap();
+    assert!(!disk.has_room());
+    let since = Instant::now();
+    while !disk.has_room() {
+        assert!(since.elapsed() < 2 * RECOVERY, "the disk is still full: {:?}", disk.space());
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 /// Other files use up the reserve, and the database itself runs out of space.
