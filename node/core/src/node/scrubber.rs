@@ -27,7 +27,7 @@ pub(super) use progress::Progress;
 
 use super::{Node, objects};
 use crate::disk_tables;
-use crate::objects::{claims_after, read_claim};
+use crate::objects::{claims_after, claims_of, read_claim};
 use crate::records::SCRUB;
 use crate::shard::ShardEvent;
 use progress::Stage;
@@ -212,7 +212,10 @@ impl Scrubber {
         let mut pieces: Vec<_> = claims.iter().filter_map(|(key, _)| Some(read_claim(key)?.piece)).collect();
         pieces.dedup();
         match claims.into_iter().next_back() {
-            Some((last, _)) => self.progress.next = last,
+            // Hundreds of uploads may claim one piece. Its other claims are skipped, so that it is read only once.
+            Some((last, _)) => {
+                self.progress.next = read_claim(&last).map_or(last, |it| claims_of(&it.piece).end)
+            }
             None => self.progress.next_stage(),
         }
         Ok(pieces.iter().map(|piece| objects::check(node, piece)).sum())
