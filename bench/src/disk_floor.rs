@@ -1,19 +1,20 @@
 //! The floors for large objects: what this machine can do without Gritmesh. Processes receive blocks over
-//! plain TCP connections and write them to a database like a node's, or read blocks from it and send them.
+//! a [`Link`] and write them to a database like a node's, or read blocks from it and send them.
 //! All processes share the same cores.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use clap::ValueEnum;
 use gritmesh_core::disk_tables;
 use gritmesh_runtime::{Batch, Change, Disk, DiskError, Reads};
 use gritmesh_store_rocksdb::{Options, RocksDisk};
 
+use crate::link::{Connection, Link};
 use crate::role::Role;
 use crate::transfer::quiet;
 
@@ -29,16 +30,18 @@ const LOAD: u8 = 1;
 /// Stores `content`, which consists of whole blocks, on three disks at once: one of this process, and those
 /// of two child processes. Each write is synced. Then reads the content from one child process. Returns the
 /// bytes per second of storing and of reading.
-pub(crate) fn measure(content: &[u8]) -> Result<[f64; 2]> {
+pub(crate) fn measure(link: Link, content: &[u8]) -> Result<[f64; 2]> {
     let directory = tempfile::tempdir()?;
-    let start = |name: &str| Role::start("disk", &[&directory.path().join(name).display().to_string()]);
+    let start = |name: &str| {
+        Role::start("disk", &[link.as_str(), &directory.path().join(name).display().to_string()])
+    };
     let peers = [start("one")?, start("other")?];
     let own = RocksDisk::open(&directory.path().join("own"), &disk_tables::ALL, Options::default())?;
     let started = Instant::now();
     thread::scope(|scope| {
         let senders = peers.each_ref().map(|peer| {
             let address = &*peer.line;
-            scope.spawn(move || send(address, content))
+            scope.spawn(move || send(link, address, content))
         });
         store(&own, content.chunks(BLOCK_BYTES).map(|block| Ok(block.to_vec())))?;
         senders.into_iter().try_for_each(|sender| sender.join().expect("no sender panics"))
@@ -47,20 +50,20 @@ pub(crate) fn measure(content: &[u8]) -> Result<[f64; 2]> {
     own.close();
     peers.iter().try_for_each(|peer| quiet(peer.id()))?;
     let started = Instant::now();
-    compare(request(&peers[0].line, LOAD, content)?, content)?;
+    compare(request(link, &peers[0].line, LOAD, content)?, content)?;
     Ok([stored, content.len() as f64 / started.elapsed().as_secs_f64()])
 }
 
 /// Copies `content`, which consists of whole blocks, from the disk of a child process to that of this process.
 /// Returns the bytes per second.
-pub(crate) fn copy(content: &[u8]) -> Result<f64> {
+pub(crate) fn copy(link: Link, content: &[u8]) -> Result<f64> {
     let directory = tempfile::tempdir()?;
-    let peer = Role::start("disk", &[&directory.path().join("peer").display().to_string()])?;
-    send(&peer.line, content)?;
+    let peer = Role::start("disk", &[link.as_str(), &directory.path().join("peer").display().to_string()])?;
+    send(link, &peer.line, content)?;
     quiet(peer.id())?;
     let own = RocksDisk::open(&directory.path().join("own"), &disk_tables::ALL, Options::default())?;
     let started = Instant::now();
-    let mut stream = request(&peer.line, LOAD, content)?;
+    let mut stream = request(link, &peer.line, LOAD, content)?;
     store(&own, content.chunks(BLOCK_BYTES).map(|_| receive(&mut stream)))?;
     let per_second = content.len() as f64 / started.elapsed().as_secs_f64();
     own.close();
@@ -80,36 +83,35 @@ pub(crate) fn compare(mut reader: impl Read, expected: &[u8]) -> Result<()> {
 }
 
 /// Sends content to a child process. Returns when it is on the child's disk.
-fn send(address: &str, content: &[u8]) -> Result<()> {
-    let mut stream = request(address, STORE, content)?;
+fn send(link: Link, address: &str, content: &[u8]) -> Result<()> {
+    let mut stream = request(link, address, STORE, content)?;
     stream.write_all(content)?;
+    stream.flush()?;
     stream.read_exact(&mut [0])?;
     Ok(())
 }
 
-fn request(address: &str, verb: u8, content: &[u8]) -> Result<TcpStream> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_nodelay(true)?;
+fn request(link: Link, address: &str, verb: u8, content: &[u8]) -> Result<Box<dyn Connection>> {
+    let mut stream = link.connect(address)?;
     let blocks = (content.len() / BLOCK_BYTES) as u64;
     stream.write_all(&[&[verb][..], &blocks.to_le_bytes()].concat())?;
+    stream.flush()?;
     Ok(stream)
 }
 
 /// Runs the child process: stores the blocks that it receives, and sends stored blocks on request.
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
-    let [data] = arguments else { bail!("the process takes the path of its disk") };
+    let [link, data] = arguments else {
+        bail!("the process takes the kind of its link and the path of its disk")
+    };
     let disk = RocksDisk::open(Path::new(data), &disk_tables::ALL, Options::default())?;
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    println!("{}", listener.local_addr()?);
-    loop {
-        let (mut stream, _) = listener.accept()?;
-        stream.set_nodelay(true)?;
+    Link::from_str(link, false).map_err(anyhow::Error::msg)?.listen(|stream| {
         let (mut verb, mut blocks) = ([0], [0; 8]);
         stream.read_exact(&mut verb)?;
         stream.read_exact(&mut blocks)?;
         let blocks = 0..u64::from_le_bytes(blocks);
         if verb == [STORE] {
-            store(&disk, blocks.map(|_| receive(&mut stream)))?;
+            store(&disk, blocks.map(|_| receive(stream)))?;
             stream.write_all(&[STORE])?;
         } else {
             for number in blocks {
@@ -117,10 +119,14 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
                 stream.write_all(&block.context("the block was stored before")?)?;
             }
         }
-    }
+        stream.flush()?;
+        // Dropping a libp2p stream resets it, so the client must close it first.
+        let _ = stream.read(&mut [0]);
+        Ok(())
+    })
 }
 
-fn receive(stream: &mut TcpStream) -> Result<Vec<u8>> {
+fn receive(stream: &mut dyn Connection) -> Result<Vec<u8>> {
     let mut block = vec![0; BLOCK_BYTES];
     stream.read_exact(&mut block)?;
     Ok(block)

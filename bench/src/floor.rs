@@ -22,7 +22,7 @@ const FLOOD_BLOCK: usize = 64 * 1024;
 const HEADER_BYTES: usize = 12;
 const WRITES_WAITING: usize = 4096;
 
-fn swarm() -> Result<Swarm<libp2p_stream::Behaviour>> {
+pub(crate) fn swarm() -> Result<Swarm<libp2p_stream::Behaviour>> {
     Ok(SwarmBuilder::with_new_identity()
         .with_tokio()
         .with_tcp(tcp::Config::default().nodelay(true), noise::Config::new, yamux::Config::default)?
@@ -34,8 +34,7 @@ fn swarm() -> Result<Swarm<libp2p_stream::Behaviour>> {
 /// Runs the child process, which echoes every frame and sends a flood of bytes on request.
 pub(crate) fn serve() -> Result<()> {
     crate::load::runtime()?.block_on(async {
-        let mut swarm = swarm()?;
-        swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse()?)?;
+        let swarm = swarm()?;
         let mut incoming = swarm.behaviour().new_control().accept(PROTOCOL)?;
         tokio::spawn(async move {
             while let Some((_, stream)) = incoming.next().await {
@@ -49,12 +48,18 @@ pub(crate) fn serve() -> Result<()> {
                 tokio::spawn(flood(stream.compat()));
             }
         });
-        loop {
-            if let SwarmEvent::NewListenAddr { address, .. } = swarm.select_next_some().await {
-                println!("{address} {}", swarm.local_peer_id());
-            }
-        }
+        listen(swarm).await
     })
+}
+
+/// Drives the swarm of a child process, and prints the line with its address.
+pub(crate) async fn listen(mut swarm: Swarm<libp2p_stream::Behaviour>) -> Result<()> {
+    swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse()?)?;
+    loop {
+        if let SwarmEvent::NewListenAddr { address, .. } = swarm.select_next_some().await {
+            println!("{address} {}", swarm.local_peer_id());
+        }
+    }
 }
 
 async fn echo(mut reader: impl AsyncRead + Unpin, mut writer: impl AsyncWrite + Unpin) -> Result<()> {
@@ -104,7 +109,7 @@ pub(crate) async fn bandwidth(line: &str, bytes: usize, sink: &mut dyn FnMut(&[u
 }
 
 /// Connects to the child that printed this line. Keeps the connection open.
-async fn dial(line: &str) -> Result<(libp2p_stream::Control, PeerId)> {
+pub(crate) async fn dial(line: &str) -> Result<(libp2p_stream::Control, PeerId)> {
     let (address, peer) = line.trim().split_once(' ').context("the child prints its address")?;
     let (address, peer): (Multiaddr, PeerId) = (address.parse()?, peer.parse()?);
     let mut swarm = swarm()?;

@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::cluster::{self, Cluster};
 use crate::disk_floor;
 use crate::figures::{Figures, percentile_us};
+use crate::link::Link;
 use crate::member::text;
 use crate::memory::resident_of;
 use crate::peers;
@@ -36,9 +37,13 @@ pub(crate) fn measure(runs: usize, mib: usize, blobs: Option<&Path>) -> Result<F
     let mut figures = Figures::default();
     for run in 0..runs {
         let content = text(mib << 20, run).into_bytes();
-        let [floor_put, floor_get] = disk_floor::measure(&content)?;
-        figures.add("floor_tcp_to_three_disks", "MB/s", floor_put / 1e6);
-        figures.add("floor_tcp_from_disk", "MB/s", floor_get / 1e6);
+        let mut floor = |link: Link| {
+            let [put, get] = disk_floor::measure(link, &content)?;
+            figures.add(format!("floor_{}_to_three_disks", link.as_str()), "MB/s", put / 1e6);
+            figures.add(format!("floor_{}_from_disk", link.as_str()), "MB/s", get / 1e6);
+            anyhow::Ok([put, get])
+        };
+        let ([tcp_put, tcp_get], [stream_put, stream_get]) = (floor(Link::Tcp)?, floor(Link::Stream)?);
         if let Some(program) = blobs {
             peers::blobs(&mut figures, program, &content)?;
         }
@@ -50,12 +55,14 @@ pub(crate) fn measure(runs: usize, mib: usize, blobs: Option<&Path>) -> Result<F
             url = client.put(&content)?;
             Ok(())
         })?;
-        figures.add("grit_put_to_floor", "times", put / floor_put);
+        figures.add("grit_put_to_tcp", "times", put / tcp_put);
+        figures.add("grit_put_to_stream", "times", put / stream_put);
         // After the upload, the nodes' databases compact the new data, which would disturb the next
         // measurement.
         client.processes.iter().try_for_each(|process| quiet(*process))?;
         let get = client.timed(&mut figures, "grit_get", &content, || client.get(&url, &content))?;
-        figures.add("grit_get_to_floor", "times", get / floor_get);
+        figures.add("grit_get_to_tcp", "times", get / tcp_get);
+        figures.add("grit_get_to_stream", "times", get / stream_get);
         let mut latencies = client.first_bytes(&url, &content)?;
         figures.add("grit_first_byte_p50", "us", percentile_us(&mut latencies, 50));
         figures.add("grit_first_byte_p99", "us", percentile_us(&mut latencies, 99));

@@ -20,6 +20,7 @@ mod floors;
 mod grit;
 mod guests;
 mod http;
+mod link;
 mod load;
 mod local;
 mod member;
@@ -153,7 +154,7 @@ enum Part {
         #[arg(long, default_value_t = ACTORS)]
         actors: usize,
     },
-    /// Large objects on three processes, compared with plain TCP connections and the same disks.
+    /// Large objects on three processes, compared with bare libp2p streams and plain TCP to the same disks.
     Grit {
         /// Size of the object in MiB.
         #[arg(long, default_value_t = OBJECT_MIB)]

@@ -15,6 +15,7 @@ use gritmesh_runtime::DEFAULT_TENANT;
 use crate::cluster::{self, Cluster};
 use crate::disk_floor::{self, BLOCK_BYTES};
 use crate::figures::{Figures, percentile_us};
+use crate::link::Link;
 use crate::load;
 use crate::member::text;
 use crate::open_loop::{self, Ended};
@@ -44,8 +45,9 @@ pub(crate) fn measure(mib: usize) -> Result<Figures> {
     let binary = cluster::stock_binary(None)?;
     let mut figures = Figures::default();
     let content = text(mib << 20, 0).into_bytes();
-    let floor = disk_floor::copy(&content)?;
-    figures.add("floor_tcp_disk_to_disk", "MB/s", floor / 1e6);
+    figures.add("floor_tcp_disk_to_disk", "MB/s", disk_floor::copy(Link::Tcp, &content)? / 1e6);
+    let floor = disk_floor::copy(Link::Stream, &content)?;
+    figures.add("floor_stream_disk_to_disk", "MB/s", floor / 1e6);
     let mut cluster = Cluster::start(&binary, NODES)?;
     cluster.settle()?;
     load::runtime()?.block_on(async {
@@ -207,7 +209,7 @@ impl Copied {
         let per_second =
             self.bytes as f64 / (self.ended - self.begun).saturating_sub(self.paused).as_secs_f64();
         figures.add(name, "MB/s", per_second / 1e6);
-        figures.add(format!("{name}_to_floor"), "times", per_second / floor);
+        figures.add(format!("{name}_to_stream"), "times", per_second / floor);
         figures.add(format!("{name}_complete"), "s", (self.ended - self.lost).as_secs_f64());
         figures.add(format!("{name}_missing"), "copies", self.missing as f64);
     }

@@ -88,7 +88,11 @@ const LINES: &[Line] = &[
         "a large object of 256 MiB on three processes, put / get",
         &["grit_put", "grit_get"],
         &[
-            ("plain TCP to three disks, from one", &["floor_tcp_to_three_disks", "floor_tcp_from_disk"]),
+            (
+                "bare libp2p streams to three disks, from one",
+                &["floor_stream_to_three_disks", "floor_stream_from_disk"],
+            ),
+            ("plain TCP", &["floor_tcp_to_three_disks", "floor_tcp_from_disk"]),
             ("iroh-blobs, one copy", &["peer_iroh_put", "peer_iroh_get"]),
         ],
     ),
@@ -101,7 +105,7 @@ const LINES: &[Line] = &[
         "its copies restored after a node lost its disk, idle / at half of the capacity",
         &["repair_idle", "repair_busy"],
         &[
-            ("plain TCP from disk to disk", &["floor_tcp_disk_to_disk"]),
+            ("bare libp2p stream from disk to disk", &["floor_stream_disk_to_disk"]),
             ("p99 of calls meanwhile, to before", &["calls_during_repair_p99_to_before"]),
         ],
     ),
