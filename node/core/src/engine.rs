@@ -67,7 +67,7 @@ pub(crate) use routes::Routes;
 
 use crate::machine::Machine;
 use crate::shard::advance::Frames;
-use crate::shard::expiry::expire;
+use crate::shard::expiry;
 use crate::shard::{Outputs, Shard, ShardError, ShardEvent, Shards};
 use crate::watcher::Mark;
 use crate::wire::LogMessages;
@@ -380,12 +380,12 @@ impl Engine {
         self.shards.values_mut().for_each(|shard| shard.advance_time(unix.0, context));
         let after = self.shards.range((Bound::Excluded(self.last_expired), Bound::Unbounded));
         let turns = after.chain(self.shards.range(..=self.last_expired));
-        let due = turns.filter(|(_, shard)| shard.may_expire(now)).map(|(id, _)| *id);
+        let due = turns.filter(|(_, shard)| expiry::is_due(shard, now)).map(|(id, _)| *id);
         let mut limits = context.shared.options.limits.engine;
         for id in due.take(limits.looks_per_second).collect::<Vec<_>>() {
             self.last_expired = id;
             let Some(shard) = self.shards.get_mut(&id) else { continue };
-            expire(shard, unix.0, &mut limits.further_looks, context);
+            expiry::expire(shard, unix.0, &mut limits.further_looks, context);
         }
     }
 }

@@ -11,6 +11,7 @@ use gritmesh_runtime::Instant;
 /// objects do so. The store is embedded in the process, and the rows are usually cached. If reads were effects, each
 /// read would delay a shard's log until a later event. But a read from the physical disk blocks the whole machine.
 /// So a machine reads single rows and short pages, and [divides longer reads into turns](crate::engine).
+/// `ARCHITECTURE.md` has the measured duration of a read.
 pub(crate) trait Machine: Send {
     /// The input of the machine.
     type Event: Send;

@@ -45,7 +45,7 @@ use gritmesh_sharding::{Config, Replica, ReplicaId, ReplicaStatus, Stored};
 
 pub(crate) use commits::{Commit, not_led, notify};
 pub(crate) use error::ShardError;
-pub(crate) use event::{ShardEvent, callback};
+pub(crate) use event::{DueCut, ShardEvent, callback};
 pub(crate) use outputs::Outputs;
 pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;
@@ -303,6 +303,7 @@ impl Shard {
     pub(crate) fn handle_state_persisted(&mut self, index: u64, context: &mut Context<'_>) {
         self.tables.handle_persisted(index);
         self.commits.handle_persisted(index);
+        self.outputs.iter_mut().for_each(|outputs| outputs.cuts().handle_persisted(index, context.out));
         if self.replica.compact(index) {
             context.out.push(Effect::Reach(self.id, Mark::CutsLog));
         }
@@ -330,12 +331,8 @@ impl Shard {
     pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
         let note = self.time.store_if_due(context.now, self.id, wall_ms, context.shared.options.answers_kept);
         context.shared.writer.write_soon(context.now, note);
+        self.raise_level(context);
         self.rebalance(context);
-    }
-
-    /// Whether the next scan for expired answers or dead letters is due.
-    pub(crate) fn may_expire(&self, now: Instant) -> bool {
-        self.serves() && (self.expiry.is_due(now) || self.letter_expiry.is_due(now))
     }
 
     /// Reads some of the pending messages and reminders that a new leader has not read yet.

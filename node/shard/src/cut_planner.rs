@@ -52,8 +52,9 @@ use loose_changes::{LooseChanges, LooseEntries};
 limits! {
     /// Limits of the cuts of histories.
     pub struct CutLimits in "cut" {
-        /// Maximum number of steps that one command deletes.
-        steps: usize = 1_000, small ["1", "3"];
+        /// Maximum number of steps that one command deletes. It is above `look_after_steps`, so that one command
+        /// usually suffices for a busy actor. If steps have many objects, `command_bytes` allows fewer.
+        steps: usize = 4_000, small ["1", "3"];
         /// Size limit of a command that deletes more than one step. The command delays other steps of the shard, because
         /// the log sends it to all replicas.
         command_bytes: usize = 256 * 1024, small ["1", "2000"];
@@ -70,11 +71,10 @@ limits! {
         /// for each of them.
         planned: usize = 16, small ["1"];
         /// Maximum number of short histories of one shard that are cut at the same time. Most deleted actors have a
-        /// short history. A cut takes about a second, and all histories that a node checks in this time may belong
-        /// to one shard.
+        /// short history, and all histories that a node checks in a second may belong to one shard.
         planned_short: usize = 512, small ["1"];
         /// Maximum number of steps of a short history. With this limit, `planned_short` cuts of short histories
-        /// delete about as many steps as `planned` cuts of long histories.
+        /// delete no more steps than `planned` cuts of long histories.
         short_steps: u64 = 32, small ["0", "3"];
         /// Size limit of the command that cuts a short history. If the command is larger, the history counts as long.
         /// So the commands for all short histories together are no larger than those for the long histories.
@@ -84,6 +84,11 @@ limits! {
         steps_meanwhile: usize = 10_000, small ["0", "3"];
         /// How often a node checks the next histories for due cuts.
         look_every: Duration = Duration::from_secs(1), small ["300ms"];
+        /// A node also checks a history each time its actor has made this many steps. So a busy actor does not wait
+        /// until the node has checked all other histories.
+        look_after_steps: u64 = 2_500, small ["7", "50"];
+        /// The pause before a due cut is requested again, if its shard is planning too many other cuts.
+        again: Duration = Duration::from_millis(10), small ["50ms"];
         /// Number of histories that a node checks every `look_every`. A check reads one or two small rows, so even a
         /// disk with slow random reads is busy only part of the time.
         looked_at: usize = 1_000, small ["5"];

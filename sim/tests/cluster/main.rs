@@ -8,6 +8,7 @@ mod conflicts;
 mod copies;
 mod deployments;
 mod durable_later;
+mod history_cuts;
 mod letters;
 mod migration;
 mod objects;

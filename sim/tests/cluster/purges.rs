@@ -92,6 +92,19 @@ fn is_purged_soon(sim: &mut Sim, job: &str) -> bool {
 }
 
 #[test]
+fn a_node_hurries_while_many_of_its_actors_are_deleted() {
+    let mut options = NodeOptions::default();
+    // At the usual pace, each node would need 40 s to check its 200 jobs once.
+    options.limits.cut.looked_at = 5;
+    let mut sim = start(5, options);
+    let jobs: Vec<String> = (0..600).map(|number| format!("j{number}")).collect();
+    jobs.iter().for_each(|job| give(&mut sim, job));
+    assert_eq!(reports(&mut sim), 600);
+    sim.advance(Duration::from_secs(15));
+    assert_eq!(jobs.iter().filter(|job| has_rows(&sim, 0, job)).count(), 0);
+}
+
+#[test]
 fn a_new_cluster_purges_a_deleted_actor_whose_address_is_then_used_again() {
     let mut sim = start(1, NodeOptions::default());
     assert!(

@@ -105,6 +105,16 @@ impl Cluster {
 }
 
 #[test]
+fn a_new_cluster_is_finalized_from_the_moment_at_which_it_is_ready() {
+    let mut sim = Sim::new(1).nodes(1).launch();
+    let until = sim.now() + READY;
+    while !sim.is_ready() {
+        assert!(sim.advance_to_next() && sim.now() < until);
+    }
+    assert_eq!(Cluster { sim, added: 0 }.finalize(0, true), Ok(64));
+}
+
+#[test]
 fn nodes_are_upgraded_one_by_one_and_can_go_back_until_the_upgrade_is_finalized() {
     let mut cluster = Cluster::start(31);
     assert_eq!(cluster.finalize(0, false), Ok(64), "there is nothing to finalize");

@@ -149,6 +149,8 @@ pub(crate) enum BulkTask {
     /// Check a received chunk, if there is one. Then determine the next request, if a new stream is needed,
     /// and report [`Event::Checked`](super::Event::Checked).
     Check { shard: ShardId, pull: u64, assembly: Box<SnapshotAssembly>, chunk: Option<Vec<u8>> },
+    /// Check whether a cut is due for a busy actor, whose last step has the number `newest`.
+    CheckHistory { actor: ActorAddress, newest: u64 },
     /// Plan the next cut of an actor's history, then report `ShardEvent::CutPlanned`. `now_unix_ms` is the
     /// time at which the age of the steps is measured, and `plan` identifies the plan.
     PlanCut { shard: ShardId, actor: ActorKey, plan: u64, steps: u64, kept: KeptHistory, now_unix_ms: u64 },

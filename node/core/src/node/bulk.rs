@@ -97,20 +97,25 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
                     read_chunk(&node, to, stream_id, number, (&*snapshot, verify), (&request, &cursor));
                 // A node that stops can release its data directory only after the last snapshot is gone.
                 drop(snapshot);
-                // `verify` is set only after an earlier attempt has failed, so it shows that the rows are sent again.
-                let urgency = Urgency::of_chunk(verify && matches!(cursor, Cursor::Rows { .. }));
+                // `verify` is set after a failed attempt, or if this replica has found damage. In the second case, a busy
+                // receiver still limits the rate.
+                let urgency = Urgency::of_chunk(verify);
                 copies::wait_to_send(&node, body.len(), urgency).await;
                 node.peers.send(TrafficClass::Bulk, to, &body);
                 node.machines.tell_shard(stream_id.shard, ShardEvent::ChunkSent { to, sender, next });
             }
             BulkTask::Check { shard, pull, assembly, chunk } => {
                 let (bytes, urgency) =
-                    (chunk.as_ref().map(Vec::len), Urgency::of_chunk(assembly.repeats_rows()));
+                    (chunk.as_ref().map(Vec::len), Urgency::of_chunk(assembly.is_restarted()));
                 let result = Box::new(check(*assembly, chunk, &*node.environment.disk));
                 if let Some(bytes) = bytes {
                     copies::wait_to_receive(&node, bytes, urgency).await;
                 }
                 node.machines.tell_engine(shard, Event::Checked { shard, pull, result });
+            }
+            BulkTask::CheckHistory { actor, newest } => {
+                drop(node);
+                history_cuts::check_busy(&weak, &actor, newest).await;
             }
             BulkTask::PlanCut { shard, actor, plan, steps, kept, now_unix_ms } => {
                 drop(node);

@@ -35,14 +35,14 @@ use pace::Pace;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     Low,
-    /// The rows of a snapshot that are sent again. They must all arrive while the leader's log still has the entries
+    /// The chunks of a snapshot after a failed transfer. They must all arrive while the leader's log still has the entries
     /// after the snapshot. The limited rate was too low before, so at that rate the transfer would restart forever.
     High,
 }
 
 impl Urgency {
-    pub(super) const fn of_chunk(repeats_rows: bool) -> Self {
-        if repeats_rows { Self::High } else { Self::Low }
+    pub(super) const fn of_chunk(is_retry: bool) -> Self {
+        if is_retry { Self::High } else { Self::Low }
     }
 }
 

@@ -11,6 +11,9 @@
 //!               └──────────────────────── if more steps may go ─────────────────────────────┘
 //! ```
 //!
+//! Cuts must keep up with steps. So a busy actor is also checked after a number of steps, a plan makes the shard
+//! write its tables at once, and the task waits if a shard has no room for another plan.
+//!
 //! Each cut deletes a limited number of steps and objects, so a long history delays nothing else. If this node does not
 //! host a type, the actors of that type keep their steps, because only the type says how many they need.
 //!
@@ -19,6 +22,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use gritmesh_actor::KeptHistory;
 use gritmesh_runtime::{ActorAddress, Reads, ShardId};
 use gritmesh_shard::{
@@ -30,7 +34,7 @@ use super::purges::Purges;
 use super::stored::Heads;
 use super::{Node, counts};
 use crate::admin::yield_once;
-use crate::shard::{ShardEvent, callback};
+use crate::shard::{DueCut, ShardEvent, callback};
 use crate::status::StoredQuery;
 use crate::watcher::Mark;
 
@@ -41,24 +45,34 @@ const WORTH: u64 = 8;
 /// once in this many `look_every` intervals.
 const AGE_READS: u32 = 64;
 
+/// After more than `looked_at / BEHIND` deleted actors, the pause is `SPEEDUP` times shorter. A deleted actor needs
+/// two checks, so the usual pace would remove only 500 of them in a second.
+const BEHIND: usize = 4;
+const SPEEDUP: u32 = 20;
+
 /// Starts the task that checks all histories again and again. It ends with the node.
 pub(super) fn start(node: &Arc<Node>) {
     let (weak, limits) = (Arc::downgrade(node), node.options.limits.cut);
     let (clock, spawn) = (Arc::clone(&node.environment.clock), Arc::clone(&node.environment.spawn));
     node.environment.spawn.spawn(Box::pin(async move {
-        let mut round = Round::default();
+        let (mut round, mut pause) = (Round::default(), limits.look_every);
         loop {
-            spawn.sleep_until(clock.now() + limits.look_every).await;
+            spawn.sleep_until(clock.now() + pause).await;
             let Some(node) = weak.upgrade() else { return };
             let histories = round.next(&node, limits.looked_at.max(1));
             drop(node);
             for some in histories.chunks(limits.looked_at_once.max(1)) {
                 let Some(node) = weak.upgrade() else { return };
-                some.iter().for_each(|(actor, address)| round.look(&node, actor, address));
+                let due: Vec<_> =
+                    some.iter().filter_map(|(actor, address)| round.look(&node, actor, address)).collect();
                 drop(node);
+                join_all(due.into_iter().map(|cut| begin(&weak, cut))).await;
                 yield_once().await;
             }
             round.end_if_complete();
+            let Some(node) = weak.upgrade() else { return };
+            let removed = node.metrics.cut_steps.get() + node.metrics.storage.purged_actors.get();
+            pause = round.next_pause(removed, &limits);
         }
     }));
 }
@@ -74,10 +88,22 @@ struct Round {
     excess: (u64, u64, u64),
     /// When the previous round and this one began, by the wall clock.
     begun_unix_ms: (u64, u64),
+    /// The number of deleted actors since the last pause whose cut or purge was due.
+    deleted: usize,
+    /// The number of steps and actors that this node had removed at the last pause.
+    removed: u64,
     purges: Purges,
 }
 
 impl Round {
+    /// The pause before the next histories are checked. It is short while deleted actors pile up, unless their
+    /// removal is stuck. `removed` is the number of steps and actors that this node has removed since its start.
+    fn next_pause(&mut self, removed: u64, limits: &CutLimits) -> Duration {
+        let has_progress = std::mem::replace(&mut self.removed, removed) < removed;
+        let is_behind = std::mem::take(&mut self.deleted) * BEHIND > limits.looked_at;
+        if is_behind && has_progress { limits.look_every / SPEEDUP } else { limits.look_every }
+    }
+
     /// Returns the next `limit` actors whose histories this round must check.
     fn next(&mut self, node: &Node, limit: usize) -> Vec<(ActorKey, ActorAddress)> {
         if self.after.is_none() {
@@ -92,42 +118,47 @@ impl Round {
         histories
     }
 
-    /// Begins to cut a history if a cut is due.
-    fn look(&mut self, node: &Node, actor: &ActorKey, address: &ActorAddress) {
-        if let Err(error) = self.try_look(node, actor, address) {
+    /// Checks whether a cut of a history is due.
+    fn look(&mut self, node: &Node, actor: &ActorKey, address: &ActorAddress) -> Option<DueCut> {
+        self.try_look(node, actor, address).unwrap_or_else(|error| {
             tracing::warn!(actor = %address, %error, "the history of an actor cannot be read");
-        }
+            None
+        })
     }
 
-    fn try_look(&mut self, node: &Node, actor: &ActorKey, address: &ActorAddress) -> Result<(), StateError> {
+    fn try_look(
+        &mut self,
+        node: &Node,
+        actor: &ActorKey,
+        address: &ActorAddress,
+    ) -> Result<Option<DueCut>, StateError> {
         let mut kept = kept_history(node, address);
         // A dry run reports its counts after each round, so each round must count everything.
         let look_every = node.options.limits.cut.look_every;
         let age = kept.age.filter(|age| node.options.history_dry_run || self.reads_age(*age, look_every));
-        let Some(head) = head(&*node.environment.disk, address)? else { return Ok(()) };
+        let Some(head) = head(&*node.environment.disk, address)? else { return Ok(None) };
         if head.is_tombstone() {
-            return self.purges.begin(node, (actor, address), &head);
+            self.deleted += usize::from(self.purges.begin(node, (actor, address), &head)?);
+            return Ok(None);
         }
-        let Some(due_unix_ms) = due(node, actor, &head, &KeptHistory { age, ..kept })? else { return Ok(()) };
+        self.deleted += usize::from(head.has_deleted_steps());
+        let Some(due_unix_ms) = due(node, actor, &head, &KeptHistory { age, ..kept })? else {
+            return Ok(None);
+        };
         let wall_ms = node.now_unix_ms();
         if node.options.history_dry_run && !head.has_deleted_steps() {
             let (steps, bytes) = excess_history(&*node.environment.disk, actor, &head, &kept, wall_ms)?;
             let (histories, all_steps, all_bytes) = self.excess;
             self.excess = (histories + u64::from(steps > 0), all_steps + steps, all_bytes + bytes);
             if head.remainder.is_none() {
-                return Ok(());
+                return Ok(None);
             }
             // Earlier cuts have left objects that no step needs. This cut deletes these objects, but no steps.
             kept = KeptHistory::FOREVER;
         }
-        if let Some(shard) = node.cluster.shard_of(actor.token()) {
-            // Deleting the objects that earlier cuts have left is as much work as cutting a long history.
-            let (actor, steps) =
-                (actor.clone(), if head.remainder.is_some() { u64::MAX } else { head.steps() });
-            node.machines
-                .tell_shard(shard, ShardEvent::BeginCut { actor, steps, kept, due_unix_ms, wall_ms });
-        }
-        Ok(())
+        // Deleting the objects that earlier cuts have left is as much work as cutting a long history.
+        let steps = if head.remainder.is_some() { u64::MAX } else { head.steps() };
+        Ok(Some(DueCut { actor: actor.clone(), steps, kept, due_unix_ms }))
     }
 
     /// Whether this round checks the age of histories whose maximum age is `age`. Not every round does: each check is a
@@ -147,6 +178,48 @@ impl Round {
             tracing::info!(histories, steps, bytes, "would cut old steps: `history.dry_run` is set");
         }
     }
+}
+
+/// Begins to cut the history of a busy actor if a cut is due. Dry runs and read errors are left to the rounds, which
+/// report them.
+pub(super) async fn check_busy(weak: &Weak<Node>, address: &ActorAddress, newest: u64) {
+    let due_cut = |node: Arc<Node>| {
+        // The head on the disk may be thousands of steps behind.
+        let stored = head(&*node.environment.disk, address).ok()??;
+        let head = HeadRow { number: newest.max(stored.number), ..stored };
+        let (actor, kept) = (ActorKey::of(address), kept_history(&node, address));
+        let due_unix_ms = due(&node, &actor, &head, &kept).ok()??;
+        Some(DueCut { actor, steps: head.steps(), kept, due_unix_ms })
+    };
+    if let Some(cut) = weak.upgrade().filter(|node| !node.options.history_dry_run).and_then(due_cut) {
+        begin(weak, cut).await;
+    }
+}
+
+/// Asks the actor's shard to plan a cut, and retries for about `look_every` while the shard has no room. Without
+/// retries, the same histories would get the room in every round, and the others would never be cut.
+async fn begin(weak: &Weak<Node>, cut: DueCut) {
+    let mut paused = Duration::ZERO;
+    while request_is_refused(weak, &cut).await {
+        let Some(node) = weak.upgrade().filter(|node| paused < node.options.limits.cut.look_every) else {
+            return;
+        };
+        let again = node.options.limits.cut.again;
+        let pause = node.environment.spawn.sleep_until(node.environment.clock.now() + again);
+        drop(node);
+        pause.await;
+        paused += again;
+    }
+}
+
+/// Requests a cut once. Returns whether the shard has refused it for lack of room.
+async fn request_is_refused(weak: &Weak<Node>, cut: &DueCut) -> bool {
+    let Some(node) = weak.upgrade() else { return false };
+    let Some(shard) = node.cluster.shard_of(cut.actor.token()) else { return false };
+    let (cut, wall_ms, (on_full, full)) = (Box::new(cut.clone()), node.now_unix_ms(), callback());
+    node.machines.tell_shard(shard, ShardEvent::BeginCut { cut, wall_ms, on_full });
+    drop(node);
+    full.await.is_ok()
 }
 
 /// If steps of the actor's history should be cut now by the wall clock, returns the time since which the cut is due.
@@ -188,14 +261,14 @@ pub(super) async fn cut(
     now_unix_ms: u64,
 ) {
     // Only a weak reference is kept while the task waits, so that a cut does not keep the node in memory.
+    let is_written = write_earlier_changes(&weak, shard).await.is_some();
     let Some(node) = weak.upgrade() else { return };
+    let no_cut = ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut: None };
+    if !is_written {
+        return node.machines.tell_shard(shard, no_cut);
+    }
     let (disk, limits) = (Arc::clone(&node.environment.disk), node.options.limits.cut);
-    // The plan is made from a snapshot of the disk. So all steps and cuts that are committed by now must reach
-    // the disk first. The shard adds the steps that are proposed from now on to the plan.
-    let written_by = node.environment.clock.now() + node.options.tables_lag();
-    let written = node.environment.spawn.sleep_until(written_by);
     drop(node);
-    written.await;
     let planned = match disk.snapshot() {
         Ok(snapshot) => plan(&*snapshot, &actor, &kept, now_unix_ms, &limits).await,
         Err(error) => Err(error.into()),
@@ -210,34 +283,40 @@ pub(super) async fn cut(
     // the reserved space only if it writes much less than it deletes.
     let may_begin = |cut: &PlannedCut| disk.has_room() || cut.bytes / WORTH >= cut.command.size_hint() as u64;
     let Some(PlannedCut { command, bytes, has_more }) = planned.filter(may_begin) else {
-        return node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, plan: number, cut: None });
+        return node.machines.tell_shard(shard, no_cut);
     };
+    let as_long = DueCut { actor: actor.clone(), steps: u64::MAX, kept, due_unix_ms: 0 };
     // Many short histories are cut at once, and large commands for all of them would fill the log. So a short
     // history with a large command is cut as a long history.
     if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
-        node.machines
-            .tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut: None });
-        return begin_long(&node, shard, actor, kept);
+        node.machines.tell_shard(shard, no_cut);
+        drop(node);
+        return begin(&weak, as_long).await;
     }
     let (steps, (on_commit, committed)) = (command.steps.len() as u64, callback());
     let cut = Some((Box::new(command), on_commit));
-    node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor: actor.clone(), plan: number, cut });
+    node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, plan: number, cut });
     drop(node);
     let is_committed = matches!(committed.await, Ok(Ok(())));
-    if let Some(node) = weak.upgrade().filter(|_| is_committed) {
-        node.metrics.cut_steps.inc_by(steps);
-        node.metrics.cut_bytes.inc_by(bytes);
-        counts::reach(&node, Some(shard), Mark::CutsHistory);
-        if has_more {
-            begin_long(&node, shard, actor, kept);
-        }
+    let Some(node) = weak.upgrade().filter(|_| is_committed) else { return };
+    node.metrics.cut_steps.inc_by(steps);
+    node.metrics.cut_bytes.inc_by(bytes);
+    counts::reach(&node, Some(shard), Mark::CutsHistory);
+    drop(node);
+    if has_more {
+        begin(&weak, as_long).await;
     }
 }
 
-/// Requests a cut that is due at once, and that counts against the limits for long histories.
-fn begin_long(node: &Node, shard: ShardId, actor: ActorKey, kept: KeptHistory) {
-    let (wall_ms, steps) = (node.now_unix_ms(), u64::MAX);
-    node.machines.tell_shard(shard, ShardEvent::BeginCut { actor, steps, kept, due_unix_ms: 0, wall_ms });
+/// Waits until all steps and cuts that were proposed so far are in the tables on the disk, where a plan reads them. The
+/// shard adds later steps to the plan. Returns `None` if the shard refuses, or this node stops serving it.
+async fn write_earlier_changes(weak: &Weak<Node>, shard: ShardId) -> Option<()> {
+    for event in [ShardEvent::Observe, ShardEvent::FlushForCut] {
+        let (on_done, done) = callback();
+        weak.upgrade()?.machines.tell_shard(shard, event(on_done));
+        done.await.ok()?.ok()?;
+    }
+    Some(())
 }
 
 /// Plans a cut in portions, so that other tasks can run.
@@ -260,6 +339,16 @@ async fn plan(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pause_is_short_only_while_many_deleted_actors_are_being_removed() {
+        let mut round = Round::default();
+        let pauses_ms = [(300, 10), (300, 10), (200, 20), (300, 30)].map(|(deleted, removed)| {
+            round.deleted = deleted;
+            round.next_pause(removed, &CutLimits::default()).as_millis()
+        });
+        assert_eq!(pauses_ms, [50, 1_000, 1_000, 50]);
+    }
 
     #[test]
     fn ages_are_read_once_in_each_period() {

@@ -28,14 +28,14 @@ use crate::shard::{Commit, ShardEvent, callback};
 pub(super) struct Purges(Arc<Mutex<BTreeSet<ActorKey>>>);
 
 impl Purges {
-    /// Begins to purge an actor, if nothing on this node needs its tombstone.
+    /// Begins to purge an actor, if nothing on this node needs its tombstone. Returns whether the purge is due.
     pub(super) fn begin(
         &self,
         node: &Node,
         (actor, address): (&ActorKey, &ActorAddress),
         head: &HeadRow,
-    ) -> Result<(), StateError> {
-        let Some(shard) = node.cluster.shard_of(actor.token()) else { return Ok(()) };
+    ) -> Result<bool, StateError> {
+        let Some(shard) = node.cluster.shard_of(actor.token()) else { return Ok(false) };
         let disk = &*node.environment.disk;
         let is_due = self.0.lock().len() < node.options.limits.cut.purges
             && !is_in_memory(node, address)
@@ -49,7 +49,7 @@ impl Purges {
                 running.lock().remove(&actor);
             }));
         }
-        Ok(())
+        Ok(is_due)
     }
 }
 

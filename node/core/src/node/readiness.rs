@@ -191,7 +191,14 @@ fn has_settled(node: &Node) -> bool {
     node.lifecycle.has_settled(|| {
         node.machines.peek_control(|control| control.placement().is_settled(is_kept))
             && lagging_replicas(node) == 0
+            && !is_founding(node)
     })
+}
+
+/// Whether this node leads new shards that do not have their format level yet. If the node stopped now, the new
+/// cluster would keep the first level.
+fn is_founding(node: &Node) -> bool {
+    node.machines.shards_here().values().any(|here| here.leads && here.raises_level)
 }
 
 /// The number of replicas that are fetching a snapshot. They acknowledge no step until they have the snapshot, so the
@@ -202,6 +209,9 @@ pub(super) fn lagging_replicas(node: &Node) -> usize {
 
 /// Describes which shards must still move, and what the first of them is waiting for.
 fn awaited_share(node: &Node) -> String {
+    if is_founding(node) {
+        return "its share of the shards: the new shards are writing their first entries".to_owned();
+    }
     let lagging = lagging_replicas(node);
     node.machines.peek_control(|control| {
         let mut moves = control.placement().awaited();

@@ -212,10 +212,15 @@ impl Shard {
         self.serving.activate();
         self.drop_outputs(context);
         self.outputs = Some(Outputs::recover(self.id, self.tables.applied_to(), context));
+        self.raise_level(context);
+        context.shared.agenda.routing_changed();
+    }
+
+    /// Proposes the newest format level for a shard that this process has founded.
+    pub(super) fn raise_level(&mut self, context: &mut Context<'_>) {
         if let Some(level) = self.tables.due_level() {
             self.commit_in_background(Commit::of(Command::SetLevel { level }, None), context);
         }
-        context.shared.agenda.routing_changed();
     }
 
     fn drop_outputs(&mut self, context: &mut Context<'_>) {

@@ -49,11 +49,24 @@ pub(crate) enum ShardEvent {
     GivenUp { message: Arc<PendingReminder>, letter: Command },
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
-    /// A part of an actor's history may be deleted once the shard's clock shows `due_unix_ms`. `wall_ms` is the time of
-    /// the wall clock, and `steps` the length of the history.
-    BeginCut { actor: ActorKey, steps: u64, kept: KeptHistory, due_unix_ms: u64, wall_ms: u64 },
+    /// Begin to plan a cut. `wall_ms` is the time of the wall clock. `on_full` is called if the shard is planning too
+    /// many other cuts, and dropped otherwise.
+    BeginCut { cut: Box<DueCut>, wall_ms: u64, on_full: OnCommit },
+    /// Write the changes of all applied entries to the disk now, for the plan of a cut. Report when they are there.
+    FlushForCut(OnCommit),
     /// The next cut of an actor's history is planned. `None` if nothing is to be deleted.
     CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<CutCommand>, OnCommit)> },
+}
+
+/// A history of which a part may be deleted.
+#[derive(Clone)]
+pub(crate) struct DueCut {
+    pub(crate) actor: ActorKey,
+    /// The length of the history.
+    pub(crate) steps: u64,
+    pub(crate) kept: KeptHistory,
+    /// The time of the shard's clock from which the cut is due.
+    pub(crate) due_unix_ms: u64,
 }
 
 impl ShardEvent {
@@ -121,9 +134,8 @@ impl ShardEvent {
                     outputs.handle_not_due(&reminder, context);
                 }
             }
-            Self::BeginCut { actor, steps, kept, due_unix_ms, wall_ms } => {
-                begin_cut(shard, (actor, steps), kept, due_unix_ms, wall_ms, context);
-            }
+            Self::BeginCut { cut, wall_ms, on_full } => begin_cut(shard, *cut, wall_ms, on_full, context),
+            Self::FlushForCut(on_written) => flush_for_cut(shard, on_written, context),
             Self::CutPlanned { actor, plan, cut } => cut_planned(shard, (&actor, plan), cut, context),
         }
         Ok(())
@@ -161,14 +173,8 @@ fn fired(
 
 /// Requests a plan for the next cut of an actor's history, if the cut is due by the shard's clock. That clock may be
 /// days behind the wall clock. Without this check, the node would make empty plans during those days.
-fn begin_cut(
-    shard: &mut Shard,
-    (actor, steps): (ActorKey, u64),
-    kept: KeptHistory,
-    due_unix_ms: u64,
-    wall_ms: u64,
-    context: &mut Context<'_>,
-) {
+fn begin_cut(shard: &mut Shard, cut: DueCut, wall_ms: u64, on_full: OnCommit, context: &mut Context<'_>) {
+    let DueCut { actor, steps, kept, due_unix_ms } = cut;
     let Some(time) = shard.time.at(context.now, shard.id, wall_ms, &*context.shared.options.disk) else {
         return;
     };
@@ -177,13 +183,23 @@ fn begin_cut(
     let now_unix_ms = time.min(wall_ms);
     let is_due = due_unix_ms == 0 || (kept.age.is_some() && due_unix_ms <= now_unix_ms);
     let plan = context.shared.next_number();
-    if is_due
-        && let Some(outputs) = &mut shard.outputs
-        && outputs.cuts().begin(&actor, plan, steps)
-    {
+    let Some(cuts) = shard.outputs.as_mut().filter(|_| is_due).map(Outputs::cuts) else { return };
+    if cuts.begin(&actor, plan, steps) {
         let task = BulkTask::PlanCut { shard: shard.id, actor, plan, steps, kept, now_unix_ms };
         context.out.push(Run::Bulk(Box::new(task)));
+    } else if !cuts.is_planning(&actor) {
+        notify(Some(on_full), Ok(()), context.out);
     }
+}
+
+/// Drops the callback if the shard is not served here.
+fn flush_for_cut(shard: &mut Shard, on_written: OnCommit, context: &mut Context<'_>) {
+    let Some(outputs) = &mut shard.outputs else { return };
+    if shard.tables.persisted_to() >= shard.tables.applied_to() {
+        return notify(Some(on_written), Ok(()), context.out);
+    }
+    outputs.cuts().wait_for_disk(shard.tables.applied_to(), on_written);
+    context.shared.writer.flush_soon();
 }
 
 /// Proposes a planned cut, if there is one. If the cut is not proposed, its callback is dropped.

@@ -28,6 +28,11 @@ const ROUNDS: u32 = 24;
 /// If at least one in this many scanned answers has expired, the scan is behind, and continues at once.
 const BEHIND: usize = 4;
 
+/// Whether the next scan for expired answers or dead letters is due.
+pub(crate) fn is_due(shard: &Shard, now: Instant) -> bool {
+    shard.serves() && (shard.expiry.is_due(now) || shard.letter_expiry.is_due(now))
+}
+
 /// Proposes to remove some of the answers and dead letters that have expired. `further_looks` is the number of reads that
 /// the engine can still spend on scans that are behind.
 pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, further_looks: &mut usize, context: &mut Context<'_>) {

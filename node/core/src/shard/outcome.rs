@@ -5,7 +5,7 @@ use gritmesh_shard::{Outcome, PairName, StateError};
 
 use super::outputs::Outputs;
 use crate::engine::context::Context;
-use crate::engine::effect::{Effect, Metric, Run};
+use crate::engine::effect::{BulkTask, Effect, Metric, Run};
 use crate::watcher::Mark;
 
 /// Performs the effects of a committed command. `own` is true if this node proposed the command. `outputs` is `None`
@@ -18,6 +18,10 @@ pub(super) fn perform(
 ) -> Result<(), StateError> {
     match outcome {
         Outcome::Stepped(step) => {
+            if step.number.is_multiple_of(context.shared.options.limits.cut.look_after_steps) {
+                let task = BulkTask::CheckHistory { actor: step.actor.address()?, newest: step.number };
+                context.out.push(Run::Bulk(Box::new(task)));
+            }
             return outputs.map_or(Ok(()), |it| it.handle_committed(step, own, context));
         }
         Outcome::Paused { actor, .. } => context.out.push(Run::EvictActor(actor.address()?)),

@@ -17,7 +17,6 @@ use crate::engine::recovery::rows_worth;
 use cuts::PlannedCuts;
 
 /// The pending messages and reminders of a shard that is served here.
-#[derive(Debug)]
 pub(crate) struct Outputs {
     delivery: Delivery,
     reminders: Reminders,

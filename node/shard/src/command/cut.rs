@@ -33,8 +33,8 @@ pub struct CutCommand {
     pub time_unix_ms: u64,
     /// Why the steps are deleted.
     pub reason: CutReason,
-    /// The objects of the deleted steps that have a location row. Each is paired with a kept step whose pack
-    /// also contains the object, or with `None` if no kept pack does.
+    /// The objects of the deleted steps that have a location row, in ascending order. Each is paired with a kept
+    /// step whose pack also contains the object, or with `None` if no kept pack does.
     pub located: Vec<(ObjectId, Option<ObjectId>)>,
     /// The loose objects that change. If the actor was deleted, all its other loose objects are deleted, too.
     pub loose: Vec<LooseEntry>,
@@ -74,9 +74,11 @@ impl CutCommand {
     /// must be added in order, the committed ones first.
     pub fn add_newer(&mut self, number: u64, committed: Option<ObjectId>, located: &[ObjectId]) -> bool {
         let mut is_found = true;
-        for (id, step) in &mut self.located {
-            if step.is_none() && located.binary_search(id).is_ok() {
-                *step = committed;
+        for id in located {
+            if let Ok(at) = self.located.binary_search_by_key(id, |(deleted, _)| *deleted)
+                && self.located[at].1.is_none()
+            {
+                self.located[at].1 = committed;
                 is_found &= committed.is_some();
             }
         }

@@ -216,10 +216,10 @@ impl SnapshotAssembly {
         self.newest_answer_ms
     }
 
-    /// Whether the transfer had a [restart](Self::restart) and the next chunk contains rows. Unlike packs, all rows
-    /// are sent again after a restart.
-    pub const fn repeats_rows(&self) -> bool {
-        self.is_restarted && matches!(self.cursor, Some(Cursor::Rows { .. }))
+    /// Whether the transfer had a [restart](Self::restart). All rows are then sent again, and so are all objects of
+    /// actors whose histories were cut in the meantime.
+    pub const fn is_restarted(&self) -> bool {
+        self.is_restarted
     }
 
     /// The size of the changes that [`Self::take_rows`] would return, in bytes.

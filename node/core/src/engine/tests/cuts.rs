@@ -10,7 +10,11 @@ use gritmesh_sharding::ReplicaLimits;
 use super::world::{ActorWriter, World, ZERO};
 use crate::disk_tables;
 use crate::engine::Event;
-use crate::shard::ShardEvent;
+use crate::shard::{DueCut, ShardEvent};
+
+fn begin(cut: DueCut, wall_ms: u64) -> Event {
+    Event::Shard(ZERO, ShardEvent::BeginCut { cut: Box::new(cut), wall_ms, on_full: Box::new(drop) })
+}
 
 /// Commits steps with long states, so that each state is an object of its own.
 fn write(world: &mut World, writer: &mut ActorWriter, states: std::ops::Range<u8>) {
@@ -23,8 +27,7 @@ fn write(world: &mut World, writer: &mut ActorWriter, states: std::ops::Range<u8
 /// Cuts the history to the two newest steps.
 fn cut(world: &mut World, writer: &ActorWriter) {
     let (actor, kept) = (ActorKey::of(&writer.address), KeptHistory { steps: Some(2), age: None });
-    let cut =
-        Event::Shard(ZERO, ShardEvent::BeginCut { actor, steps: 100, kept, due_unix_ms: 0, wall_ms: 1_000 });
+    let cut = begin(DueCut { actor, steps: 100, kept, due_unix_ms: 0 }, 1_000);
     world.feed(0, [cut]);
     world.advance_ms(700);
 }
@@ -64,10 +67,7 @@ fn a_wall_clock_that_is_wrong_at_first_makes_no_steps_old() {
     // second time, they are not.
     for (wall_ms, passed) in [(1_000 + 100 * HOUR.as_millis() as u64, 2 * HOUR), (1_000, HOUR)] {
         let (actor, kept) = (ActorKey::of(&writer.address), KeptHistory { steps: None, age: Some(HOUR) });
-        world.feed(
-            0,
-            [Event::Shard(ZERO, ShardEvent::BeginCut { actor, steps: 100, kept, due_unix_ms: 0, wall_ms })],
-        );
+        world.feed(0, [begin(DueCut { actor, steps: 100, kept, due_unix_ms: 0 }, wall_ms)]);
         world.advance_ms(700);
         assert_eq!(verify_actor(&world.sites[0].disk, &writer.address, u64::MAX).unwrap().steps, 5);
         world.now += passed;
@@ -83,10 +83,7 @@ fn a_cut_begins_only_when_it_is_due_by_the_shards_clock() {
     let kept = KeptHistory { steps: Some(5), age: Some(Duration::from_millis(DAY_MS)) };
     let steps_after = |world: &mut World, kept, due_unix_ms, wall_ms| {
         let actor = ActorKey::of(&writer.address);
-        world.feed(
-            0,
-            [Event::Shard(ZERO, ShardEvent::BeginCut { actor, steps: 100, kept, due_unix_ms, wall_ms })],
-        );
+        world.feed(0, [begin(DueCut { actor, steps: 100, kept, due_unix_ms }, wall_ms)]);
         world.advance_ms(700);
         verify_actor(&world.sites[0].disk, &writer.address, u64::MAX).unwrap().steps
     };

@@ -494,6 +494,7 @@ impl World {
                 let result = Box::new(check(*assembly, chunk, &self.sites[site].disk));
                 next.push(Event::Checked { shard, pull, result });
             }
+            BulkTask::CheckHistory { .. } => {}
             BulkTask::PlanCut { shard, actor, plan, kept, now_unix_ms, .. } => {
                 let (disk, limits) = (&self.sites[site].disk, NodeLimits::default().cut);
                 let planner = CutPlanner::begin(disk, &actor, &kept, now_unix_ms, &limits);

@@ -4,26 +4,30 @@
 //! actor makes steps, and the plan must not delete what they need.
 //!
 //! **Design.** While a cut is planned, the leader collects the steps of the actor that it proposes, and then
-//! adds them to the plan. A step that was proposed before the plan began may be missing in the snapshot. Then
-//! the command that makes the cut finds a newer head than it expects and changes nothing, and the cut is
+//! adds them to the plan. The plan waits until all earlier steps are on the disk. If the snapshot still lacks a
+//! step, the command that makes the cut finds a newer head than it expects and changes nothing, and the cut is
 //! planned again later. See [`CutPlanner`](gritmesh_shard::CutPlanner) for the proof.
 //!
 //! The command compares only step numbers, which restart after a purge. So a purge discards its actor's plan. Each
 //! plan has a number, so that the result of a discarded plan is not mistaken for the result of a later plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use gritmesh_actor::OnCommit;
 use gritmesh_shard::{ActorKey, CutCommand, CutLimits, StepCommand};
 use gritmesh_store::ObjectId;
 
+use crate::engine::effect::{Effects, Run};
+
 /// The steps that were proposed since the plan of a cut began, for each actor with such a plan.
-#[derive(Debug)]
 pub(in crate::shard) struct PlannedCuts {
     limits: CutLimits,
     /// The number of each plan, and its steps.
     actors: BTreeMap<ActorKey, (u64, Vec<NewerStep>)>,
     /// The keys of `actors` whose histories are long.
     long: BTreeSet<ActorKey>,
+    /// The plans that wait until the changes of a log entry are on the disk, by ascending index of the entry.
+    waiting: VecDeque<(u64, OnCommit)>,
 }
 
 /// A step that was proposed since the plan of a cut began.
@@ -38,7 +42,7 @@ struct NewerStep {
 
 impl PlannedCuts {
     pub(super) const fn new(limits: CutLimits) -> Self {
-        Self { limits, actors: BTreeMap::new(), long: BTreeSet::new() }
+        Self { limits, actors: BTreeMap::new(), long: BTreeSet::new(), waiting: VecDeque::new() }
     }
 
     /// Starts to collect the steps of an actor. Returns false if a cut of its history is already being
@@ -49,12 +53,28 @@ impl PlannedCuts {
             true => self.long.len() >= self.limits.planned,
             false => self.actors.len() - self.long.len() >= self.limits.planned_short,
         };
-        if is_full || self.actors.contains_key(actor) {
+        if is_full || self.is_planning(actor) {
             return false;
         }
         self.long.extend(is_long.then(|| actor.clone()));
         self.actors.insert(actor.clone(), (plan, Vec::new()));
         true
+    }
+
+    pub(in crate::shard) fn is_planning(&self, actor: &ActorKey) -> bool {
+        self.actors.contains_key(actor)
+    }
+
+    /// Lets a plan wait until the changes of all log entries up to `index` are on the disk.
+    pub(in crate::shard) fn wait_for_disk(&mut self, index: u64, on_written: OnCommit) {
+        self.waiting.push_back((index, on_written));
+    }
+
+    /// Records that the changes of all log entries up to `index` are on the disk.
+    pub(in crate::shard) fn handle_persisted(&mut self, index: u64, out: &mut Effects) {
+        while let Some((_, on_commit)) = self.waiting.pop_front_if(|(awaited, _)| *awaited <= index) {
+            out.push(Run::Notify { on_commit, result: Ok(()) });
+        }
     }
 
     /// Adds a step that is proposed now.
