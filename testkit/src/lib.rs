@@ -24,7 +24,7 @@
 //! | `heal` | all faults of the network end |
 //!
 //! **Deliberately absent.** Everything that knows a protocol, because this package depends on
-//! `gritmesh-runtime` alone. Production builds do not contain it.
+//! `gritmesh-runtime` alone. Only tests and the simulator use it, so the nodes of an application do not contain it.
 
 mod clock;
 mod disk;
