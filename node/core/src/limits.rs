@@ -295,9 +295,9 @@ limits! {
         others: usize = 16, small ["1"];
         /// The maximum number of claims in one offer of pieces to another node. The receiver looks each of them up.
         offered: usize = 256, small ["1", "5"];
-        /// The maximum number of old uploads for which a round caches whether they are still needed. Above the
-        /// limit, the node clears the cache and asks the catalogs again.
-        needed: usize = 10_000, small ["1"];
+        /// The maximum number of old uploads for which a round caches whether they are still needed. The answers
+        /// take about 15 MB. The round asks about further uploads on each page that has one of their claims.
+        needed: usize = 500_000, small ["1"];
         /// How often a node checks whether the holders of its pieces have changed.
         check_every: Duration = Duration::from_secs(2), small ["500ms"];
         /// How often a node offers all its pieces to their holders, even if nothing has changed. This

@@ -23,6 +23,13 @@ impl Sim {
         self.world.heal();
     }
 
+    /// Crashes two nodes and swaps their disks. After a restart, each has the identity and the data of the other one.
+    pub fn swap_disks(&mut self, one: u16, other: u16) {
+        self.crash(one);
+        self.crash(other);
+        self.world.swap_disks(NodeIndex(one), NodeIndex(other));
+    }
+
     /// Begins or ends a fault.
     pub fn inject_failure(&mut self, failure: &Intervention) {
         match failure {

@@ -194,6 +194,24 @@ impl World {
         state.network.rename(node, slot.node_id);
     }
 
+    /// Kills the processes of two nodes and swaps their disks. The keys are on the disks, so each identity has the
+    /// address of the other one from now on.
+    pub fn swap_disks(&mut self, one: NodeIndex, other: NodeIndex) {
+        self.kill(one);
+        self.kill(other);
+        let identities = [(one, self.node_id(other)), (other, self.node_id(one))];
+        let mut state = self.shared.lock();
+        let Ok([first, second]) = state.hosts.get_disjoint_mut([one.0, other.0].map(usize::from)) else {
+            return;
+        };
+        std::mem::swap(&mut first.disk, &mut second.disk);
+        for (node, id) in identities {
+            let endpoint = &mut state.host_mut(node).endpoint;
+            *endpoint = Endpoint::new(endpoint.secret.clone(), default_hello(id, endpoint.address));
+            state.network.rename(node, id);
+        }
+    }
+
     /// Ends all faults, for the phase in which the nodes must recover: links work and lose nothing, disks
     /// work, and stalled processes resume. Killed nodes stay down; the caller must restart them.
     pub fn end_faults(&mut self) {

@@ -138,6 +138,33 @@ fn complete_redundancy_means_that_the_next_disk_may_be_lost() {
     }
 }
 
+/// Each node comes back at the address of another one, as containers do whose volumes are attached in a new order.
+#[test]
+fn nothing_is_lost_when_disks_are_swapped() {
+    for seed in 0..24 {
+        let (nodes, is_restarted) = (3 + seed as u16 % 3, seed % 2 == 0);
+        let mut cluster = Cluster::start(seed, nodes, NodeOptions::default());
+        let mut stored = Vec::new();
+        for node in 0..3 {
+            stored.push(cluster.store(node, node as u8));
+            if is_restarted {
+                (0..nodes).for_each(|node| cluster.0.crash(node));
+            }
+            cluster.0.swap_disks(node, (node + 1) % nodes);
+            // The nodes return at once, after they were declared down, or after their shards have moved.
+            cluster.0.advance(Duration::from_millis([0, 300, 5_000, 45_000][seed as usize / 6]));
+            cluster.0.settle();
+            cluster.settles(stored.len() * PIECES);
+        }
+        for (number, id) in (0..).zip(stored) {
+            let objects = cluster.objects(number.into());
+            let pinned = cluster.0.block_on(objects.pin(id, true)).unwrap();
+            assert!(pinned.is_ok(), "seed {seed}: {pinned:?}");
+            assert!(cluster.read(number.into(), id).unwrap() == content(number), "seed {seed}");
+        }
+    }
+}
+
 #[test]
 fn pieces_that_a_disk_has_lost_come_back() {
     let mut options = NodeOptions::default();
@@ -263,12 +290,27 @@ fn an_object_without_a_pin_expires_everywhere() {
 
 #[test]
 fn a_round_hardly_pauses_and_asks_about_each_upload_once() {
+    // Two nodes query the catalog on the third node. Each lookup takes two calls.
+    let calls = calls_of_a_collection(3);
+    assert!(calls < 48, "{calls} calls about three uploads, which have 24 pieces");
+}
+
+#[test]
+fn a_round_keeps_its_answers_when_its_cache_is_full() {
+    // Two nodes make two calls for each further piece of the upload that is not cached.
+    let further = 2 * 2 * (PIECES as u64 - 1);
+    assert_eq!(calls_of_a_collection(2), calls_of_a_collection(3) + further);
+}
+
+/// The number of calls between nodes while three uploads expire, if a round caches this many answers.
+fn calls_of_a_collection(cached: usize) -> u64 {
     const RECEIVED: &str = "gritmesh_received_calls_total";
     let mut options = NodeOptions::default();
     let limits = &mut options.limits.objects;
     (limits.kept, limits.upload_time) = (Duration::from_secs(60), Duration::from_secs(30));
     // Each page has one piece. With a pause after each page, a round would take 24 minutes.
     (limits.offered, limits.round_pause) = (1, Duration::from_secs(60));
+    limits.needed = cached;
     let mut cluster = Cluster::start(18, 3, options);
     for number in 1..=3 {
         cluster.store(0, number);
@@ -276,9 +318,7 @@ fn a_round_hardly_pauses_and_asks_about_each_upload_once() {
     cluster.settles(3 * PIECES);
     let before = total(&cluster.0, RECEIVED);
     cluster.settles(0);
-    // Two nodes query the catalog on the third node. Each lookup takes two calls.
-    let calls = total(&cluster.0, RECEIVED) - before;
-    assert!(calls < 48, "{calls} calls about three uploads, which have 24 pieces");
+    total(&cluster.0, RECEIVED) - before
 }
 
 /// The options of nodes whose tenants have a limit, and whose objects expire after a minute.

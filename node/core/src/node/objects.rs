@@ -5,6 +5,7 @@
 
 mod attachments;
 mod download;
+mod expiry;
 mod of_tenant;
 mod piece_read;
 mod places;

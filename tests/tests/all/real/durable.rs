@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::process::{Cluster, until};
+use crate::process::{Cluster, Node, until};
 
 /// The number of counters. It is high enough that every node leads some of them.
 const COUNTERS: usize = 40;
@@ -24,6 +24,26 @@ fn a_counter_goes_on_where_it_was_when_its_host_is_killed() {
     cluster.nodes[host].start();
     cluster.until_whole();
     assert_eq!(cluster.add_one(host, "counter/alice"), 15);
+}
+
+#[test]
+fn nodes_whose_disks_are_swapped_find_each_other() {
+    let mut cluster = Cluster::start(3);
+    // First one node keeps running. Then all nodes start at other addresses.
+    for (total, swapped) in [(1, 2), (2, 3)] {
+        let actors = || (0..COUNTERS).map(|number| (number % 3, format!("counter/c{number}")));
+        actors().for_each(|(node, actor)| assert_eq!(cluster.add_one(node, &actor), 2 * total - 1));
+        let nodes = &mut cluster.nodes[..swapped];
+        let mut disks: Vec<_> = nodes.iter().map(|node| node.data.clone()).collect();
+        disks.rotate_left(1);
+        nodes.iter_mut().for_each(Node::kill);
+        for (node, disk) in nodes.iter_mut().zip(disks) {
+            node.data = disk;
+            node.start();
+        }
+        cluster.until_whole();
+        actors().for_each(|(node, actor)| assert_eq!(cluster.add_one(node, &actor), 2 * total));
+    }
 }
 
 #[test]

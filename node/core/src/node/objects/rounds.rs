@@ -14,36 +14,31 @@
 //! **Deliberately absent.** A comparison by hashes of ranges, which would save offers. Claims are small: a
 //! round over a terabyte of pieces sends only about a gigabyte of claims.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use futures::channel::oneshot;
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use gritmesh_actor::Actor;
 use gritmesh_runtime::{DiskError, NodeId, Token};
-use gritmesh_store::exchange::{Answer, Claim, Holding, Operation, Outcome, UploadId};
+use gritmesh_store::exchange::{Answer, Claim, Holding, Operation, Outcome};
 
-use super::attachments;
+use super::expiry::UploadExpiry;
 use super::places::{Places, can_hold, places};
 use super::serving::read;
 use crate::admin::yield_once;
 use crate::disk_tables;
 use crate::node::cluster_view::shards;
 use crate::node::{Node, copies, counts};
-use crate::objects::{CATALOG_ID, Catalog, CatalogRef, Event, claims_after, read_claim};
+use crate::objects::{Catalog, Event, claims_after, read_claim};
 use crate::watcher::ObjectMark;
 
-/// The answers that the current round has got from the catalogs about which uploads are still needed.
+/// The state of the collection in one round.
 #[derive(Default)]
-struct Asked {
-    /// Whether old uploads are still needed, by tenant and upload.
-    needed: BTreeMap<(Arc<str>, UploadId), bool>,
-    /// Claims of uploads that are no longer needed. Many are deleted at once, because each deletion waits for the
-    /// disk.
-    expired: Vec<Claim>,
-    /// The tenants whose catalogs did not answer. The round does not ask these catalogs again, because it
-    /// would copy no pieces while it waits for the timeout.
-    silent: BTreeSet<Arc<str>>,
+struct Garbage {
+    expiry: UploadExpiry,
+    /// Expired claims. Many are deleted at once, because each deletion waits for the disk.
+    claims: Vec<Claim>,
 }
 
 /// Starts the task that runs the rounds. It ends with the node.
@@ -137,7 +132,7 @@ fn holders_of_all_shards(node: &Node) -> blake3::Hash {
 /// Runs one round. Returns whether it has reached its goal: all holders that can be reached have all pieces of
 /// this node, and a drained node has no pieces left.
 async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool {
-    let (mut last, mut is_complete, mut asked) = (None, true, Asked::default());
+    let (mut last, mut is_complete, mut garbage) = (None, true, Garbage::default());
     let mut working_since = None;
     loop {
         let Some(node) = weak.upgrade() else { return false };
@@ -146,7 +141,7 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             node.transfers.copies.round.lock().begin();
         }
         let may_delete = is_settled || is_given_up(&node);
-        let page = run_page(&node, last.take(), may_delete, &mut asked).await;
+        let page = run_page(&node, last.take(), may_delete, &mut garbage).await;
         match page {
             // An upload that began before a drain may still store pieces here, at keys that this round has
             // already passed. So a drained node needs further rounds until it has no pieces.
@@ -205,23 +200,20 @@ async fn run_page(
     node: &Node,
     after: Option<Vec<u8>>,
     may_delete: bool,
-    asked: &mut Asked,
+    garbage: &mut Garbage,
 ) -> Result<Page, DiskError> {
     let (range, limits) = (claims_after(after.as_deref()), &node.options.limits.objects);
     let rows =
         node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, limits.offered.max(1))?;
     let claims: Vec<Claim> = rows.iter().filter_map(|(key, _)| read_claim(key)).collect();
     let last = rows.into_iter().next_back().map(|(key, _)| key);
-    ask_catalogs(node, &claims, asked).await;
-    let is_expired =
-        |claim: &Claim| asked.needed.get(&(Arc::clone(&claim.piece.tenant), claim.upload)) == Some(&false);
-    let (gone, kept): (Vec<Claim>, Vec<Claim>) = claims.into_iter().partition(is_expired);
+    let (gone, kept) = garbage.expiry.partition(node, claims).await;
     if !gone.is_empty() {
         counts::reach_object(node, ObjectMark::ExpiresClaim);
     }
-    asked.expired.extend(gone);
-    if asked.expired.len() >= limits.offered || last.is_none() {
-        release(node, std::mem::take(&mut asked.expired)).await;
+    garbage.claims.extend(gone);
+    if garbage.claims.len() >= limits.offered || last.is_none() {
+        release(node, std::mem::take(&mut garbage.claims)).await;
     }
     let mut groups: BTreeMap<Places, Vec<Claim>> = BTreeMap::new();
     for claim in kept {
@@ -235,51 +227,6 @@ async fn run_page(
         is_complete &= spread(node, &places, claims.into(), may_delete).await;
     }
     Ok(Page { last, is_complete, holders })
-}
-
-/// Asks the catalogs which of the old uploads are still needed, unless the round already has the answer. If a catalog
-/// does not answer, all its uploads count as needed.
-async fn ask_catalogs(node: &Node, claims: &[Claim], Asked { needed, silent, .. }: &mut Asked) {
-    let limits = &node.options.limits.objects;
-    if needed.len() > limits.needed {
-        needed.clear();
-    }
-    let kept_ms = limits.kept.as_millis() as u64;
-    let before_ms = node.unix_time().0.saturating_sub(kept_ms);
-    let mut old: BTreeMap<Arc<str>, BTreeSet<UploadId>> = BTreeMap::new();
-    for Claim { piece, upload } in claims.iter().filter(|claim| claim.upload.begun().0 < before_ms) {
-        if !needed.contains_key(&(Arc::clone(&piece.tenant), *upload)) {
-            old.entry(Arc::clone(&piece.tenant)).or_default().insert(*upload);
-        }
-    }
-    old.retain(|tenant, _| !silent.contains(tenant));
-    for (tenant, uploads) in old {
-        let Ok(catalog) = node.tenant(&tenant).try_actor::<Catalog>(CATALOG_ID) else { continue };
-        attachments::begin_review(node, &tenant);
-        let Some(found) = unneeded(&catalog, &uploads, kept_ms).await else {
-            tracing::debug!("a catalog did not answer, so the pieces of its uploads stay");
-            silent.insert(tenant);
-            continue;
-        };
-        let expires_all = node.options.sabotage.collects_pinned();
-        for upload in uploads {
-            let is_needed = !expires_all && !found.contains(&upload);
-            needed.insert((Arc::clone(&tenant), upload), is_needed);
-        }
-    }
-}
-
-/// Asks a catalog which of the uploads are no longer needed. The clock of the catalog determines how old they
-/// are, because the clock of this node may be wrong. `None` if the catalog does not answer.
-async fn unneeded(
-    catalog: &CatalogRef,
-    uploads: &BTreeSet<UploadId>,
-    kept_ms: u64,
-) -> Option<BTreeSet<UploadId>> {
-    let before_ms = catalog.time().await.ok()?.saturating_sub(kept_ms);
-    let old = uploads.iter().filter(|upload| upload.begun().0 < before_ms);
-    let names = catalog.expire(old.map(ToString::to_string).collect(), before_ms).await.ok()?;
-    Some(names.iter().filter_map(|name| name.parse().ok()).collect())
 }
 
 /// Offers pieces to their holders, and sends the pieces that they lack. Returns whether all holders that can
@@ -303,11 +250,11 @@ async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: 
         }
     }
     node.transfers.copies.round.lock().lacks(lacking.len());
-    for group in lacking.chunks(node.options.limits.objects.window.max(1)) {
-        let sent = join_all(group.iter().map(|(at, holder)| send(node, &claims[*at], *holder))).await;
-        for ((at, _), is_sent) in group.iter().zip(sent) {
-            copies[*at] += usize::from(is_sent);
-        }
+    let offered = &*claims;
+    let sends = lacking.into_iter().map(|(at, to)| async move { (at, send(node, &offered[at], to).await) });
+    let mut sends = stream::iter(sends).buffer_unordered(node.options.limits.objects.window.max(1));
+    while let Some((at, is_sent)) = sends.next().await {
+        copies[at] += usize::from(is_sent);
     }
     let are_reached = places.all > 0 && places.holders.len() == places.all;
     let is_everywhere = |at: usize| copies[at] == others.len();
