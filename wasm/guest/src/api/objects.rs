@@ -87,7 +87,13 @@ impl Attachments {
     pub async fn create(&self, name: &str) -> Result<AttachmentWriter, AttachmentError> {
         self.check_change(name)?;
         let upload = node::random() as u32;
-        Ok(AttachmentWriter { upload, name: name.to_owned(), unsent: Vec::new(), has_begun: false })
+        Ok(AttachmentWriter {
+            upload,
+            name: name.to_owned(),
+            unsent: Vec::new(),
+            has_begun: false,
+            is_broken: false,
+        })
     }
 
     /// Adds an object that is already stored, such as one that a client has uploaded. `id` is its whole id.
@@ -145,7 +151,7 @@ impl Attachments {
     pub async fn open(&self, name: &str, range: Range<u64>) -> Result<AttachmentReader, AttachmentError> {
         let found = self.get(name)?.ok_or_else(|| AttachmentError::Missing { name: name.to_owned() })?;
         let rest = range.start..range.end.min(found.bytes);
-        Ok(AttachmentReader { name: name.to_owned(), rest })
+        Ok(AttachmentReader { objects: *self, name: name.to_owned(), id: found.id, rest })
     }
 
     /// Reads a range of an object into memory. If the range continues after the end of the object, the result
@@ -177,6 +183,10 @@ impl Attachments {
     }
 }
 
+fn misuse(detail: &str) -> AttachmentError {
+    AttachmentError::Failed { code: FailureCode::BadArguments, detail: detail.to_owned() }
+}
+
 /// Waits for an operation that adds an object to the actor, and returns the attachment.
 async fn attachment(operation: Operation) -> Result<Attachment, AttachmentError> {
     Ok(node::decoded(&operation.await?)?)
@@ -192,6 +202,8 @@ pub struct AttachmentWriter {
     unsent: Vec<u8>,
     /// Whether the node has got a part.
     has_begun: bool,
+    /// Whether a write has failed or was cancelled, so that bytes may be missing.
+    is_broken: bool,
 }
 
 impl AttachmentWriter {
@@ -200,12 +212,15 @@ impl AttachmentWriter {
     /// # Errors
     /// If a part of the object cannot be stored, or the tenant has no room for it.
     pub async fn write(&mut self, mut bytes: &[u8]) -> Result<(), AttachmentError> {
+        self.check_unbroken()?;
+        self.is_broken = true;
         while let Some((fitting, rest)) = bytes.split_at_checked(PART_BYTES as usize - self.unsent.len()) {
             self.unsent.extend_from_slice(fitting);
             self.next_part(false).await?;
             bytes = rest;
         }
         self.unsent.extend_from_slice(bytes);
+        self.is_broken = false;
         Ok(())
     }
 
@@ -214,7 +229,15 @@ impl AttachmentWriter {
     /// # Errors
     /// If the object cannot be stored, or the tenant has no room for it.
     pub async fn finish(mut self) -> Result<Attachment, AttachmentError> {
+        self.check_unbroken()?;
         attachment(self.next_part(true)).await
+    }
+
+    fn check_unbroken(&self) -> Result<(), AttachmentError> {
+        if self.is_broken {
+            return Err(misuse("an earlier part of the upload was not stored: begin a new upload"));
+        }
+        Ok(())
     }
 
     /// The operation that writes the unsent bytes. If it fails, the node refuses all later parts.
@@ -230,7 +253,10 @@ impl AttachmentWriter {
 /// A large object that a handler reads.
 #[derive(Debug)]
 pub struct AttachmentReader {
+    objects: Attachments,
     name: String,
+    /// The object that the name had at first. The node looks up the name again for each part.
+    id: String,
     rest: Range<u64>,
 }
 
@@ -238,14 +264,63 @@ impl AttachmentReader {
     /// The next bytes; `None` at the end.
     ///
     /// # Errors
-    /// If a part of the object cannot be read now.
+    /// If a part of the object cannot be read now, or the handler has replaced or removed the object.
     pub async fn read(&mut self) -> Result<Option<Vec<u8>>, AttachmentError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
         let (from, to) = (self.rest.start, self.rest.end.min(self.rest.start.saturating_add(PART_BYTES)));
         let part = Operation::new(&OperationFrame::ReadObject { name: &self.name, from, to }).await?;
+        if self.objects.get(&self.name)?.is_none_or(|found| found.id != self.id) {
+            return Err(misuse("the large object was replaced while it was read: open it again"));
+        }
         self.rest.start = to;
         Ok(Some(part))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+    use crate::operation;
+
+    const OBJECTS: Attachments = Attachments::new(true, false);
+
+    fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+        match future.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => Some(output),
+            Poll::Pending => None,
+        }
+    }
+
+    fn attach(id: &str) {
+        let found = Some(Attachment { id: id.to_owned(), bytes: 3 * PART_BYTES });
+        node::recorded(|node| node.object = node::encoded(&found).ok());
+    }
+
+    #[test]
+    fn a_reader_does_not_continue_in_another_object() {
+        node::reset();
+        attach("old");
+        let mut reader = poll(pin!(OBJECTS.open("film", 0..u64::MAX))).unwrap().unwrap();
+        for (number, id) in (0..).zip(["old", "new"]) {
+            attach(id);
+            let mut read = pin!(reader.read());
+            assert_eq!(poll(read.as_mut()), None);
+            operation::end(number, Ok(vec![1]));
+            assert_eq!(poll(read).unwrap().is_ok(), id == "old");
+        }
+    }
+
+    #[test]
+    fn a_writer_cannot_finish_after_a_cancelled_write() {
+        node::reset();
+        let mut writer = poll(pin!(OBJECTS.create("film"))).unwrap().unwrap();
+        assert_eq!(poll(pin!(writer.write(&vec![0; 2 * PART_BYTES as usize]))), None);
+        assert!(matches!(poll(pin!(writer.write(b"more"))), Some(Err(_))));
+        assert!(matches!(poll(pin!(writer.finish())), Some(Err(_))));
     }
 }

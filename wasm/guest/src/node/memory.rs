@@ -26,6 +26,8 @@ pub(crate) struct Recorded {
     /// The variables and the assets of the bundle.
     pub(crate) variables: BTreeMap<String, String>,
     pub(crate) assets: BTreeMap<String, Vec<u8>>,
+    /// The answer to each request about a large object. Without it, such requests fail.
+    pub(crate) object: Option<Vec<u8>>,
     /// The log lines with their levels.
     #[cfg(test)]
     pub(crate) logged: Vec<(u32, String)>,
@@ -174,7 +176,10 @@ pub(super) fn reminders() -> u64 {
 }
 
 pub(super) fn object(_: &[u8]) -> u64 {
-    with(|node| node.failed("large objects need a node"))
+    with(|node| match node.object.clone() {
+        Some(answer) => node.done(answer),
+        None => node.failed("large objects need a node"),
+    })
 }
 
 pub(super) fn env(name: &str) -> u64 {
