@@ -28,7 +28,7 @@
 //! **When a node dies**, its shards elect other leaders immediately, but the node stays a voter: it may return
 //! soon, and copying its data is expensive. After [`Options::replace_after`] another node replaces it, if one is
 //! available. Deaths never shrink a set of voters, because fewer voters tolerate fewer failures. Nodes that drain
-//! or have left are removed.
+//! or have left are removed. While a shard waits for a dead voter, no other node replaces a living one.
 //!
 //! **When a node stops on purpose**, it usually restarts. So it hands over only its leaderships, and stays a voter
 //! for as long as a dead node does. If a shard has no majority without its stopping voters, they are removed at

@@ -156,6 +156,10 @@ impl Targets {
                 wanted.push(node);
             }
         }
+        if wanted.iter().any(|node| state(node) == NodeState::GracePeriod) {
+            let alive = shard.replicas.iter().filter(|node| state(node) == NodeState::Alive);
+            alive.for_each(|voter| keep_instead_of_newcomer(&mut wanted, *voter, shard));
+        }
         // A shard may need additional voters for the builds that they run. Only the leader's node adds them
         // to the target. Any other node would wait for a voter that the leader does not know of.
         for node in self.needs.of(shard.id).filter(|node| leads && state(node) == NodeState::Alive) {
@@ -164,5 +168,15 @@ impl Targets {
             }
         }
         wanted
+    }
+}
+
+/// Keeps a living voter of a shard that waits for a missing one. The newcomer often is the missing node with a new disk.
+/// If it took the place of the living voter, one machine would have two of three votes.
+fn keep_instead_of_newcomer(wanted: &mut [NodeId], voter: NodeId, shard: &Shard) {
+    if !wanted.contains(&voter)
+        && let Some(newcomer) = wanted.iter_mut().rfind(|node| !shard.replicas.contains(node))
+    {
+        *newcomer = voter;
     }
 }

@@ -230,7 +230,7 @@ fn a_dead_voter_is_replaced_after_the_grace_period_if_another_node_exists() {
     let view = vec![candidate(1), candidate(2), dead(3), candidate(4)];
     fixture.handle(Event::Candidates(view));
     let before = wants(fixture.after(29_999));
-    assert!(before.values().all(|(voters, _)| voters.contains(&3)), "{before:?}");
+    assert!(before.values().all(|(voters, _)| voters == &[1, 2, 3]), "{before:?}");
     let replaced = wants(fixture.after(1_001));
     assert_eq!(replaced.len(), SHARDS as usize);
     assert!(replaced.values().all(|(voters, _)| voters == &[1, 2, 4]), "{replaced:?}");

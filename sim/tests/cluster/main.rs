@@ -26,7 +26,7 @@ mod upgrades;
 
 use std::time::Duration;
 
-use gritmesh_actor::{actor, handlers};
+use gritmesh_actor::{Context, actor, handlers};
 use gritmesh_core::NodeOptions;
 use gritmesh_sim::{Intervention, NodeIndex, Sim};
 
@@ -91,6 +91,10 @@ impl Tally {
     async fn add(&mut self, n: u64) -> u64 {
         self.value += n;
         self.value
+    }
+
+    async fn forget(&mut self, ctx: &mut Context<'_>) {
+        ctx.delete_self();
     }
 }
 
@@ -222,6 +226,21 @@ fn all_serve(sim: &mut Sim, round: u64) {
                 .expect("it is served");
             assert!(answer.is_ok(), "round {round}, a{actor} through n{through}: {answer:?}");
         }
+    }
+}
+
+#[test]
+fn one_machine_may_lose_its_disk_again_and_again() {
+    for (seed, seconds) in [(0, 3), (1, 12), (2, 40)] {
+        let mut sim = Sim::new(seed).nodes(3).register::<Tally>().start();
+        for _ in 0..2 {
+            sim.inject_failure(&Intervention::ReplaceDisk(NodeIndex(2)));
+            sim.advance(Duration::from_secs(3));
+            sim.inject_failure(&Intervention::Join(NodeIndex(2)));
+            sim.advance(Duration::from_secs(seconds));
+        }
+        sim.advance(Duration::from_secs(40));
+        all_serve(&mut sim, seed);
     }
 }
 
