@@ -3,6 +3,8 @@
 //! An application with its own actors gets the same command line from `gritmesh::main`. This binary is such an
 //! application. It adds `sim`, which runs the same nodes in virtual time.
 
+mod allocator;
+
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -10,12 +12,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use gritmesh::cli::{App, Extra};
 use gritmesh_sim::cli::{CliContext, SimArgs};
 
-/// A step often allocates memory on one thread and frees it on another. With the system's allocator, this
-/// took 14 % of the CPU time in a profile, so the binary uses mimalloc.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
+    allocator::configure();
     let sim = Extra { command: SimArgs::augment_args(Command::new("sim")), run: simulate };
     let register = |node| gritmesh::samples::register(node).version(env!("CARGO_PKG_VERSION"));
     App::new(register).with(sim).run(std::env::args_os())

@@ -251,9 +251,10 @@ fn are_referred_to(pack: &Pack, entries: &[(ObjectKind, ObjectId)]) -> bool {
     }
     let mut found = vec![false; wanted.len()];
     // Most bytes are in blobs, which contain few ids, so blobs are searched last and only if ids are still
-    // missing.
-    let (blobs, others): (Vec<_>, Vec<_>) = pack.iter().partition(|entry| entry.kind == ObjectKind::Blob);
-    for entry in others.into_iter().chain(blobs) {
+    // missing. Short blobs come first, because an index is shorter than its leaves.
+    let mut objects: Vec<_> = pack.iter().collect();
+    objects.sort_unstable_by_key(|entry| (entry.kind == ObjectKind::Blob, entry.bytes.len()));
+    for entry in objects {
         if !found.contains(&false) {
             break;
         }

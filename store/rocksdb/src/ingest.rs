@@ -153,23 +153,24 @@ struct Loader<'a> {
 
 impl Loader<'_> {
     fn load(&self, rows: &[Change]) -> Result<(), DiskError> {
-        let mut tables: BTreeMap<Table, BTreeMap<&[u8], &[u8]>> = BTreeMap::new();
+        let mut tables: BTreeMap<Table, Vec<(&[u8], &[u8])>> = BTreeMap::new();
         let mut bytes = 0;
         for row in rows {
             let Change::Put { table, key, value } = row else {
                 return Err(self.failed("a bulk load accepts only puts"));
             };
             bytes += key.len() + value.len();
-            // If a key occurs twice, the last value counts.
-            tables.entry(*table).or_default().insert(key, value);
+            tables.entry(*table).or_default().push((key, value));
         }
+        // The rows arrive almost in order, so a sort costs less than inserts into a tree.
+        tables.values_mut().for_each(|rows| rows.sort_by_key(|(key, _)| *key));
         if !self.space.measure().grant(bytes as u64, WriteKind::Bulk) {
             return Err(DiskError::Full);
         }
         tables.iter().try_for_each(|(table, rows)| self.load_table(*table, rows))
     }
 
-    fn load_table(&self, table: Table, rows: &BTreeMap<&[u8], &[u8]>) -> Result<(), DiskError> {
+    fn load_table(&self, table: Table, rows: &[(&[u8], &[u8])]) -> Result<(), DiskError> {
         // Only one load runs at a time, and its file is removed at the end. So the table's name can be the
         // file's name.
         let file = self.folder.join(table.as_str());
@@ -184,11 +185,13 @@ impl Loader<'_> {
         loaded.map_err(|error| translate(&error, "writing a part of a state to", self.database.path()))
     }
 
-    fn write(&self, table: Table, rows: &BTreeMap<&[u8], &[u8]>, file: &Path) -> Result<(), rocksdb::Error> {
+    fn write(&self, table: Table, rows: &[(&[u8], &[u8])], file: &Path) -> Result<(), rocksdb::Error> {
         let options = options::table(table, &Cache::new_lru_cache(0));
         let mut writer = SstFileWriter::create(&options);
         writer.open(file)?;
-        rows.iter().try_for_each(|(key, value)| writer.put(key, value))?;
+        // If a key occurs twice, the last value counts.
+        let mut rows = rows.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::last);
+        rows.try_for_each(|(key, value)| writer.put(key, value))?;
         // This also syncs the file.
         writer.finish()
     }

@@ -39,6 +39,9 @@ const MEMTABLE_BYTES_BIG: usize = 16 << 20;
 /// memtable, and huge pages make this faster.
 const ARENA_BLOCK_BYTES: usize = 4 << 20;
 
+/// Memtable size and block size of tables with large values. During an upload, a node has two such memtables.
+const LARGE_VALUES_BYTES: (usize, usize) = (8 << 20, 256 << 10);
+
 /// Memtable size of tables with small records.
 const MEMTABLE_BYTES_SMALL: usize = 4 << 20;
 
@@ -103,7 +106,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     blocks.set_partition_filters(true);
     blocks.set_pin_top_level_index_and_filter(true);
     blocks.set_format_version(BLOCK_FORMAT);
-    let mut memtable = MEMTABLE_BYTES_SMALL;
+    let (mut memtable, mut arena_block) = (MEMTABLE_BYTES_SMALL, ARENA_BLOCK_BYTES);
     match table.access() {
         // The bloom filter avoids most reads of missing keys.
         AccessPattern::Lookups => blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false),
@@ -126,7 +129,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             // The values never change, and are much larger than their keys. So they are kept in RocksDB's blob files,
             // and compactions of the keys do not copy them.
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
-            memtable = MEMTABLE_BYTES_BIG;
+            (memtable, arena_block) = LARGE_VALUES_BYTES;
             options.set_enable_blob_files(true);
             options.set_min_blob_size(BLOB_BYTES_MIN);
             let (window, deletes) = PIECE_DELETES;
@@ -140,7 +143,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
         AccessPattern::Scans => {}
     }
     options.set_write_buffer_size(memtable);
-    options.set_arena_block_size(ARENA_BLOCK_BYTES);
+    options.set_arena_block_size(arena_block);
     options.set_block_based_table_factory(&blocks);
     options
 }
