@@ -52,3 +52,16 @@ fn one_round_cuts_more_long_histories_than_a_shard_plans_at_once() {
     let steps: Vec<u64> = ids.iter().map(|id| stored_steps(&sim, id)).collect();
     assert_eq!(steps, vec![KEPT_STEPS; ids.len()]);
 }
+
+#[test]
+fn a_dry_run_cuts_only_the_steps_before_a_deletion() {
+    let (mut options, round) = (NodeOptions { history_dry_run: true, ..options() }, Duration::from_secs(60));
+    options.limits.cut.look_every = round;
+    let mut sim = Sim::new(3).nodes(1).node_options(options).register::<Tally>().start();
+    add(&mut sim, "again", 10);
+    let tally = sim.actor::<Tally>("again");
+    sim.block_on(async { tally.forget().await }).unwrap().unwrap();
+    add(&mut sim, "again", 100);
+    sim.advance(3 * round);
+    assert_eq!(stored_steps(&sim, "again"), 101, "the deletion and all later steps");
+}

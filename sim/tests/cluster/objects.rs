@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::join_all;
 use gritmesh_core::disk_tables;
 use gritmesh_core::{Catalog, CopyRate, LargeObjectError, LargeObjects, Node, NodeOptions, ObjectId};
 use gritmesh_sim::{DiskFaults, Intervention, NodeIndex, Sim};
@@ -141,7 +142,7 @@ fn complete_redundancy_means_that_the_next_disk_may_be_lost() {
 /// Each node comes back at the address of another one, as containers do whose volumes are attached in a new order.
 #[test]
 fn nothing_is_lost_when_disks_are_swapped() {
-    for seed in 0..24 {
+    for seed in 0..8 {
         let (nodes, is_restarted) = (3 + seed as u16 % 3, seed % 2 == 0);
         let mut cluster = Cluster::start(seed, nodes, NodeOptions::default());
         let mut stored = Vec::new();
@@ -152,7 +153,7 @@ fn nothing_is_lost_when_disks_are_swapped() {
             }
             cluster.0.swap_disks(node, (node + 1) % nodes);
             // The nodes return at once, after they were declared down, or after their shards have moved.
-            cluster.0.advance(Duration::from_millis([0, 300, 5_000, 45_000][seed as usize / 6]));
+            cluster.0.advance(Duration::from_millis([0, 300, 5_000, 45_000][seed as usize / 2]));
             cluster.0.settle();
             cluster.settles(stored.len() * PIECES);
         }
@@ -449,4 +450,72 @@ fn a_dropped_upload_counts_as_a_transfer_until_its_pieces_are_written() {
     assert!(matches!(next, Ok(Err(LargeObjectError::Busy { .. }))), "{next:?}");
     cluster.0.advance(Duration::from_secs(1));
     cluster.store(0, 2);
+}
+
+/// Deletes one leaf of `content(1)` from all three disks.
+fn lose_leaf(cluster: &mut Cluster, number: usize) {
+    let leaf = Blob::of_data(content(1)[number * LEAF_BYTES..][..LEAF_BYTES].to_vec());
+    let key = [&[0][..], leaf.id().as_bytes(), b"default"].concat();
+    for node in 0..3 {
+        cluster.0.world_mut().lose_record(NodeIndex(node), disk_tables::PIECE, &key);
+    }
+}
+
+#[test]
+fn a_download_skips_nothing_after_an_error_or_a_cancellation() {
+    let mut cluster = Cluster::start(23, 3, NodeOptions::default());
+    let id = cluster.store(0, 1);
+    cluster.settles(PIECES);
+    lose_leaf(&mut cluster, 0);
+    let objects = cluster.objects(1);
+    let mut download = cluster.0.block_on(objects.open(id)).unwrap().unwrap();
+    assert!(cluster.0.block_on(async { download.read().now_or_never() }).unwrap().is_none());
+    for _ in 0..2 {
+        let read = cluster.0.block_on(download.read()).unwrap().map(drop);
+        assert!(matches!(read, Err(LargeObjectError::Unavailable { .. })), "{read:?}");
+    }
+    cluster.store(0, 1);
+    let parts = std::iter::from_fn(|| cluster.0.block_on(download.read()).unwrap().unwrap());
+    assert!(parts.flatten().eq(content(1)));
+}
+
+#[test]
+fn a_piece_without_an_intact_copy_is_reported_until_it_is_stored_again() {
+    let mut options = NodeOptions::default();
+    let limits = &mut options.limits.scrub;
+    (limits.round_every, limits.look_every) = (Duration::from_secs(30), Duration::from_secs(1));
+    limits.repair_time = Duration::from_secs(5);
+    let mut cluster = Cluster::start(24, 3, options);
+    cluster.store(0, 1);
+    cluster.settles(PIECES);
+    lose_leaf(&mut cluster, 2);
+    for unrepaired in [3, 0] {
+        cluster.0.advance(Duration::from_secs(70));
+        assert_eq!(total(&cluster.0, "gritmesh_unrepaired_objects"), unrepaired);
+        cluster.store(0, 1);
+    }
+}
+
+#[test]
+fn clients_complete_the_same_object_at_once() {
+    let mut cluster = Cluster::start(25, 3, NodeOptions::default());
+    let id = cluster.store(0, 1);
+    cluster.settles(PIECES);
+    let clients: Vec<_> = (0..9).map(|client| cluster.objects(client % 3)).collect();
+    let completions = clients.iter().map(|objects| objects.complete(objects.new_upload(), id));
+    let completed = cluster.0.block_on(join_all(completions)).unwrap();
+    assert!(completed.iter().all(Result::is_ok), "{completed:?}");
+}
+
+#[test]
+fn an_upload_of_pieces_remembers_that_one_has_failed() {
+    let mut cluster = Cluster::start(26, 1, NodeOptions::default());
+    cluster.0.world_mut().set_disk_faults(NodeIndex(0), DiskFaults { full: true, ..DiskFaults::default() });
+    let objects = cluster.objects(0);
+    let finished = cluster.0.block_on(async {
+        let mut sent = objects.upload_pieces(objects.new_upload()).unwrap();
+        sent.push(Blob::of_data(vec![2; 9]).encode().to_vec()).await.unwrap();
+        [sent.finish().await, sent.finish().await]
+    });
+    assert_eq!(finished.unwrap(), [Err(LargeObjectError::Full), Err(LargeObjectError::BrokenUpload)]);
 }

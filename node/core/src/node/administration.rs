@@ -56,6 +56,9 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
     }
     let request = payload.encode().and_then(|arguments| ActorRequest::read(&header.method, arguments));
     let is_message = matches!(request, Ok(ActorRequest::Command(ActorCommand::Send { .. })));
+    // A paused actor must be resumed before it can be deleted.
+    let frees_space =
+        matches!(request, Ok(ActorRequest::Command(ActorCommand::Resume | ActorCommand::DropLetter { .. })));
     let command = match request {
         Ok(ActorRequest::Query(query)) => return look_up(node, header, query, payload),
         Ok(ActorRequest::Released(receiver)) => {
@@ -69,7 +72,7 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
             let on_commit: OnCommit = Box::new(move |result| {
                 payload.answer(result.map(|()| admin::done()));
             });
-            let commit = Commit::of(command, Some(on_commit));
+            let commit = Commit { frees_space, ..Commit::of(command, Some(on_commit)) };
             node.machines.tell_shard(shard, ShardEvent::Commit(commit));
         }
         Ok(None) if is_message => payload.answer(Ok(admin::done_before())),

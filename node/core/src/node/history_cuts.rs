@@ -50,6 +50,9 @@ const AGE_READS: u32 = 64;
 const BEHIND: usize = 4;
 const SPEEDUP: u32 = 20;
 
+/// The minimum time between two log lines of a dry run. A node with few actors ends a round every second.
+const LOGGED_EVERY_MS: u64 = 60_000;
+
 /// Starts the task that checks all histories again and again. It ends with the node.
 pub(super) fn start(node: &Arc<Node>) {
     let (weak, limits) = (Arc::downgrade(node), node.options.limits.cut);
@@ -86,6 +89,8 @@ struct Round {
     /// The numbers of histories, steps and bytes that this round would have cut without the setting
     /// `history.dry_run`.
     excess: (u64, u64, u64),
+    /// When the last round began that has logged its excess, by the wall clock.
+    logged_unix_ms: u64,
     /// When the previous round and this one began, by the wall clock.
     begun_unix_ms: (u64, u64),
     /// The number of deleted actors since the last pause whose cut or purge was due.
@@ -153,7 +158,9 @@ impl Round {
             if head.remainder.is_none() {
                 return Ok(None);
             }
-            // Earlier cuts have left objects that no step needs. This cut deletes these objects, but no steps.
+        }
+        if node.options.history_dry_run {
+            // The cut deletes only the steps before a deletion, and the objects that earlier cuts have left.
             kept = KeptHistory::FOREVER;
         }
         // Deleting the objects that earlier cuts have left is as much work as cutting a long history.
@@ -174,7 +181,8 @@ impl Round {
             return;
         }
         let (histories, steps, bytes) = std::mem::take(&mut self.excess);
-        if steps > 0 {
+        if steps > 0 && self.begun_unix_ms.1.abs_diff(self.logged_unix_ms) >= LOGGED_EVERY_MS {
+            self.logged_unix_ms = self.begun_unix_ms.1;
             tracing::info!(histories, steps, bytes, "would cut old steps: `history.dry_run` is set");
         }
     }

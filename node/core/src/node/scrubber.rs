@@ -16,12 +16,15 @@
 
 mod progress;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_runtime::{Batch, DiskError, Instant, ShardId, Table, Token};
 use gritmesh_shard::keys::token_range;
 use gritmesh_shard::{Damage, Proposer, StateError, check_page, intact_pack};
+use gritmesh_store::LEAF_BYTES;
+use gritmesh_store::exchange::Piece;
 
 pub(super) use progress::Progress;
 
@@ -69,6 +72,8 @@ struct Scrubber {
     store_at: Instant,
     /// Whether the last read has failed.
     has_failed: bool,
+    /// The damaged pieces of this round. They are not stored, so after a restart only the next round counts them.
+    damaged_pieces: BTreeSet<Piece>,
 }
 
 impl Scrubber {
@@ -76,7 +81,8 @@ impl Scrubber {
     fn continued(node: &Node, bytes_per_second: u64) -> Self {
         let progress = stored_progress(node).unwrap_or_else(|| Progress::waiting(node.unix_time().0));
         let store_at = node.environment.clock.now();
-        let mut scrubber = Self { bytes_per_second, progress, store_at, has_failed: false };
+        let mut scrubber =
+            Self { bytes_per_second, progress, store_at, has_failed: false, damaged_pieces: BTreeSet::new() };
         // The beginning of the waiting time is stored now. So the first round becomes due even if the node
         // restarts often.
         scrubber.store(node);
@@ -121,7 +127,7 @@ impl Scrubber {
             }
         };
         node.metrics.scrubbed_bytes.inc_by(bytes);
-        if self.progress.stage == Stage::Repairs && !self.progress.found.is_empty() {
+        if self.progress.stage == Stage::Repairs && self.found() > 0 {
             return limits.repair_time;
         }
         let pause_ms = bytes.saturating_mul(1000) / self.bytes_per_second.max(1);
@@ -218,7 +224,22 @@ impl Scrubber {
             }
             None => self.progress.next_stage(),
         }
-        Ok(pieces.iter().map(|piece| objects::check(node, piece)).sum())
+        Ok(pieces.into_iter().map(|piece| self.check_piece(node, piece)).sum())
+    }
+
+    /// Returns the size of a piece. A damaged one counts with the maximum size, so that the pieces of a damaged file
+    /// are not all replaced at once.
+    fn check_piece(&mut self, node: &Node, piece: Piece) -> usize {
+        let bytes = objects::check(node, &piece);
+        if bytes.is_none() && self.damaged_pieces.len() < node.options.limits.scrub.found {
+            self.damaged_pieces.insert(piece);
+        }
+        bytes.unwrap_or(LEAF_BYTES)
+    }
+
+    /// The number of damaged objects and pieces that this round remembers.
+    fn found(&self) -> usize {
+        self.progress.found.len() + self.damaged_pieces.len()
     }
 
     /// Ends a round. Counts the damaged objects that no other node could repair.
@@ -228,17 +249,14 @@ impl Scrubber {
             let object = intact_pack(disk, damage.token, &damage.id);
             matches!(object, Err(StateError::Damaged { missing: false, .. }))
         };
-        let found = std::mem::take(&mut self.progress.found);
-        let unrepaired = found.iter().filter(|damage| is_damaged(damage)).count();
+        let (found, pieces) = (self.found(), std::mem::take(&mut self.damaged_pieces));
+        let unrepaired = self.progress.found.iter().filter(|damage| is_damaged(damage)).count()
+            + pieces.iter().filter(|piece| objects::check(node, piece).is_none()).count();
         self.progress.end(now_ms, unrepaired as u64);
         self.store_at = node.environment.clock.now();
         self.store(node);
-        if !found.is_empty() {
-            tracing::warn!(
-                found = found.len(),
-                unrepaired,
-                "a check of all stored data has found damaged objects"
-            );
+        if found > 0 {
+            tracing::warn!(found, unrepaired, "a check of all stored data has found damaged objects");
         }
     }
 

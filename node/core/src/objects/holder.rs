@@ -29,6 +29,8 @@ pub(super) struct Holder {
     last_write: u64,
     /// Pieces that pending changes write or claim, with the number of these changes.
     claimed: BTreeMap<Piece, usize>,
+    /// Those of the claimed pieces whose content is being written, too.
+    arriving: BTreeMap<Piece, usize>,
     /// Pieces that pending changes delete, with the number of these changes. If a piece is also in `claimed`,
     /// a later change stores it again.
     deleted: BTreeMap<Piece, usize>,
@@ -80,6 +82,7 @@ impl Holder {
             pending_bytes: 0,
             last_write: 0,
             claimed: BTreeMap::new(),
+            arriving: BTreeMap::new(),
             deleted: BTreeMap::new(),
             released: BTreeMap::new(),
             expected: BTreeMap::new(),
@@ -101,6 +104,7 @@ impl Holder {
         if self.pending_bytes > 0 && self.pending_bytes + bytes.len() > self.limits.held_bytes {
             return Some(Answer::Busy);
         }
+        *self.arriving.entry(claim.piece.clone()).or_default() += 1;
         let changes = vec![put_piece(&claim.piece, bytes), put_claim(&claim)];
         let done = Done::Answered { to: from, number, answer: Answer::Stored };
         self.change(changes, vec![claim.piece], Removals::default(), done);
@@ -192,6 +196,9 @@ impl Holder {
             self.writing.remove(&number).unwrap_or_default()
         {
             self.pending_bytes -= bytes;
+            if matches!(done, Done::Answered { answer: Answer::Stored, .. }) {
+                claimed.iter().for_each(|piece| subtract(&mut self.arriving, piece));
+            }
             claimed.iter().for_each(|piece| subtract(&mut self.claimed, piece));
             deleted.iter().for_each(|piece| subtract(&mut self.deleted, piece));
             released.iter().for_each(|claim| subtract(&mut self.released, claim));
@@ -223,8 +230,12 @@ impl Holder {
     }
 
     fn state_of(&self, claim: &Claim) -> Result<PieceState, DiskError> {
-        if self.claimed.contains_key(&claim.piece) {
+        if self.arriving.contains_key(&claim.piece) {
             return Ok(PieceState::Arrives);
+        }
+        // The pending claim may be the same one. It can still fail, so it is written again.
+        if self.claimed.contains_key(&claim.piece) {
+            return Ok(PieceState::OnDisk);
         }
         if self.deleted.contains_key(&claim.piece) {
             return Ok(PieceState::Absent);

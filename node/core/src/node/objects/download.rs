@@ -59,7 +59,7 @@ impl Download {
         Ok(())
     }
 
-    /// The next bytes; `None` at the end.
+    /// The next bytes; `None` at the end. After an error or a cancellation, the next call requests the same bytes again.
     ///
     /// # Errors
     /// If a piece cannot be read now, or does not fit its index.
@@ -76,12 +76,16 @@ impl Download {
                     (range, read)
                 }
             };
-            let bytes = read.finish().await.map_err(|error| match error {
+            // The part stays in the queue until it is read. Otherwise an error or a cancellation would skip it.
+            self.next.push_front(Part::Waits(range.clone()));
+            let bytes = read.finish().await.inspect_err(|_| self.forget_requests());
+            let bytes = bytes.map_err(|error| match error {
                 // The object exists, so this piece exists, too. It may be readable later.
                 LargeObjectError::Missing { .. } => LargeObjectError::Unavailable { piece: range.id() },
                 error => error,
             })?;
             let part = range.read(&bytes)?;
+            self.next.pop_front();
             self.insert(part);
         }
     }
@@ -93,6 +97,15 @@ impl Download {
             RangePart::Data(bytes) => self.next.push_front(Part::Here(bytes)),
             RangePart::Pieces(pieces) => {
                 pieces.into_iter().rev().for_each(|piece| self.next.push_front(Part::Waits(piece)));
+            }
+        }
+    }
+
+    /// Drops the early requests after an error, because they have probably failed for the same reason.
+    fn forget_requests(&mut self) {
+        for part in &mut self.next {
+            if let Part::Requested(range, _) = part {
+                *part = Part::Waits(range.clone());
             }
         }
     }

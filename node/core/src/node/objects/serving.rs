@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{DiskError, NodeId, Reads, TrafficClass};
 use gritmesh_store::exchange::{Answer, Claim, Operation, Outcome, Piece, Question};
-use gritmesh_store::{LEAF_BYTES, ObjectId, ObjectKind};
+use gritmesh_store::{ObjectId, ObjectKind};
 
 use super::places::{other_nodes, places};
 use crate::disk_tables;
@@ -86,11 +86,14 @@ pub(super) fn read(node: &Node, piece: &Piece) -> Answer {
     }
 }
 
-/// Checks a piece on the disk of this node, and replaces it if it is damaged. Returns its size, which
-/// determines how long the scrubber pauses. For a damaged piece, returns the maximum size. The scrubber then
-/// pauses longer, so that the pieces of a damaged file are not all replaced at once.
-pub(in crate::node) fn check(node: &Node, piece: &Piece) -> usize {
-    if let Answer::Found { bytes, .. } = read(node, piece) { bytes.len() } else { LEAF_BYTES }
+/// Checks a piece on the disk of this node, and returns the number of bytes that were read. If the piece is damaged or
+/// lost, this begins its repair and returns `None`.
+pub(in crate::node) fn check(node: &Node, piece: &Piece) -> Option<usize> {
+    match read(node, piece) {
+        Answer::Found { bytes, .. } => Some(bytes.len()),
+        Answer::Missing if !matches!(claim_of(&*node.environment.disk, piece), Ok(None)) => None,
+        _ => Some(0),
+    }
 }
 
 /// Replaces a damaged or lost piece with the copy of another node. That node may find that its copy is damaged, too,
@@ -128,7 +131,10 @@ async fn repair(node: &Node, piece: &Piece) {
     from.extend(other_nodes(node, piece));
     from.retain(|holder| *holder != me);
     let read = node.machines.begin_operation(Operation::Read { piece: piece.clone(), from }).await;
-    let Ok(Outcome::Found(bytes)) = read else { return };
+    let Ok(Outcome::Found(bytes)) = read else {
+        let Piece { id, tenant } = piece;
+        return tracing::warn!(object = %id, %tenant, "no node has sent an intact copy of a piece");
+    };
     let write = Operation::Write { claim, bytes, to: vec![me], quorum: 1 };
     if node.machines.begin_operation(write).await == Ok(Outcome::Written) {
         node.metrics.repaired.inc();

@@ -93,13 +93,22 @@ pub struct PieceUpload {
     running: VecDeque<(ObjectId, oneshot::Receiver<Outcome>)>,
     /// The size of the pieces that count as unfinished.
     counted_bytes: u64,
+    /// Whether a piece could not be stored.
+    has_failed: bool,
     /// `None` only while the upload is dropped.
     transfer: Option<Transfer>,
 }
 
 impl PieceUpload {
     pub(super) const fn new(objects: LargeObjects, upload: UploadId, transfer: Transfer) -> Self {
-        Self { objects, upload, running: VecDeque::new(), counted_bytes: 0, transfer: Some(transfer) }
+        Self {
+            objects,
+            upload,
+            running: VecDeque::new(),
+            counted_bytes: 0,
+            has_failed: false,
+            transfer: Some(transfer),
+        }
     }
 
     /// Stores a piece. Waits while too many others are on their way to the nodes that hold them.
@@ -120,7 +129,7 @@ impl PieceUpload {
         while !self.running.is_empty() {
             self.finish_oldest().await?;
         }
-        Ok(())
+        if self.has_failed { Err(LargeObjectError::BrokenUpload) } else { Ok(()) }
     }
 
     async fn write(&mut self, object: Object) -> Result<(), LargeObjectError> {
@@ -158,6 +167,7 @@ impl PieceUpload {
         let Some((id, written)) = self.running.front_mut() else { return Ok(()) };
         let (id, outcome) = (*id, written.await);
         self.running.pop_front();
+        self.has_failed |= outcome != Ok(Outcome::Written);
         match outcome {
             Ok(Outcome::Written) => Ok(()),
             Ok(Outcome::Failed(error)) => {
