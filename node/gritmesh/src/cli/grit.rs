@@ -122,7 +122,12 @@ fn part_beside(file: &Path, permissions: Option<Permissions>) -> io::Result<Name
     let folder =
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     let first = permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
-    let part = tempfile::Builder::new().permissions(first).tempfile_in(folder)?;
+    // A signal leaves the file behind, so its name must be visible.
+    let part = tempfile::Builder::new()
+        .prefix("gritmesh-")
+        .suffix(".part")
+        .permissions(first)
+        .tempfile_in(folder)?;
     // Sets the permissions again, because the umask may have removed some of them.
     permissions.map_or(Ok(()), |permissions| part.as_file().set_permissions(permissions))?;
     Ok(part)

@@ -28,6 +28,10 @@ impl FromRequestParts<SharedState> for TenantObjects {
 
     async fn from_request_parts(parts: &mut Parts, state: &SharedState) -> Result<Self, Problem> {
         check_tenant(parts, state)?;
+        // Routes without parameters ignore the query, and would act on another tenant than the client means.
+        if parts.uri.query().is_some_and(|query| query.split('&').any(|it| it.starts_with("tenant="))) {
+            return Err(bad_request("there is no parameter `tenant`: send the header `X-Tenant`"));
+        }
         Ok(Self(state.core.objects(tenant(&parts.headers)?)?))
     }
 }

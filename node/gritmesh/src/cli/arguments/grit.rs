@@ -93,7 +93,7 @@ pub(in crate::cli) enum RefVerb {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Access {
     /// The tenant of the objects [default: default]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     tenant: Option<String>,
     #[command(flatten)]
     connection: ConnectionArguments,

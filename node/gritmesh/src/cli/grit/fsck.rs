@@ -95,6 +95,11 @@ fn show(first: &str, value: &Value, output: &Output) {
     }
     let header = [first, "bytes", "pieces", "copies", "repaired", "unverified"];
     output.table(header, vec![header.map(|name| cell(&value[name]))]);
+    if value["unverified"] != 0 {
+        output.note(
+            "some copies may be missing, because a node is down or its disk is full: repeat this later",
+        );
+    }
 }
 
 #[cfg(test)]

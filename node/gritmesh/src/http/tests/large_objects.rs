@@ -56,6 +56,9 @@ async fn an_object_is_stored_and_read_in_parts() {
     let (head, _) = read(&node, "GET", &id, "Range: bytes=200000-\r\n");
     assert!(head.starts_with("HTTP/1.1 416 ") && head.contains("bytes */200000"), "{head}");
 
+    let (head, _) = read(&node, "GET", &format!("{id}?tenant=acme"), "");
+    assert!(head.starts_with("HTTP/1.1 400 "), "{head}");
+
     let empty = store(&node, b"");
     assert_eq!(read(&node, "GET", &empty, "").1, b"");
 }
@@ -173,6 +176,7 @@ async fn the_command_line_stores_and_reads_files() {
     }
     let other = if id.starts_with('0') { "1" } else { "0" };
     assert_ne!(grit(&["stat", other]), ExitCode::SUCCESS);
+    assert_ne!(grit(&["ls", "--tenant", ""]), ExitCode::SUCCESS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
