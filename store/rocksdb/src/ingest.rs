@@ -35,6 +35,9 @@ const FOLDER: &str = "incoming";
 /// fail with `Overloaded`.
 const WAITING_MAX: usize = 64;
 
+/// A key and its value.
+type Row<'a> = (&'a [u8], &'a [u8]);
+
 struct QueuedLoad {
     rows: Arc<[Change]>,
     done: OnPersisted,
@@ -153,7 +156,7 @@ struct Loader<'a> {
 
 impl Loader<'_> {
     fn load(&self, rows: &[Change]) -> Result<(), DiskError> {
-        let mut tables: BTreeMap<Table, Vec<(&[u8], &[u8])>> = BTreeMap::new();
+        let mut tables: BTreeMap<Table, Vec<Row<'_>>> = BTreeMap::new();
         let mut bytes = 0;
         for row in rows {
             let Change::Put { table, key, value } = row else {
@@ -170,7 +173,7 @@ impl Loader<'_> {
         tables.iter().try_for_each(|(table, rows)| self.load_table(*table, rows))
     }
 
-    fn load_table(&self, table: Table, rows: &[(&[u8], &[u8])]) -> Result<(), DiskError> {
+    fn load_table(&self, table: Table, rows: &[Row<'_>]) -> Result<(), DiskError> {
         // Only one load runs at a time, and its file is removed at the end. So the table's name can be the
         // file's name.
         let file = self.folder.join(table.as_str());
@@ -185,7 +188,7 @@ impl Loader<'_> {
         loaded.map_err(|error| translate(&error, "writing a part of a state to", self.database.path()))
     }
 
-    fn write(&self, table: Table, rows: &[(&[u8], &[u8])], file: &Path) -> Result<(), rocksdb::Error> {
+    fn write(&self, table: Table, rows: &[Row<'_>], file: &Path) -> Result<(), rocksdb::Error> {
         let options = options::table(table, &Cache::new_lru_cache(0));
         let mut writer = SstFileWriter::create(&options);
         writer.open(file)?;
