@@ -242,9 +242,8 @@ impl Consensus {
     pub(super) fn truncate_log(&mut self, index: u64, is_fetched: bool) -> Option<(u64, u64)> {
         let limits = self.setup.limits;
         let index = index.min(self.applied.0);
-        let factor = if is_fetched { limits.kept_while_pulling } else { 1 };
-        let limit =
-            self.log().truncation_for(index, limits.kept_entries * factor, limits.kept_bytes * factor);
+        let (entries_max, bytes_max) = limits.kept(is_fetched);
+        let limit = self.log().truncation_for(index, entries_max, bytes_max);
         let (cut, base) = (index.min(self.min_matched()).max(limit), self.log().base().0);
         if cut < base + limits.cut_entries {
             return None;

@@ -19,14 +19,13 @@ limits! {
         /// event loop for long.
         committed_bytes: usize = 1024 * 1024, small ["1", "500"];
         /// Maximum number of applied entries that are kept in memory and on disk for followers that lack
-        /// them. They must cover the writes during a stall of the follower, a reconnect or a snapshot
-        /// transfer. Otherwise the follower would need a new snapshot each time, and never catch up.
+        /// them. They must cover the writes during a stall of the follower or a reconnect.
         kept_entries: usize = 4096, small ["50", "200"];
         /// Maximum bytes of the applied entries that are kept for followers. 64 shards hold at most 256 MiB,
         /// and only while followers lag.
         kept_bytes: usize = 4 * 1024 * 1024, small ["400000"];
-        /// Until a follower has fetched a snapshot and caught up, `kept_entries` and `kept_bytes` are multiplied
-        /// by this number, so that the entries after the snapshot are still there.
+        /// Until a follower has fetched a snapshot and caught up, `kept_bytes` is multiplied by this number, and
+        /// `kept_entries` does not apply. Otherwise the follower would need a new snapshot each time.
         kept_while_pulling: usize = 8, small ["1"];
         /// A log is truncated by at least this many entries at a time, because each truncation writes a
         /// record.
@@ -54,5 +53,17 @@ limits! {
         offer_again_elections: u32 = 2, small ["1"];
         /// A shard hibernates after this long without a proposal. [`Duration::MAX`] disables hibernation.
         hibernate_after: Duration = Duration::from_secs(5), small ["200ms", "1s"];
+    }
+}
+
+impl ReplicaLimits {
+    /// The most entries and bytes that a log keeps for followers. A transfer restarts if the log loses the entries
+    /// after its snapshot, and only a lack of memory justifies that.
+    pub(super) const fn kept(&self, is_fetched: bool) -> (usize, usize) {
+        if is_fetched {
+            (usize::MAX, self.kept_bytes * self.kept_while_pulling)
+        } else {
+            (self.kept_entries, self.kept_bytes)
+        }
     }
 }

@@ -110,15 +110,16 @@ impl Fixture {
 #[test]
 fn a_leader_keeps_more_entries_only_while_a_follower_fetches_a_snapshot() {
     let limits = ReplicaLimits { kept_while_pulling: 4, cut_entries: 1, ..ReplicaLimits::default() };
-    for limits in
-        [ReplicaLimits { kept_entries: 10, ..limits }, ReplicaLimits { kept_bytes: 101_000, ..limits }]
-    {
+    for (limits, kept) in [
+        (ReplicaLimits { kept_entries: 10, ..limits }, 60),
+        (ReplicaLimits { kept_bytes: 101_000, ..limits }, 40),
+    ] {
         let mut leader = Fixture::leading(limits);
         assert_eq!(leader.commit_and_compact(), 10);
         leader.handle(2, 2, heartbeat_answer(1));
         let status = leader.replica.status();
         leader.replica.handle_snapshot_taken(status.applied, status.term, status.config);
-        assert_eq!(leader.commit_and_compact(), 40);
+        assert_eq!(leader.commit_and_compact(), kept, "only the limit of bytes applies");
     }
 }
 
