@@ -130,6 +130,7 @@ impl Placement {
             }
             Event::HasLearner(shard) => self.moves.handle_learner(shard),
             Event::Declined(shard) => self.moves.handle_declined(shard),
+            Event::Busy(is_busy) => self.moves.handle_busy(now, is_busy),
             Event::Needed { shard, node } => {
                 if self.targets.handle_needed(now, shard, node) {
                     self.moves.review_now();
@@ -306,11 +307,16 @@ impl Placement {
 
     fn led_shard(&self, shard: &Shard) -> Option<LedShard> {
         let target = self.targets.of(shard, true, &self.members)?;
+        let alive = || shard.replicas.iter().filter(|voter| self.members.is_alive(voter));
+        // An additional voter is urgent, because calls may wait for its build. So is the replacement of a voter that
+        // drains or stops, because that node may soon be killed.
+        let replaces_voter = target.voters.len() == shard.replicas.len() && target.voters != shard.replicas;
         Some(LedShard {
             id: shard.id,
             has_reached_target: target.voters == shard.replicas && target.leader == self.me,
+            can_wait: replaces_voter && alive().all(|voter| self.members.takes_shards(voter)),
             target,
-            alive: shard.replicas.iter().filter(|voter| self.members.is_alive(voter)).count(),
+            alive: alive().count(),
         })
     }
 }

@@ -353,6 +353,7 @@ impl Machine for Control {
             Event::Persisted { result: Err(error), .. } => {
                 out.push(Effect::Fatal(format!("the node's own records cannot be written: {error}")));
             }
+            Event::Busy(is_busy) => self.tell_placement(now, sharding::Event::Busy(is_busy)),
             Event::Declined(shard) => self.tell_placement(now, sharding::Event::Declined(shard)),
             Event::Needed(shard, node) => self.tell_placement(now, sharding::Event::Needed { shard, node }),
             Event::Report(Report::Founded) => self.founded(out),

@@ -66,6 +66,9 @@ pub enum Event {
     /// The local leader of this shard has a learner for which no move was requested, usually from an earlier leader.
     /// The learner already copies the shard's state, so the shard's move does not wait for other moves.
     HasLearner(ShardId),
+    /// Whether this node serves so many calls that it starts copies of shards only at
+    /// [intervals](super::PlacementLimits::busy_copy_interval).
+    Busy(bool),
     /// Only some builds can run certain work of the shard, and `node` has such a build. The node becomes or
     /// stays a voter, in addition to those that the ring proposes, for
     /// [`needed_for`](super::PlacementLimits::needed_for).

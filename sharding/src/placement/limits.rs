@@ -38,5 +38,8 @@ limits! {
         /// gets an additional voter until an existing one is no longer needed. Until then, work that needs a certain
         /// build waits.
         needed: usize = 16 * 1024, small ["1"];
+        /// Minimum time between the starts of two moves that copy a shard from a busy node. Even the copy of a small
+        /// shard takes several syncs and flushes on each node, and many such copies at once delay all calls.
+        busy_copy_interval: Duration = Duration::from_secs(1), small ["10ms"];
     }
 }

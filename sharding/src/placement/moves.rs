@@ -26,6 +26,8 @@ pub(super) struct Moves {
     begun: BTreeSet<ShardId>,
     debounce: Option<Debounce>,
     review: Review,
+    /// While this node is busy: the earliest start of the next move that [can wait](LedShard::can_wait).
+    next_copy: Option<Instant>,
 }
 
 /// When the shard table must be compared with the desired placement again.
@@ -64,6 +66,8 @@ pub(super) struct LedShard {
     pub(super) has_reached_target: bool,
     /// The number of living replicas.
     pub(super) alive: usize,
+    /// Whether the move copies the shard, and is not urgent.
+    pub(super) can_wait: bool,
 }
 
 impl Moves {
@@ -75,6 +79,7 @@ impl Moves {
             begun: BTreeSet::new(),
             debounce: None,
             review: Review::OnEvent,
+            next_copy: None,
         }
     }
 
@@ -170,15 +175,26 @@ impl Moves {
     }
 
     /// Starts as many moves as the limit `moves_at_once` allows. The shards with the fewest living replicas
-    /// come first.
+    /// come first. A busy node starts copies at intervals.
     fn start(&mut self, now: Instant, mut waiting: Vec<LedShard>, out: &mut Vec<Effect>) {
         waiting.sort_unstable_by_key(|shard| (shard.alive, shard.id));
         let moving = self.pending.values().filter(|pending| !pending.declined);
         let patience_ends = moving.map(|pending| pending.since + self.limits.move_patience);
         let under_way: Vec<Instant> = patience_ends.filter(|due| *due > now).collect();
-        let room = self.limits.moves_at_once.max(1).saturating_sub(under_way.len());
+        let mut room = self.limits.moves_at_once.max(1).saturating_sub(under_way.len());
         let next_room = under_way.into_iter().min().filter(|_| waiting.len() > room);
-        for shard in waiting.into_iter().take(room) {
+        for shard in waiting {
+            if room == 0 {
+                break;
+            }
+            if let Some(next_copy) = self.next_copy.filter(|_| shard.can_wait) {
+                if now < next_copy {
+                    self.review_at(next_copy);
+                    continue;
+                }
+                self.next_copy = Some(now + self.limits.busy_copy_interval);
+            }
+            room -= 1;
             self.request_move(now, shard.id, shard.target, out);
         }
         if let Some(due) = next_room {
@@ -192,6 +208,10 @@ impl Moves {
         let since = before.map_or(now, |pending| pending.since);
         let repeat = now + self.limits.repeat_after;
         self.pending.insert(shard, PendingMove { target, since, repeat, declined: false });
+    }
+
+    pub(super) fn handle_busy(&mut self, now: Instant, is_busy: bool) {
+        self.next_copy = is_busy.then(|| self.next_copy.unwrap_or(now));
     }
 
     /// Records that a shard has a learner for which this node has requested no move.

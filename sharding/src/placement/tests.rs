@@ -339,6 +339,30 @@ fn the_number_of_simultaneous_moves_is_limited() {
 }
 
 #[test]
+fn a_busy_node_replaces_voters_at_intervals_unless_that_is_urgent() {
+    let busy = |voters: &[u8], candidates: Vec<Candidate>| {
+        let mut fixture = Fixture::with(1, Options::default());
+        fixture.handle(Event::Table(ShardTable::initial(SHARDS).unwrap()));
+        for shard in 0..SHARDS {
+            fixture.handle(Event::OwnReport(described(shard, 1, 1, 1, voters)));
+        }
+        fixture.handle(Event::Busy(true));
+        fixture.handle(view(voters));
+        fixture.handle(Event::Candidates(candidates));
+        fixture
+    };
+    let (all, nodes) = (SHARDS as usize, || vec![candidate(1), candidate(2), candidate(4)]);
+    let mut fixture = busy(&[1, 2, 3], nodes());
+    assert_eq!([200, 1_000].map(|ms| wants(fixture.after(ms)).len()), [1, 2]);
+    fixture.handle(Event::Busy(false));
+    assert_eq!(wants(fixture.after(1_000)).len(), all);
+
+    assert_eq!(wants(busy(&[1, 2], nodes()).after(200)).len(), all, "the shards have too few voters");
+    let with_drain = vec![candidate(1), candidate(2), draining(3), candidate(4)];
+    assert_eq!(wants(busy(&[1, 2, 3], with_drain).after(200)).len(), all);
+}
+
+#[test]
 fn a_declined_move_does_not_block_other_shards() {
     let limits = PlacementLimits { moves_at_once: 1, ..PlacementLimits::PRODUCTION };
     let mut fixture = Fixture::with(1, Options { limits, ..Options::default() });

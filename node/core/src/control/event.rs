@@ -61,6 +61,8 @@ pub(crate) enum Event {
     Report(Report),
     /// This node keeps leading a shard for now, although placement wants another leader.
     Declined(ShardId),
+    /// This node has become busy with calls, or is no longer busy.
+    Busy(bool),
     /// A shard needs the given node as a voter. The shard has work that only some builds can run, and the given
     /// node has such a build.
     Needed(ShardId, NodeId),

@@ -6,7 +6,8 @@
 //!
 //! **Design.** A node waits for its turn before it sends a copy, and after it receives a copy. While the node serves
 //! calls, the turns are spaced so that the node stays within a rate limit. An idle node does not wait, and neither
-//! does an [urgent](Urgency::High) copy. An operator can set another rate, which then always applies.
+//! does an [urgent](Urgency::High) copy. An operator can set another rate, which then always applies. A busy node
+//! also tells the placement to start copies of shards at intervals, because each copy has a cost beyond its bytes.
 //!
 //! ```text
 //!   shard's state   read a chunk ─► wait ─► send ······► check ─► wait ─► ask for more
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 pub(super) use replicas::missing_replicas;
 
 use super::Node;
+use crate::control;
 use crate::options::CopyRate;
 use crate::status::CopyStatus;
 use pace::Pace;
@@ -85,7 +87,14 @@ pub(super) fn measure_activity(node: &Node) {
     let metrics = &node.metrics;
     let calls = metrics.received.get() + metrics.direct_calls.get() + metrics.committed.get();
     let sent_bytes = metrics.storage.copied_bytes.get();
-    node.transfers.copies.activity.lock().second(calls, sent_bytes, node.options.limits.copies.busy_calls);
+    let mut activity = node.transfers.copies.activity.lock();
+    let was_busy = activity.is_busy();
+    activity.second(calls, sent_bytes, node.options.limits.copies.busy_calls);
+    let is_busy = activity.is_busy();
+    drop(activity);
+    if is_busy != was_busy && node.options.copy_rate != CopyRate::Unlimited {
+        node.machines.tell_control(control::Event::Busy(is_busy));
+    }
 }
 
 /// The status of the copies that this node must still send to other nodes.
