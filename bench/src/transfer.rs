@@ -27,6 +27,8 @@ const LOAD_BYTES: usize = 8 << 20;
 const LOADS_WAITING: usize = 2;
 /// A process counts as idle if it uses hardly any processor time for this long.
 const QUIET: Duration = Duration::from_millis(500);
+/// A node counts its calls once a second, so it limits the rate of copies for up to this long after its last call.
+const BUSY_AFTER_CALLS: Duration = Duration::from_secs(2);
 
 pub(crate) fn measure(runs: usize) -> Result<Figures> {
     let mut figures = Figures::default();
@@ -78,6 +80,7 @@ fn transfer(bytes: usize, count: usize, calls: bool) -> Result<(TransferResult, 
     let mut leader = Process::start(config("leader", &[]))?;
     leader.ready()?;
     leader.fill(0, count, bytes)?;
+    std::thread::sleep(BUSY_AFTER_CALLS);
     quiet(leader.id())?;
     let before = cpu_seconds(leader.id())?;
     let mut replica = Process::start(config("replica", &[leader.address()]))?;
