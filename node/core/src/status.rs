@@ -177,6 +177,9 @@ pub struct ShardStatus {
     pub term: u64,
     /// The names of the nodes with a voting replica.
     pub replicas: Vec<String>,
+    /// The names of those nodes with a voting replica that are down or have left.
+    #[serde(default)]
+    pub down: Vec<String>,
     /// The step that the shard's leader is taking towards the target placement; only the leader knows it.
     pub moving: Option<String>,
     /// The name of the leading node. `None` if the last known leader is down.

@@ -24,12 +24,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use gritmesh_actor::KeptHistory;
-use gritmesh_runtime::{ActorAddress, Reads, ShardId};
+use gritmesh_runtime::{ActorAddress, Instant, Reads, ShardId};
 use gritmesh_shard::{
     ActorKey, CutLimits, CutPlanner, HeadRow, PlannedCut, Proposer, StateError, cut_due_unix_ms,
     excess_history, head,
 };
 
+use super::log_limit::LogLimit;
 use super::purges::Purges;
 use super::stored::Heads;
 use super::{Node, counts};
@@ -50,9 +51,6 @@ const AGE_READS: u32 = 64;
 const BEHIND: usize = 4;
 const SPEEDUP: u32 = 20;
 
-/// The minimum time between two log lines of a dry run. A node with few actors ends a round every second.
-const LOGGED_EVERY_MS: u64 = 60_000;
-
 /// Starts the task that checks all histories again and again. It ends with the node.
 pub(super) fn start(node: &Arc<Node>) {
     let (weak, limits) = (Arc::downgrade(node), node.options.limits.cut);
@@ -72,7 +70,7 @@ pub(super) fn start(node: &Arc<Node>) {
                 join_all(due.into_iter().map(|cut| begin(&weak, cut))).await;
                 yield_once().await;
             }
-            round.end_if_complete();
+            round.end_if_complete(clock.now());
             let Some(node) = weak.upgrade() else { return };
             let removed = node.metrics.cut_steps.get() + node.metrics.storage.purged_actors.get();
             pause = round.next_pause(removed, &limits);
@@ -89,8 +87,8 @@ struct Round {
     /// The numbers of histories, steps and bytes that this round would have cut without the setting
     /// `history.dry_run`.
     excess: (u64, u64, u64),
-    /// When the last round began that has logged its excess, by the wall clock.
-    logged_unix_ms: u64,
+    /// Limits the log lines of a dry run, because a node with few actors ends a round every second.
+    excess_lines: LogLimit,
     /// When the previous round and this one began, by the wall clock.
     begun_unix_ms: (u64, u64),
     /// The number of deleted actors since the last pause whose cut or purge was due.
@@ -176,13 +174,12 @@ impl Round {
     }
 
     /// After the last history, logs how much would have been cut.
-    fn end_if_complete(&mut self) {
+    fn end_if_complete(&mut self, now: Instant) {
         if self.after.is_some() {
             return;
         }
         let (histories, steps, bytes) = std::mem::take(&mut self.excess);
-        if steps > 0 && self.begun_unix_ms.1.abs_diff(self.logged_unix_ms) >= LOGGED_EVERY_MS {
-            self.logged_unix_ms = self.begun_unix_ms.1;
+        if steps > 0 && self.excess_lines.next_line(now).is_some() {
             tracing::info!(histories, steps, bytes, "would cut old steps: `history.dry_run` is set");
         }
     }
@@ -356,6 +353,17 @@ mod tests {
             round.next_pause(removed, &CutLimits::default()).as_millis()
         });
         assert_eq!(pauses_ms, [50, 1_000, 1_000, 50]);
+    }
+
+    #[test]
+    fn a_dry_run_does_not_log_every_round() {
+        let mut round = Round::default();
+        for steps in [0, 5, 5, 5] {
+            round.excess = (1, steps, 100);
+            round.end_if_complete(Instant::ZERO);
+        }
+        let omitted = round.excess_lines.next_line(Instant::ZERO + Duration::from_secs(60));
+        assert_eq!(omitted, Some(2));
     }
 
     #[test]

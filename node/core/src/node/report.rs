@@ -110,6 +110,8 @@ pub(super) fn all_shards(node: &Node) -> Vec<ShardStatus> {
             Some(_) => ShardState::Remote,
             None => ShardState::Leaderless,
         };
+        let is_up = |replica| view.members.get(&replica).is_some_and(|member| member.state.is_active());
+        let down = shard.replicas.iter().filter(|replica| !is_up(**replica));
         ShardStatus {
             shard: shard.id.0,
             start: shard.start.to_string(),
@@ -119,6 +121,7 @@ pub(super) fn all_shards(node: &Node) -> Vec<ShardStatus> {
             leader: leader.map(|leader| node.cluster.name_of(leader)),
             leader_id: leader.map(|leader| leader.to_string()),
             replicas: shard.replicas.iter().map(|replica| node.cluster.name_of(*replica)).collect(),
+            down: down.map(|replica| node.cluster.name_of(*replica)).collect(),
             state,
             moving: own.filter(|own| own.leads).and_then(|_| moves.get(&shard.id).cloned()),
             copies: missing.get(&shard.id).cloned().unwrap_or_default(),

@@ -198,7 +198,7 @@ impl Catalog {
     ) -> Result<Vec<(String, CatalogEntry)>, StateError> {
         // Ids consist of hexadecimal digits, so this text follows all ids with the prefix.
         let end = format!("{prefix}g");
-        let start = after.map_or(prefix, |after| format!("{after}0"));
+        let start = after.filter(|after| *after >= prefix).map_or(prefix, |after| format!("{after}0"));
         if start >= end {
             return Ok(Vec::new());
         }

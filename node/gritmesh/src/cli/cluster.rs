@@ -116,7 +116,7 @@ pub(super) fn shards(connection: &ConnectionArguments, output: &Output) -> Resul
             shard.epoch.to_string(),
             shard.term.to_string(),
             shard.leader.clone().unwrap_or_else(|| "-".into()),
-            cell(&Value::from(shard.replicas.join(","))),
+            replicas(shard),
             state.to_owned(),
             shard.moving.clone().unwrap_or_else(|| "-".into()),
             copying(&shard.copies),
@@ -128,9 +128,21 @@ pub(super) fn shards(connection: &ConnectionArguments, output: &Output) -> Resul
     let (led, whole) = shards.iter().fold((0, 0), |(led, whole), shard| {
         (led + usize::from(shard.leader.is_some()), whole.max(shard.replicas.len()))
     });
-    let full = shards.iter().filter(|shard| shard.replicas.len() == whole).count();
+    let full = shards.iter().filter(|shard| shard.replicas.len() == whole && shard.down.is_empty()).count();
     output.note(&format!("{led} of {} led, {full} with {whole} replicas", shards.len()));
     Ok(())
+}
+
+/// Returns the table cell for the replicas of a shard, such as `node-1,node-2(down)`.
+fn replicas(shard: &ShardStatus) -> String {
+    let mut names = shard.replicas.clone();
+    for down in &shard.down {
+        // Only one is marked, because a new node may have the name of the node that it replaces.
+        if let Some(name) = names.iter_mut().find(|name| *name == down) {
+            name.push_str("(down)");
+        }
+    }
+    cell(&Value::from(names.join(",")))
 }
 
 /// Returns the table cell for the replicas that other nodes lack, such as `node-3 42 %, 1.5 GiB left`.

@@ -15,7 +15,7 @@ use super::arguments::{BuildArguments, ConnectionArguments, DeployVerb, PruneArg
 use super::output::{CommandError, Output, cell};
 use super::quantities::time;
 use super::requests::{read, typed};
-use super::upload::patiently;
+use super::upload::Retries;
 use crate::http_client::{ApiError, HttpClient, percent_encode};
 
 /// Timeout for a decision, which is a step of a durable actor.
@@ -118,6 +118,10 @@ impl<'a> LoadProgress<'a> {
         Self { spinner, shown: String::new(), output }
     }
 
+    const fn retries(&self) -> Retries<'_> {
+        Retries { output: self.output, bar: &self.spinner }
+    }
+
     fn show(&mut self, line: String) {
         if line != self.shown {
             self.spinner.suspend(|| self.output.note(&line));
@@ -153,7 +157,7 @@ fn until_loaded(
         let what = if detail.is_empty() { "the nodes load it" } else { detail.as_str() };
         progress.show(format!("{build_id} is {}: {what}", state.as_str()));
         thread::sleep(LOAD_PAUSE);
-        value = patiently(|| client.get(&build_path(&build_id, ""))).map_err(|api_error| {
+        value = progress.retries().run(|| client.get(&build_path(&build_id, ""))).map_err(|api_error| {
             // The cluster continues with the build, even if no node answers this command any more.
             if api_error.code() == "unreachable" {
                 let detail = format!("the nodes began to load {build_id}, but now: {}", api_error.detail());

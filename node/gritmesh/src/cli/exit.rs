@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use crate::http_client::ApiError;
 
-/// Exit codes of failed commands. A success has code 0. A second signal during the shutdown causes code 130.
+/// Exit codes of failed commands. A success has code 0. A signal that interrupts a command causes code 130.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exit {
     /// The command was refused or failed. A retry would fail, too.
@@ -28,7 +28,7 @@ Exit codes:
   3    not done now: the same command may succeed later
   4    the outcome is unknown: the command may have taken effect
   5    no node answers at the address
-  130  a second signal interrupted the shutdown
+  130  a second signal interrupted the shutdown, or a signal ended `grit get`
 
 With -o json, every failure is one JSON document on standard output, with `code`, `message` and `exit`.";
 

@@ -19,9 +19,10 @@ use tempfile::NamedTempFile;
 
 use super::arguments::{GetArguments, GritVerb, ListArguments, ObjectArguments, PutArguments};
 use super::output::{CommandError, Output};
+use super::process::removed_on_signal;
 use super::quantities::time;
 use super::requests::{read, typed};
-use super::upload::{JSON, PORTION_BYTES, REQUEST_TIME_MAX, Upload, WHOLE_TIME_MAX, path_of, patiently};
+use super::upload::{JSON, PORTION_BYTES, REQUEST_TIME_MAX, Retries, Upload, WHOLE_TIME_MAX, path_of};
 use crate::http_client::HttpClient;
 use found::{Found, Page, find};
 
@@ -52,7 +53,8 @@ fn put(arguments: &PutArguments, output: &Output) -> Result<(), CommandError> {
         (Box::new(file), length)
     };
     let (bar, mut writer) = (progress(length), BlobWriter::plain());
-    let mut upload = Upload::new(&client);
+    let retries = Retries { output, bar: &bar };
+    let mut upload = Upload::new(&client, retries);
     let (mut portion, mut sent) = (Vec::new(), 0);
     loop {
         portion.clear();
@@ -72,7 +74,7 @@ fn put(arguments: &PutArguments, output: &Output) -> Result<(), CommandError> {
     let stored = upload.complete(&arguments.access.client(WHOLE_TIME_MAX)?, &id)?;
     bar.finish_and_clear();
     if arguments.pin {
-        patiently(|| client.post_repeatable(&path_of(&id, "/pin"), JSON, b""))?;
+        retries.run(|| client.post_repeatable(&path_of(&id, "/pin"), JSON, b""))?;
     }
     if output.is_json() {
         output.json(&stored);
@@ -92,22 +94,23 @@ fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
     let shown = file.display();
     let unwritable = |error: io::Error| CommandError::Broken(format!("cannot write {shown}: {error}"));
     if file == Path::new(STANDARD_STREAM) {
-        return download(&client, &object, &mut io::stdout().lock(), unwritable);
+        return download(&client, &object, &mut io::stdout().lock(), unwritable, output);
     }
     match file.metadata().ok() {
         // A device or a pipe is written directly, because a renamed temporary file would replace it.
         Some(existing) if !existing.is_file() => {
             let mut stream = File::options().write(true).open(file).map_err(unwritable)?;
-            download(&client, &object, &mut stream, unwritable)?;
+            download(&client, &object, &mut stream, unwritable, output)?;
         }
         None if file.is_symlink() => {
-            download(&client, &object, &mut File::create(file).map_err(unwritable)?, unwritable)?;
+            download(&client, &object, &mut File::create(file).map_err(unwritable)?, unwritable, output)?;
         }
         existing => {
             // The file gets its name only after the whole download, so no program reads an incomplete file.
             let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
-            let mut part = part_beside(&target, existing.map(|it| it.permissions())).map_err(unwritable)?;
-            download(&client, &object, &mut part, unwritable)?;
+            let permissions = existing.map(|it| it.permissions());
+            let mut part = removed_on_signal(|| part_beside(&target, permissions)).map_err(unwritable)?;
+            download(&client, &object, &mut part, unwritable, output)?;
             part.persist(target).map_err(|error| unwritable(error.error))?;
         }
     }
@@ -122,7 +125,7 @@ fn part_beside(file: &Path, permissions: Option<Permissions>) -> io::Result<Name
     let folder =
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     let first = permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
-    // A signal leaves the file behind, so its name must be visible.
+    // A crash or `kill -9` leaves the file behind, so its name must be visible.
     let part = tempfile::Builder::new()
         .prefix("gritmesh-")
         .suffix(".part")
@@ -139,12 +142,13 @@ fn download(
     object: &Found,
     to: &mut dyn Write,
     unwritable: impl Fn(io::Error) -> CommandError,
+    output: &Output,
 ) -> Result<(), CommandError> {
     let (path, bar, mut writer) = (path_of(&object.id, ""), progress(object.bytes), BlobWriter::plain());
-    let mut from = 0;
+    let (retries, mut from) = (Retries { output, bar: &bar }, 0);
     while from < object.bytes {
         let range = from..object.bytes.min(from + PORTION_BYTES as u64);
-        let portion = patiently(|| client.get_range(&path, &range))?;
+        let portion = retries.run(|| client.get_range(&path, &range))?;
         writer.push(&portion).map_err(|error| CommandError::Broken(error.to_string()))?;
         to.write_all(&portion).map_err(&unwritable)?;
         bar.inc(portion.len() as u64);
@@ -162,7 +166,8 @@ fn list(arguments: &ListArguments, output: &Output) -> Result<(), CommandError> 
     let client = arguments.access.client(REQUEST_TIME_MAX)?;
     let mut path = format!("/v1/grit/objects?limit={}", arguments.limit);
     if let Some(after) = &arguments.after {
-        path += &format!("&after={after}");
+        // The beginning of an id sorts before that id, so it is filled up to the last id that begins with it.
+        path += &format!("&after={after:f<64}");
     }
     let (value, Page { objects, next }) = read::<Page>(&client, &path)?;
     if output.is_json() {

@@ -1,9 +1,13 @@
-//! Prepares a process for its nodes: runtime, signals, file permissions and limits.
+//! Prepares a process for its nodes or its command: runtime, signals, file permissions and limits.
 
 use std::future::Future;
+use std::pin::pin;
+use std::{fs, io, thread};
 
+use futures::future::select;
 use rustix::fs::Mode;
 use rustix::process::umask;
+use tempfile::NamedTempFile;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -32,6 +36,29 @@ pub(super) fn block_on(future: impl Future<Output = Result<(), CommandError>>) -
     // Returns without waiting for tasks that still run, such as a request to an unresponsive node.
     executor.shutdown_background();
     result
+}
+
+/// Creates a temporary file. From now on, ctrl-C and SIGTERM remove it before they end the process.
+pub(super) fn removed_on_signal(
+    create: impl FnOnce() -> io::Result<NamedTempFile>,
+) -> io::Result<NamedTempFile> {
+    let executor = Builder::new_current_thread().enable_io().build()?;
+    // The signals are caught before the file exists, so that an early one cannot leave it behind. SIGHUP is not
+    // caught, because that would undo `nohup`.
+    let (mut interrupt, mut terminate) = {
+        let _entered = executor.enter();
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
+    };
+    let file = create();
+    let path = file.as_ref().ok().map(|file| file.path().to_owned());
+    // The thread outlives the file, because a signal that was caught once never gets its default action back.
+    thread::Builder::new().spawn(move || {
+        executor.block_on(select(pin!(interrupt.recv()), pin!(terminate.recv())));
+        // The file may already have its final name.
+        let _ = path.map(fs::remove_file);
+        std::process::exit(INTERRUPTED)
+    })?;
+    file
 }
 
 /// What a signal of the operating system asks the node to do.

@@ -5,10 +5,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use gritmesh_core::{BlobWriter, Object};
+use indicatif::ProgressBar;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::output::CommandError;
+use super::output::{CommandError, Output};
+use super::printable::one_row;
 use super::requests::typed;
 use crate::http::BODY_BYTES_MAX;
 use crate::http_client::{ApiError, HttpClient};
@@ -35,8 +37,9 @@ pub(super) fn store(
     client: &HttpClient,
     patient: &HttpClient,
     content: &[u8],
+    retries: Retries<'_>,
 ) -> Result<String, CommandError> {
-    let (mut upload, mut writer) = (Upload::new(client), BlobWriter::plain());
+    let (mut upload, mut writer) = (Upload::new(client, retries), BlobWriter::plain());
     let length = content.len() as u64;
     for portion in content.chunks(PORTION_BYTES) {
         let pieces = writer.push(portion).map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -52,6 +55,7 @@ pub(super) fn store(
 /// An upload of one object, piece by piece.
 pub(super) struct Upload<'a> {
     client: &'a HttpClient,
+    retries: Retries<'a>,
     /// The id of the upload. The node chooses it when it gets the ids of the first pieces.
     id: Option<String>,
 }
@@ -63,8 +67,8 @@ struct Missing {
 }
 
 impl<'a> Upload<'a> {
-    pub(super) const fn new(client: &'a HttpClient) -> Self {
-        Self { client, id: None }
+    pub(super) const fn new(client: &'a HttpClient, retries: Retries<'a>) -> Self {
+        Self { client, retries, id: None }
     }
 
     /// Sends the pieces that the cluster lacks. `bytes` is the size of the object, as far as it is known.
@@ -98,11 +102,11 @@ impl<'a> Upload<'a> {
     pub(super) fn complete(&self, patient: &HttpClient, object: &str) -> Result<Value, ApiError> {
         let body = json!({ "upload": self.id }).to_string();
         let path = path_of(object, "/complete");
-        patiently(|| patient.post_repeatable(&path, JSON, body.as_bytes()))
+        self.retries.run(|| patient.post_repeatable(&path, JSON, body.as_bytes()))
     }
 
     fn post(&self, path: &str, media_type: &str, body: &[u8]) -> Result<Value, ApiError> {
-        patiently(|| self.client.post_repeatable(path, media_type, body))
+        self.retries.run(|| self.client.post_repeatable(path, media_type, body))
     }
 }
 
@@ -111,19 +115,33 @@ pub(super) fn path_of(object: &str, end: &str) -> String {
     format!("/v1/grit/objects/{object}{end}")
 }
 
-/// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
-pub(super) fn patiently<T>(request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
-    // The retry period starts at the first failure, because one request about a whole object may outlast that period.
-    let mut failed = None;
-    loop {
-        match request() {
-            Err(error)
-                if error.is_retryable()
-                    && failed.get_or_insert_with(Instant::now).elapsed() < RETRY_TIME_MAX =>
-            {
-                thread::sleep(RETRY_PAUSE);
+/// Repeats requests, and tells the user why the command waits.
+#[derive(Clone, Copy)]
+pub(super) struct Retries<'a> {
+    pub(super) output: &'a Output,
+    /// The command's progress bar, which would overwrite a note.
+    pub(super) bar: &'a ProgressBar,
+}
+
+impl Retries<'_> {
+    /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
+    pub(super) fn run<T>(self, request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
+        // The retry period starts at the first failure, because one request about a whole object may outlast that period.
+        let mut failed = None;
+        loop {
+            let error = match request() {
+                Err(error) if error.is_retryable() => error,
+                answered => return answered,
+            };
+            if failed.is_none() {
+                let (code, detail) = (one_row(error.code()), one_row(error.detail()));
+                let note = format!("retrying for up to {} s: {detail} ({code})", RETRY_TIME_MAX.as_secs());
+                self.bar.suspend(|| self.output.note(&note));
             }
-            answered => return answered,
+            if failed.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIME_MAX {
+                return Err(error);
+            }
+            thread::sleep(RETRY_PAUSE);
         }
     }
 }

@@ -13,7 +13,7 @@ use super::api::{LargeObjectPath, Refusal, TenantHeader};
 use super::authorization::check_tenant;
 use super::object_paths::OBJECTS;
 use super::problem::{HttpCode, Problem, bad_request};
-use super::request::{QueryParameters, bad_path, tenant};
+use super::request::{EmptyQuery, QueryParameters, bad_path, tenant};
 use super::state::SharedState;
 
 /// Default and maximum number of objects or refs on a page. The catalog itself returns no more.
@@ -28,10 +28,6 @@ impl FromRequestParts<SharedState> for TenantObjects {
 
     async fn from_request_parts(parts: &mut Parts, state: &SharedState) -> Result<Self, Problem> {
         check_tenant(parts, state)?;
-        // Routes without parameters ignore the query, and would act on another tenant than the client means.
-        if parts.uri.query().is_some_and(|query| query.split('&').any(|it| it.starts_with("tenant="))) {
-            return Err(bad_request("there is no parameter `tenant`: send the header `X-Tenant`"));
-        }
         Ok(Self(state.core.objects(tenant(&parts.headers)?)?))
     }
 }
@@ -173,6 +169,7 @@ pub(super) async fn list_objects(
 )]
 pub(super) async fn pin_object(
     TenantObjects(objects): TenantObjects,
+    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
 ) -> Result<Json<ObjectSummary>, Problem> {
     set_pin(&objects, id, true).await
@@ -190,6 +187,7 @@ pub(super) async fn pin_object(
 )]
 pub(super) async fn unpin_object(
     TenantObjects(objects): TenantObjects,
+    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
 ) -> Result<Json<ObjectSummary>, Problem> {
     set_pin(&objects, id, false).await
@@ -229,6 +227,7 @@ pub(super) struct ObjectCopies {
 )]
 pub(super) async fn verify_object(
     TenantObjects(objects): TenantObjects,
+    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
 ) -> Result<Json<ObjectCopies>, Problem> {
     let VerifiedObject { bytes, pieces, copies, repaired, unverified } = objects.verify(id).await?;

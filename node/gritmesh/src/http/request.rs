@@ -6,6 +6,7 @@ use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use gritmesh_runtime::{ActorAddress, DEFAULT_TENANT, Failure, FailureCode};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::bodies::BODY_BYTES_MAX;
@@ -27,6 +28,12 @@ impl<T: DeserializeOwned> FromRequestParts<SharedState> for QueryParameters<T> {
         }
     }
 }
+
+/// The query of a route without parameters. If the route ignored `?tenant=acme`, it would act on another tenant than
+/// the client means.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EmptyQuery {}
 
 /// The address from the path and the header `X-Tenant`.
 pub(super) fn address(headers: &HeaderMap, actor_type: &str, id: &str) -> Result<ActorAddress, Problem> {

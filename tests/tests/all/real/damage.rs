@@ -140,6 +140,15 @@ fn a_node_that_lost_its_disk_is_replaced_by_an_empty_one() {
         assert_eq!(early.code, Some(3), "{early:?}");
         early.stderr.contains("a new node").then_some(())
     });
+    until("only the lost replicas are marked", || {
+        let table = typed(&["shard", "ls"]).succeeded();
+        (table.contains("node-3(down)") && !table.contains("node-2(down)")).then_some(())
+    });
+    until("the lost copies cannot be verified", || {
+        let checked = typed(&["grit", "fsck", "-o", "json"]);
+        let error: Value = serde_json::from_str(&checked.stdout).unwrap();
+        (checked.code == Some(3) && error["verified"]["unverified"].as_u64() > Some(0)).then_some(())
+    });
     cluster.nodes[2].start();
     cluster.nodes[2].until_ready();
     // The new node has never heard of the old one.

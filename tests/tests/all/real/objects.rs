@@ -1,13 +1,15 @@
 //! Large objects on real disks: stored through one node, and read through others, also after a node was killed.
 
-use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::{BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::process::Command;
+use std::{fs, thread};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::process::{Cluster, finish, until};
+use super::command_line::proxy::message;
+use crate::process::{Cluster, Process, finish, gritmesh, until};
 
 /// The content of a file of 5 MB. No two of its pieces are equal.
 fn content() -> Vec<u8> {
@@ -42,6 +44,9 @@ fn an_object_is_read_through_every_node_after_one_was_killed() {
     let stored = grit(&cluster, 0, &["put", "file", "--pin"]);
     assert_eq!(stored["bytes"], content.len());
     let id = stored["id"].as_str().unwrap();
+    let listed_after = |after: &str| grit(&cluster, 0, &["ls", "--after", after])["objects"].clone();
+    assert_eq!(listed_after("00000000")[0]["id"], id);
+    assert_eq!(listed_after(&id[..8]), json!([]));
     cluster.nodes[1].kill();
     let (first, last) = (3_000_001, 3_200_000);
     let part = until("another node sends a part", || read(&cluster, 2, id, first, last));
@@ -60,4 +65,50 @@ fn an_object_is_read_through_every_node_after_one_was_killed() {
     let verified = grit(&cluster, 1, &["fsck", id]);
     assert_eq!((&verified["bytes"], &verified["unverified"]), (&stored["bytes"], &Value::from(0)));
     assert_eq!(verified["copies"].as_u64(), verified["pieces"].as_u64().map(|pieces| 3 * pieces));
+}
+
+/// Imitates a node that lists one object, and is too busy for all other requests. Returns its address.
+fn start_busy_node() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let object = json!({ "id": "0a", "bytes": 5, "pinned": true, "refs": 0, "attachments": 0 });
+    let page = json!({ "objects": [object] }).to_string();
+    let busy = json!({ "code": "busy", "detail": "too many transfers", "retryable": true }).to_string();
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            // The test may end the client at any time.
+            let Ok(request) = message(&mut BufReader::new(&stream)) else { continue };
+            let is_list = request.starts_with(b"GET /v1/grit/objects?");
+            let (status, body) = if is_list { ("200 OK", &page) } else { ("503 Busy", &busy) };
+            let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}", body.len());
+            let _ = stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes());
+        }
+    });
+    address
+}
+
+#[test]
+fn a_transfer_says_why_it_waits_and_a_signal_leaves_no_part_file() {
+    let (folder, node) = (tempfile::tempdir().unwrap(), start_busy_node());
+    let folder = folder.path();
+    let waiting = |words: &[&str]| {
+        let mut command = Command::new(gritmesh());
+        command.arg("grit").args(words).args(["--node", &node]).current_dir(folder);
+        let process = Process::start(&mut command, folder, "grit");
+        process.logs("retrying for up to 60 s: too many transfers (busy)");
+        process
+    };
+    let parts = || {
+        let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|end| end == "part")).count()
+    };
+    fs::write(folder.join("file"), "older content").unwrap();
+    drop(waiting(&["put", "file"]));
+    for signal in ["INT", "TERM"] {
+        let mut get = waiting(&["get", "0a", "--output", "file"]);
+        assert_eq!(parts(), 1);
+        get.signal(signal);
+        assert_eq!((get.ended().code(), parts()), (Some(130), 0), "{signal}");
+        assert_eq!(fs::read_to_string(folder.join("file")).unwrap(), "older content");
+    }
 }

@@ -22,13 +22,11 @@ pub struct Upload {
     bytes: u64,
     /// The tenant's used space and limit when the upload began. `None` before the first bytes.
     room: Option<Room>,
-    /// Whether a push has failed or was cancelled. Some of its pieces are then lost, although the index lists them.
-    is_broken: bool,
 }
 
 impl Upload {
     pub(super) const fn new(pieces: PieceUpload) -> Self {
-        Self { pieces, writer: BlobWriter::plain(), bytes: 0, room: None, is_broken: false }
+        Self { pieces, writer: BlobWriter::plain(), bytes: 0, room: None }
     }
 
     /// Appends bytes. Waits while too many pieces are on their way to the nodes that hold them.
@@ -37,7 +35,8 @@ impl Upload {
     /// If a piece cannot be stored, the tenant has no room for the object, or the upload takes too long. After an error,
     /// or if the future is dropped before its end, the upload cannot continue.
     pub async fn push(&mut self, bytes: &[u8]) -> Result<(), LargeObjectError> {
-        if std::mem::replace(&mut self.is_broken, true) {
+        // A push that fails or is cancelled loses pieces that the index lists. So only its end clears the flag.
+        if std::mem::replace(&mut self.pieces.is_broken, true) {
             return Err(LargeObjectError::BrokenUpload);
         }
         self.bytes += bytes.len() as u64;
@@ -50,7 +49,7 @@ impl Upload {
         for piece in self.writer.push(bytes).map_err(GritError::Argument)? {
             self.pieces.write(piece).await?;
         }
-        self.is_broken = false;
+        self.pieces.is_broken = false;
         Ok(())
     }
 
@@ -61,9 +60,10 @@ impl Upload {
     /// If a piece cannot be stored, the tenant has no room for the object, the upload takes too long, the catalog does
     /// not answer, or the content has another id than `expected`.
     pub async fn finish(self, expected: Option<ObjectId>) -> Result<StoredObject, LargeObjectError> {
-        let Self { mut pieces, writer, bytes, is_broken: false, .. } = self else {
+        let Self { mut pieces, writer, bytes, .. } = self;
+        if pieces.is_broken {
             return Err(LargeObjectError::BrokenUpload);
-        };
+        }
         let (id, rest) = writer.finish();
         // A client that knows the id could read the object as soon as its root is stored.
         if expected.is_some_and(|expected| expected != id) {
@@ -93,8 +93,8 @@ pub struct PieceUpload {
     running: VecDeque<(ObjectId, oneshot::Receiver<Outcome>)>,
     /// The size of the pieces that count as unfinished.
     counted_bytes: u64,
-    /// Whether a piece could not be stored.
-    has_failed: bool,
+    /// Whether a piece may be lost, so that the upload must not succeed.
+    is_broken: bool,
     /// `None` only while the upload is dropped.
     transfer: Option<Transfer>,
 }
@@ -106,7 +106,7 @@ impl PieceUpload {
             upload,
             running: VecDeque::new(),
             counted_bytes: 0,
-            has_failed: false,
+            is_broken: false,
             transfer: Some(transfer),
         }
     }
@@ -129,7 +129,7 @@ impl PieceUpload {
         while !self.running.is_empty() {
             self.finish_oldest().await?;
         }
-        if self.has_failed { Err(LargeObjectError::BrokenUpload) } else { Ok(()) }
+        if self.is_broken { Err(LargeObjectError::BrokenUpload) } else { Ok(()) }
     }
 
     async fn write(&mut self, object: Object) -> Result<(), LargeObjectError> {
@@ -167,7 +167,7 @@ impl PieceUpload {
         let Some((id, written)) = self.running.front_mut() else { return Ok(()) };
         let (id, outcome) = (*id, written.await);
         self.running.pop_front();
-        self.has_failed |= outcome != Ok(Outcome::Written);
+        self.is_broken |= outcome != Ok(Outcome::Written);
         match outcome {
             Ok(Outcome::Written) => Ok(()),
             Ok(Outcome::Failed(error)) => {

@@ -211,7 +211,7 @@ pub(in crate::cli) struct FsckArguments {
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ListArguments {
-    /// Continue after this object, the last one of the previous list
+    /// Continue after this object, or after all objects whose id begins with these digits
     #[arg(long, value_name = "ID", value_parser = beginning_of_id)]
     pub(in crate::cli) after: Option<String>,
     /// Maximum number of objects to list

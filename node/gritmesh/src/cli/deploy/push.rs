@@ -15,7 +15,7 @@ use crate::bundle::{Bundle, BundleError};
 use crate::cli::arguments::PushArguments;
 use crate::cli::output::{CommandError, Output};
 use crate::cli::requests::typed;
-use crate::cli::upload::{JSON, REQUEST_TIME_MAX, WHOLE_TIME_MAX, patiently, store};
+use crate::cli::upload::{JSON, REQUEST_TIME_MAX, WHOLE_TIME_MAX, store};
 
 /// Timeout for the request that activates a bundle. A node answers after a minute, even if other nodes still load it.
 const ACTIVATION_TIME_MAX: Duration = Duration::from_secs(120);
@@ -100,7 +100,7 @@ fn activate(
     };
     let archive = bundle.to_archive();
     progress.show(format!("sending the bundle of {} KiB", archive.len().div_ceil(1 << 10)));
-    let object = store(&client(REQUEST_TIME_MAX)?, &client(WHOLE_TIME_MAX)?, &archive)?;
+    let object = store(&client(REQUEST_TIME_MAX)?, &client(WHOLE_TIME_MAX)?, &archive, progress.retries())?;
     let version = match arguments.version.as_deref().or_else(|| bundle.version()) {
         Some(version) if !arguments.watch => version,
         _ => &object[..VERSION_DIGITS],
@@ -116,7 +116,7 @@ fn activate(
     progress.show(format!("the nodes load version {version} of `{name}`"));
     let (patient, order) = (client(ACTIVATION_TIME_MAX)?, order.to_string());
     // The same bundle always results in the same build, so it is safe to repeat the request.
-    let value = patiently(|| patient.post_repeatable("/v1/activate", JSON, order.as_bytes()))?;
+    let value = progress.retries().run(|| patient.post_repeatable("/v1/activate", JSON, order.as_bytes()))?;
     Ok(until_loaded(&patient, value, progress)?)
 }
 

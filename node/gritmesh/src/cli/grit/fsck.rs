@@ -36,8 +36,7 @@ impl Copies {
 pub(super) fn run(arguments: &FsckArguments, output: &Output) -> Result<(), CommandError> {
     let client = arguments.access.client(WHOLE_TIME_MAX)?;
     let Some(id) = &arguments.id else { return verify_all(&client, output) };
-    show("id", &verify(&client, &find(&client, id)?)?, output);
-    Ok(())
+    report("id", verify(&client, &find(&client, id)?)?, output)
 }
 
 fn verify(client: &HttpClient, object: &Found) -> Result<Value, ApiError> {
@@ -64,8 +63,7 @@ fn verify_all(client: &HttpClient, output: &Output) -> Result<(), CommandError> 
     let mut value = json!(sum);
     value["objects"] = verified.into();
     if failed.is_empty() {
-        show("objects", &value, output);
-        return Ok(());
+        return report("objects", value, output);
     }
     if !output.is_json() {
         show("objects", &value, output);
@@ -88,18 +86,27 @@ fn list_all(client: &HttpClient) -> Result<Vec<Found>, ApiError> {
     }
 }
 
-/// Prints the counts. `first` is the first column: the id of the object, or the number of objects.
-fn show(first: &str, value: &Value, output: &Output) {
-    if output.is_json() {
-        return output.json(value);
+/// Prints the counts, and fails if some copies could not be verified.
+fn report(first: &str, value: Value, output: &Output) -> Result<(), CommandError> {
+    let Copies { unverified, .. } = typed(&value)?;
+    if !output.is_json() {
+        show(first, &value, output);
+    } else if unverified == 0 {
+        output.json(&value);
     }
+    if unverified == 0 {
+        return Ok(());
+    }
+    let detail = "some copies may be missing, because a node is down or its disk is full: repeat this later";
+    let mut error = ApiError::retryable("missing_copies", detail);
+    error.0["verified"] = value;
+    Err(error.into())
+}
+
+/// Prints the counts as a table. `first` is the first column: the id of the object, or the number of objects.
+fn show(first: &str, value: &Value, output: &Output) {
     let header = [first, "bytes", "pieces", "copies", "repaired", "unverified"];
     output.table(header, vec![header.map(|name| cell(&value[name]))]);
-    if value["unverified"] != 0 {
-        output.note(
-            "some copies may be missing, because a node is down or its disk is full: repeat this later",
-        );
-    }
 }
 
 #[cfg(test)]

@@ -58,6 +58,9 @@ async fn an_object_is_stored_and_read_in_parts() {
 
     let (head, _) = read(&node, "GET", &format!("{id}?tenant=acme"), "");
     assert!(head.starts_with("HTTP/1.1 400 "), "{head}");
+    let refused = node.request("POST", "/v1/grit/objects?pin=true", &[BYTES], b"");
+    assert_eq!(refused.problem(), (400, "bad_request"));
+    assert_eq!(node.get("/v1/grit/refs/a?limit=1").problem(), (400, "bad_request"));
 
     let empty = store(&node, b"");
     assert_eq!(read(&node, "GET", &empty, "").1, b"");
@@ -95,6 +98,10 @@ async fn a_pin_or_a_ref_keeps_an_object() {
         page["objects"][0]["expires_unix_ms"].clone()
     };
     assert!(expires(&id).is_u64());
+    for prefix in [&id, &second] {
+        let page = node.get(&format!("/v1/grit/objects?prefix={prefix}&after={}", "0".repeat(64))).value;
+        assert_eq!(page["objects"].as_array().map(Vec::len), Some(1), "an early `after` keeps the prefix");
+    }
     assert_eq!(node.post(&format!("/v1/grit/objects/{id}/pin"), "").value["pinned"], json!(true));
     assert_eq!(expires(&id), Value::Null);
     assert_eq!(node.post(&format!("/v1/grit/objects/{id}/unpin"), "").status, 200);

@@ -48,7 +48,8 @@ fn pass_on(connection: ServerConnection, stream: TcpStream, node: &str) -> io::R
     client.get_mut().flush()
 }
 
-fn message(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
+/// Reads one HTTP request or answer.
+pub(in crate::real) fn message(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let (mut bytes, mut length) = (Vec::new(), 0);
     loop {
         let mut line = String::new();

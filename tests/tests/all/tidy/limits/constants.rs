@@ -189,7 +189,6 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("node/core/src/node/dead_letters.rs", "ARGUMENTS_BYTES_MAX"),
             ("node/core/src/node/log_limit.rs", "LOG_PERIOD"),
             ("node/core/src/node/skips.rs", "SKIPPED_MAX"),
-            ("node/core/src/node/history_cuts.rs", "LOGGED_EVERY_MS"),
             ("node/core/src/node/operator_log.rs", "WARN_PAUSE"),
             ("node/core/src/node/operator_log.rs", "WARNED_MAX"),
             ("node/core/src/node/operator_log.rs", "WARNED_FOR"),
