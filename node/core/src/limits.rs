@@ -330,7 +330,7 @@ limits! {
         /// How often the scrubber stores its progress. After a restart, it continues from there.
         store_every: Duration = Duration::from_secs(60), small ["100ms"];
         /// The maximum number of damaged objects that the scrubber remembers in a round. At the end of the
-        /// round, it checks without a pause whether other nodes have repaired them.
+        /// round, it checks whether other nodes have repaired them.
         found: usize = 100, small ["1"];
         /// The time that other nodes have to send intact copies, before damaged objects are checked again.
         repair_time: Duration = Duration::from_secs(60), small ["1s"];

@@ -24,6 +24,7 @@
 
 mod cache;
 mod catalog;
+mod claim_pages;
 mod error;
 mod holder;
 mod rows;
@@ -41,6 +42,7 @@ use gritmesh_store::exchange::{self, Answer, Claim, Exchange, Operation, Outcome
 
 pub(crate) use cache::PieceCache;
 pub use catalog::{CATALOG_ID, Catalog, CatalogEntry, CatalogError, CatalogRef, ExpectedRef, RefChange};
+pub(crate) use claim_pages::{ClaimPage, claim_page};
 pub use error::LargeObjectError;
 pub(crate) use rows::{claim_key, claims_after, claims_of, piece_key, read_claim};
 

@@ -14,6 +14,7 @@ mod migration;
 mod objects;
 mod partial;
 mod pauses;
+mod pieces;
 mod purges;
 mod queries;
 mod refusals;

@@ -9,6 +9,7 @@ mod expiry;
 mod of_tenant;
 mod piece_read;
 mod places;
+mod renewals;
 mod room;
 mod rounds;
 mod serving;
@@ -80,7 +81,7 @@ impl LargeObjects {
     }
 
     /// Returns the ids of the pieces that the cluster lacks. The cluster keeps all other pieces for the
-    /// upload.
+    /// upload, unless the tenant has a limit and has offered far more than that within a day.
     ///
     /// # Errors
     /// If the upload began too long ago, or too many uploads and downloads run on this node.
@@ -92,7 +93,7 @@ impl LargeObjects {
         self.check_time(upload)?;
         // The holders look up each piece, so these requests count as uploads, whose number is limited.
         let _transfer = self.node.transfers.begin(self.limits().transfers)?;
-        Ok(self.offer(upload, ids).await)
+        Ok(renewals::offer(self, upload, ids).await)
     }
 
     /// Checks whether the tenant has room for a new object of this size. [`Upload`] does this by itself. A client that
@@ -123,8 +124,11 @@ impl LargeObjects {
         let length = blob.length();
         // A few small indexes can describe terabytes, so the limit is checked before any of them is read.
         let is_new = self.list(id.to_string(), None, 1).await?.is_empty();
+        // A small object has a single piece, which is larger than the object's content.
+        let mut unfinished_bytes = length.max(root.len() as u64);
         if is_new {
             self.check_room(length).await?;
+            unfinished_bytes += renewals::count_object(self, id, unfinished_bytes).await?;
         }
         // The client may have stored several objects with one upload, or this object may have existed before.
         // The catalog keeps the pieces of only one upload for each object. So a new upload claims the pieces
@@ -135,8 +139,7 @@ impl LargeObjects {
         // Only a new object lowers the count of unfinished bytes. Otherwise a client could reset the count by
         // completing a known object repeatedly.
         if is_new {
-            // A small object has a single piece, which is larger than the object's content.
-            self.node.transfers.unfinished.lock().finish(&self.tenant, length.max(root.len() as u64));
+            self.node.transfers.unfinished.lock().finish(&self.tenant, unfinished_bytes);
         }
         Ok(stored)
     }

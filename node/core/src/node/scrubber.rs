@@ -29,8 +29,7 @@ use gritmesh_store::exchange::Piece;
 pub(super) use progress::Progress;
 
 use super::{Node, objects};
-use crate::disk_tables;
-use crate::objects::{claims_after, claims_of, read_claim};
+use crate::objects::{claim_page, claims_of, read_claim};
 use crate::records::SCRUB;
 use crate::shard::ShardEvent;
 use progress::Stage;
@@ -74,6 +73,8 @@ struct Scrubber {
     has_failed: bool,
     /// The damaged pieces of this round. They are not stored, so after a restart only the next round counts them.
     damaged_pieces: BTreeSet<Piece>,
+    /// For each damaged object or piece that was checked again, whether it is repaired. A restart repeats these checks.
+    rechecked: Vec<bool>,
 }
 
 impl Scrubber {
@@ -81,8 +82,14 @@ impl Scrubber {
     fn continued(node: &Node, bytes_per_second: u64) -> Self {
         let progress = stored_progress(node).unwrap_or_else(|| Progress::waiting(node.unix_time().0));
         let store_at = node.environment.clock.now();
-        let mut scrubber =
-            Self { bytes_per_second, progress, store_at, has_failed: false, damaged_pieces: BTreeSet::new() };
+        let mut scrubber = Self {
+            bytes_per_second,
+            progress,
+            store_at,
+            has_failed: false,
+            damaged_pieces: BTreeSet::new(),
+            rechecked: Vec::new(),
+        };
         // The beginning of the waiting time is stored now. So the first round becomes due even if the node
         // restarts often.
         scrubber.store(node);
@@ -105,6 +112,9 @@ impl Scrubber {
             },
             Stage::Pieces => self.check_pieces(node),
             Stage::Repairs => {
+                if let Some(bytes) = self.recheck_next(node) {
+                    return self.pause_after(node, bytes as u64);
+                }
                 self.end_round(node, now_ms);
                 return limits.page_pause;
             }
@@ -130,8 +140,13 @@ impl Scrubber {
         if self.progress.stage == Stage::Repairs && self.found() > 0 {
             return limits.repair_time;
         }
+        self.pause_after(node, bytes)
+    }
+
+    /// The pause that keeps the scrubber within its rate after it has read so many bytes.
+    fn pause_after(&self, node: &Node, bytes: u64) -> Duration {
         let pause_ms = bytes.saturating_mul(1000) / self.bytes_per_second.max(1);
-        Duration::from_millis(pause_ms).max(limits.page_pause)
+        Duration::from_millis(pause_ms).max(node.options.limits.scrub.page_pause)
     }
 
     /// The shard of the next rows, with its first and last token.
@@ -213,15 +228,12 @@ impl Scrubber {
     /// stay readable even if the pieces are not.
     fn check_pieces(&mut self, node: &Node) -> Result<usize, DiskError> {
         let after = Some(&self.progress.next[..]).filter(|key| !key.is_empty());
-        let (range, limit) = (claims_after(after), node.options.limits.scrub.pieces.max(1));
-        let claims = node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, limit)?;
-        let mut pieces: Vec<_> = claims.iter().filter_map(|(key, _)| Some(read_claim(key)?.piece)).collect();
+        let claims = claim_page(&*node.environment.disk, after, node.options.limits.scrub.pieces)?.keys;
+        let mut pieces: Vec<_> = claims.iter().filter_map(|key| Some(read_claim(key)?.piece)).collect();
         pieces.dedup();
         match claims.into_iter().next_back() {
             // Hundreds of uploads may claim one piece. Its other claims are skipped, so that it is read only once.
-            Some((last, _)) => {
-                self.progress.next = read_claim(&last).map_or(last, |it| claims_of(&it.piece).end)
-            }
+            Some(last) => self.progress.next = read_claim(&last).map_or(last, |it| claims_of(&it.piece).end),
             None => self.progress.next_stage(),
         }
         Ok(pieces.into_iter().map(|piece| self.check_piece(node, piece)).sum())
@@ -242,16 +254,28 @@ impl Scrubber {
         self.progress.found.len() + self.damaged_pieces.len()
     }
 
+    /// Checks whether the next damaged object or piece is repaired, and returns its size. An unknown size counts as that
+    /// of a full piece. `None` if all were checked.
+    fn recheck_next(&mut self, node: &Node) -> Option<usize> {
+        let next = self.rechecked.len();
+        let (is_repaired, bytes) = if let Some(Damage { token, id }) = self.progress.found.iter().nth(next) {
+            let pack = intact_pack(&*node.environment.disk, *token, id);
+            let is_damaged = matches!(pack, Err(StateError::Damaged { missing: false, .. }));
+            (!is_damaged, pack.ok().map(|pack| pack.len()))
+        } else {
+            let piece = self.damaged_pieces.iter().nth(next - self.progress.found.len())?;
+            let bytes = objects::check(node, piece);
+            (bytes.is_some(), bytes)
+        };
+        self.rechecked.push(is_repaired);
+        Some(bytes.unwrap_or(LEAF_BYTES))
+    }
+
     /// Ends a round. Counts the damaged objects that no other node could repair.
     fn end_round(&mut self, node: &Node, now_ms: u64) {
-        let disk = &*node.environment.disk;
-        let is_damaged = |damage: &Damage| {
-            let object = intact_pack(disk, damage.token, &damage.id);
-            matches!(object, Err(StateError::Damaged { missing: false, .. }))
-        };
-        let (found, pieces) = (self.found(), std::mem::take(&mut self.damaged_pieces));
-        let unrepaired = self.progress.found.iter().filter(|damage| is_damaged(damage)).count()
-            + pieces.iter().filter(|piece| objects::check(node, piece).is_none()).count();
+        let found = self.found();
+        let unrepaired = self.rechecked.drain(..).filter(|is_repaired| !is_repaired).count();
+        self.damaged_pieces.clear();
         self.progress.end(now_ms, unrepaired as u64);
         self.store_at = node.environment.clock.now();
         self.store(node);

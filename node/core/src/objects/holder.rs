@@ -134,6 +134,8 @@ impl Holder {
                 }
                 Ok(PieceState::Arrives) => holdings.push(Holding::Expects),
                 Ok(PieceState::Absent) => holdings.push(self.expect(now, from, &claim.piece)),
+                // This piece is neither confirmed nor requested. The other pieces of the offer still get their answers.
+                Err(error) if error.is_damage() => holdings.push(Holding::Expects),
                 Err(error) => {
                     tracing::warn!(%error, "the pieces on this node cannot be listed");
                     return Some(Answer::Busy);
@@ -157,15 +159,18 @@ impl Holder {
         let keys: BTreeSet<Vec<u8>> = claims.iter().map(claim_key).collect();
         let mut counts: BTreeMap<&Piece, usize> = BTreeMap::new();
         claims.iter().for_each(|claim| *counts.entry(&claim.piece).or_default() += 1);
-        let mut deleted = Vec::new();
+        let (mut deleted, mut damaged) = (Vec::new(), BTreeSet::new());
         for (piece, count) in counts {
             let range = claims_of(piece);
             match self.disk.scan(disk_tables::PIECE, &range.start..&range.end, count + 1) {
                 Ok(rows) if rows.iter().all(|(key, _)| keys.contains(key)) => deleted.push(piece.clone()),
                 Ok(_) => {}
+                // Damage lasts, so it must not keep the other pieces from being deleted.
+                Err(error) if error.is_damage() => damaged.extend([piece.clone()]),
                 Err(error) => return tracing::warn!(%error, "the claims on a piece cannot be read"),
             }
         }
+        claims.retain(|claim| !damaged.contains(&claim.piece));
         let changes = claims.iter().map(delete_claim).chain(deleted.iter().map(delete_piece)).collect();
         let pieces = deleted.len();
         self.change(changes, Vec::new(), (deleted, claims), Done::Released { done, pieces });

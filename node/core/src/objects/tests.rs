@@ -214,3 +214,17 @@ fn a_piece_that_an_upload_claims_meanwhile_is_not_deleted() {
     scenario.answers.clear();
     assert_eq!(scenario.offer(PEER, &[&new]), [Holding::Lacks]);
 }
+
+#[test]
+fn a_damaged_claim_does_not_affect_other_pieces() {
+    let mut scenario = Scenario::new(ObjectLimits::PRODUCTION);
+    let (damaged, beside, other) = (claim(1, 1), claim(1, 2), claim(2, 1));
+    for claim in [&damaged, &beside, &other] {
+        scenario.store(PEER, 1, claim);
+        scenario.persist();
+    }
+    scenario.disk.damage(|_, key| key == claim_key(&damaged));
+    assert_eq!(scenario.offer(PEER, &[&damaged, &other]), [Holding::Expects, Holding::Has]);
+    assert_eq!(scenario.release(&[&beside, &other]), Some(1));
+    assert!(scenario.has(&damaged) && !scenario.has(&other));
+}

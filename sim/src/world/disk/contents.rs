@@ -21,6 +21,11 @@ impl World {
         self.shared.lock().host(node).disk.tables.version(table)
     }
 
+    /// Damages a record on a node's disk, so that each read of it fails until it is written again.
+    pub fn damage_record(&mut self, node: NodeIndex, table: Table, key: &[u8]) {
+        self.shared.lock().host_mut(node).disk.tables.damage(table, key);
+    }
+
     /// Deletes a record from a node's disk, as if the disk had lost it.
     pub fn lose_record(&mut self, node: NodeIndex, table: Table, key: &[u8]) {
         self.shared.lock().host_mut(node).disk.tables.write(vec![Change::delete(table, key)], &[]);

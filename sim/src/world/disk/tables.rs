@@ -180,6 +180,12 @@ impl Tables {
         }
     }
 
+    /// Makes a record unreadable.
+    pub(super) fn damage(&mut self, table: Table, key: &[u8]) {
+        self.versions[table.index()] += 1;
+        Arc::make_mut(&mut self.now).table(table).insert(key.to_vec(), Value::Damaged);
+    }
+
     /// Makes all written batches durable.
     pub(super) fn sync(&mut self) {
         self.unsynced.clear();

@@ -30,7 +30,7 @@ use crate::admin::yield_once;
 use crate::disk_tables;
 use crate::node::cluster_view::shards;
 use crate::node::{Node, copies, counts};
-use crate::objects::{Catalog, Event, claims_after, read_claim};
+use crate::objects::{Catalog, ClaimPage, Event, claim_page, claims_after, read_claim};
 use crate::watcher::ObjectMark;
 
 /// The state of the collection in one round.
@@ -145,9 +145,9 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
         match page {
             // An upload that began before a drain may still store pieces here, at keys that this round has
             // already passed. So a drained node needs further rounds until it has no pieces.
-            Ok(Page { last: None, .. }) => {
+            Ok(Page { last: None, is_complete: is_end_readable, .. }) => {
                 node.transfers.copies.round.lock().passed(Token(u64::MAX));
-                return is_complete && !(is_given_up(&node) && has_pieces(&node));
+                return is_complete && is_end_readable && !(is_given_up(&node) && has_pieces(&node));
             }
             Ok(page) => {
                 last = page.last;
@@ -160,6 +160,7 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             }
             Err(error) => {
                 tracing::warn!(%error, "the pieces of large objects on this node cannot be listed");
+                release(&node, garbage.claims).await;
                 return false;
             }
         }
@@ -202,11 +203,11 @@ async fn run_page(
     may_delete: bool,
     garbage: &mut Garbage,
 ) -> Result<Page, DiskError> {
-    let (range, limits) = (claims_after(after.as_deref()), &node.options.limits.objects);
-    let rows =
-        node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, limits.offered.max(1))?;
-    let claims: Vec<Claim> = rows.iter().filter_map(|(key, _)| read_claim(key)).collect();
-    let last = rows.into_iter().next_back().map(|(key, _)| key);
+    let limits = &node.options.limits.objects;
+    let ClaimPage { mut keys, has_skipped } =
+        claim_page(&*node.environment.disk, after.as_deref(), limits.offered)?;
+    let claims: Vec<Claim> = keys.iter().filter_map(|key| read_claim(key)).collect();
+    let last = keys.pop();
     let (gone, kept) = garbage.expiry.partition(node, claims).await;
     if !gone.is_empty() {
         counts::reach_object(node, ObjectMark::ExpiresClaim);
@@ -222,7 +223,8 @@ async fn run_page(
     if node.options.sabotage.offers_nothing() {
         groups.clear();
     }
-    let (holders, mut is_complete) = (holders_of_all_shards(node), true);
+    // Skipped pieces were offered to nobody, so the round must not confirm their copies.
+    let (holders, mut is_complete) = (holders_of_all_shards(node), !has_skipped);
     for (places, claims) in groups {
         is_complete &= spread(node, &places, claims.into(), may_delete).await;
     }

@@ -23,6 +23,8 @@ pub(in crate::node) struct Transfers {
     /// For each tenant, when this node may ask the actors again which attachments they have.
     pub(super) reviews: Mutex<BTreeMap<Arc<str>, Instant>>,
     pub(super) unfinished: Mutex<UnfinishedUploads>,
+    /// The bytes that uploads have [renewed](super::renewals).
+    pub(super) renewed: Mutex<UnfinishedUploads>,
     /// Randomness for the ids of uploads.
     pub(super) rng: Mutex<Rng>,
 }
@@ -42,7 +44,16 @@ impl Transfers {
         let cache = Mutex::new(PieceCache::new(limits.cache_bytes));
         let (repairs, reviews) = (Mutex::default(), Mutex::default());
         let (copies, running, rng) = (Copies::default(), Arc::default(), Mutex::new(rng));
-        Self { copies, cache, running, repairs, reviews, unfinished: Mutex::default(), rng }
+        Self {
+            copies,
+            cache,
+            running,
+            repairs,
+            reviews,
+            unfinished: Mutex::default(),
+            renewed: Mutex::default(),
+            rng,
+        }
     }
 
     pub(super) fn begin(&self, limit: usize) -> Result<Transfer, LargeObjectError> {

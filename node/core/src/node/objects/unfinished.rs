@@ -44,7 +44,7 @@ impl UnfinishedUploads {
         if *bytes > limit_bytes.saturating_mul(ATTEMPTS) {
             return Err(LargeObjectError::TooManyUnfinished { unfinished_bytes: *bytes, limit_bytes });
         }
-        *bytes += piece_bytes;
+        *bytes = bytes.saturating_add(piece_bytes);
         Ok(())
     }
 
