@@ -360,7 +360,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
         phases.short_stalls(plan, &seed.child("naps"));
         phases.idle_crash(plan, &seed.child("quiet death"));
         phases.deploy_without_faults();
-        if phases.blackout(&seed.child("blackout")) {
+        if phases.blackout(plan, &seed.child("blackout")) {
             phases.repeat_late(&seed.child("late repeats"));
             phases.liveness();
             phases.read_desk();

@@ -195,6 +195,7 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         bursts: false,
         inventories: false,
         errands: false,
+        swapped_disks: false,
         ..classes
     }
 }

@@ -49,6 +49,7 @@ impl Regression {
             inventories: drawn.classes.inventories && has("inventories"),
             guests: drawn.classes.guests && has("guests"),
             errands: drawn.classes.errands && has("errands"),
+            swapped_disks: drawn.classes.swapped_disks && has("swapped_disks"),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);
@@ -123,10 +124,17 @@ fn newer_classes_and_marks_are_off_unless_a_file_names_them() {
     let (_, mut regression) = all().swap_remove(0);
     regression.newer.clear();
     let without = regression.plan(drawn.clone());
-    let newer = Classes { rotting_disks: false, deletions: false, deployments: false, ..drawn.classes };
+    let newer = Classes {
+        rotting_disks: false,
+        deletions: false,
+        deployments: false,
+        swapped_disks: false,
+        ..drawn.classes
+    };
     assert_eq!(without.classes, newer);
     assert_eq!(without.aims.iter().find_map(newer_mark), None);
-    regression.newer = ["rotting_disks", "deletions", "deployments", &mark].map(str::to_owned).to_vec();
+    regression.newer =
+        ["rotting_disks", "deletions", "deployments", "swapped_disks", &mark].map(str::to_owned).to_vec();
     assert_eq!(regression.plan(drawn.clone()), drawn);
 }
 

@@ -274,3 +274,19 @@ fn rotten_data_that_nobody_looks_for_is_caught() {
         with_classes(options, Classes { rotting_disks: true, ..Classes::NONE })
     });
 }
+
+#[test]
+fn runs_swap_disks_and_stay_clean() {
+    let events = |seed: u64, swapped_disks| {
+        let options = RunOptions {
+            nodes: 3,
+            duration: Duration::from_secs(2),
+            ..RunOptions::of_seed(seed.to_string())
+        };
+        let report = run(with_limits(with_classes(options, Classes { swapped_disks, ..Classes::NONE }), &[]));
+        assert_eq!(report.verdict(), Verdict::Clean, "\n{report}");
+        report.events
+    };
+    // Only runs with a blackout swap disks. The note about a swap would alone make a difference of one event.
+    assert!((1..=20).any(|seed| events(seed, true).abs_diff(events(seed, false)) > 1));
+}

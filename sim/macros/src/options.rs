@@ -19,7 +19,7 @@ const NODES: u16 = 3;
 const SECONDS: u64 = 20;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 13] = [
+const OF_NODES: [&str; 14] = [
     "flipped_bits",
     "lies",
     "names",
@@ -33,6 +33,7 @@ const OF_NODES: [&str; 13] = [
     "inventories",
     "guests",
     "errands",
+    "swapped_disks",
 ];
 
 pub(crate) struct Options {

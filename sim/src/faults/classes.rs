@@ -62,6 +62,8 @@ pub struct Classes {
     pub guests: bool,
     #[serde(default)]
     pub errands: bool,
+    #[serde(default)]
+    pub swapped_disks: bool,
 }
 
 impl Classes {
@@ -109,6 +111,7 @@ impl Classes {
             inventories: on,
             guests: on,
             errands: on,
+            swapped_disks: on,
         }
     }
 
@@ -171,6 +174,7 @@ impl Classes {
         classes.bursts = seed.child("bursts").rng().chance(0.35);
         classes.inventories = seed.child("inventories").rng().chance(0.4);
         classes.errands = seed.child("errands").rng().chance(0.35);
+        classes.swapped_disks = seed.child("swapped disks").rng().chance(0.3);
         // Over slow links, every answer may come too late, so that nodes cannot found a cluster by host name. A run
         // therefore never has both classes.
         classes.slow_links &= !classes.names;

@@ -2,6 +2,9 @@
 //!
 //! If only one node crashed, the other nodes would supply the data that its disk has lost, and the loss would
 //! stay unnoticed. So all nodes crash at once.
+//!
+//! With the class `swapped_disks`, two nodes return with each other's disk, as containers do whose volumes are attached
+//! in a new order.
 
 use std::time::Duration;
 
@@ -10,6 +13,7 @@ use gritmesh_runtime::Seed;
 use super::load;
 use super::phases::Phases;
 use crate::cluster::Sim;
+use crate::faults::Plan;
 use crate::world::NodeIndex;
 
 /// Share of the runs with a blackout.
@@ -23,7 +27,7 @@ const CALL_EVERY: Duration = Duration::from_millis(5);
 
 impl Phases<'_> {
     /// Kills all nodes at once during calls, and restarts them. Returns whether the cluster recovered.
-    pub(super) fn blackout(&mut self, seed: &Seed) -> bool {
+    pub(super) fn blackout(&mut self, plan: &Plan, seed: &Seed) -> bool {
         let mut rng = seed.rng();
         if !rng.chance(SHARE) {
             return true;
@@ -39,6 +43,13 @@ impl Phases<'_> {
             self.sim.advance(CALL_EVERY.mul_f64(rng.below(200) as f64 / 100.0));
         }
         (0..nodes).for_each(|node| self.sim.crash(node));
+        if plan.classes.swapped_disks && nodes > 1 {
+            let mut rng = seed.child("swapped disks").rng();
+            let one = rng.below(u64::from(nodes)) as u16;
+            let other = (one + 1 + rng.below(u64::from(nodes - 1)) as u16) % nodes;
+            self.sim.world_mut().note(None, &format!("n{one} and n{other} swap their disks"));
+            self.sim.swap_disks(one, other);
+        }
         (0..nodes).for_each(|node| self.sim.restart(node));
         self.fault_free_since = self.sim.now();
         self.recovers(Sim::is_ready, "after the power came back")
