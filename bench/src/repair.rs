@@ -97,6 +97,10 @@ async fn under_load(
     tokio::time::sleep(BEFORE).await;
     let lost = Instant::now();
     let copied = stored.lose_copies(cluster, binary).await?;
+    // Calls also get slower without a repair, because the databases grow. So an equally long time follows for comparison.
+    let repaired = Instant::now() + QUIET;
+    let end = repaired + (copied.ended - copied.begun);
+    tokio::time::sleep_until(end.into()).await;
     stop.store(true, Ordering::Relaxed);
     let ended = load.await??;
 
@@ -106,6 +110,9 @@ async fn under_load(
     figures.add("calls_before_repair_p99", "us", before);
     figures.add("calls_during_repair_p99", "us", during);
     figures.add("calls_during_repair_p99_to_before", "times", during / before);
+    let after = p99_us(&ended, repaired, end);
+    figures.add("calls_after_repair_p99", "us", after);
+    figures.add("calls_during_repair_p99_to_after", "times", during / after);
     let failures: Vec<&String> = ended.iter().filter_map(|call| call.failure.as_ref()).collect();
     failures.first().iter().for_each(|failure| eprintln!("the first call that failed: {failure}"));
     figures.add("repair_failed_calls", "calls", failures.len() as f64);

@@ -106,7 +106,10 @@ const LINES: &[Line] = &[
         &["repair_idle", "repair_busy"],
         &[
             ("bare libp2p stream from disk to disk", &["floor_stream_disk_to_disk"]),
-            ("p99 of calls meanwhile, to before", &["calls_during_repair_p99_to_before"]),
+            (
+                "p99 of calls meanwhile, to before / to afterwards",
+                &["calls_during_repair_p99_to_before", "calls_during_repair_p99_to_after"],
+            ),
         ],
     ),
     (
