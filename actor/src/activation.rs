@@ -227,7 +227,7 @@ impl<S> Activation<S> {
         let ActivationInfo { address, host } = &self.info;
         // The activation leaves the directory first, so that a rerouted call cannot find the closed
         // activation again.
-        host.directory().remove(address.token(), address, std::ptr::from_ref(self).cast());
+        host.directory().remove(address, std::ptr::from_ref(self).cast());
         let (jobs, commits) = mailbox.close();
         self.leave_stack();
         drop(mailbox);

@@ -34,9 +34,8 @@ impl Directory {
     }
 
     /// The activation of an actor.
-    pub fn get(&self, token: Token, address: &ActorAddress) -> Option<Arc<dyn AnyActivation>> {
-        let partition = self.partition(token).read();
-        partition.find(hash(token), |entry| entry.address() == address).cloned()
+    pub fn get(&self, address: &ActorAddress) -> Option<Arc<dyn AnyActivation>> {
+        self.get_by_key(address.token(), address.as_key())
     }
 
     /// The activation of an actor, found by its address as text, in the form that [`ActorAddress::as_key`]
@@ -50,10 +49,10 @@ impl Directory {
     /// runs under a lock of the directory, and must use neither the directory nor an activation.
     pub fn get_or_create(
         &self,
-        token: Token,
         address: &ActorAddress,
         create: impl FnOnce() -> Arc<dyn AnyActivation>,
     ) -> (Arc<dyn AnyActivation>, bool) {
+        let token = address.token();
         let mut partition = self.partition(token).write();
         if let Some(found) = partition.find(hash(token), |entry| entry.address() == address) {
             return (Arc::clone(found), false);
@@ -64,7 +63,8 @@ impl Directory {
     }
 
     /// Removes the activation at this pointer. A newer activation of the same actor stays.
-    pub(crate) fn remove(&self, token: Token, address: &ActorAddress, activation: *const ()) {
+    pub(crate) fn remove(&self, address: &ActorAddress, activation: *const ()) {
+        let token = address.token();
         let mut partition = self.partition(token).write();
         let is_it = |entry: &Arc<dyn AnyActivation>| {
             std::ptr::eq(Arc::as_ptr(entry).cast(), activation) && entry.address() == address

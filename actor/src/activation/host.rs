@@ -8,7 +8,7 @@ pub(crate) mod step;
 use std::any::{Any, TypeId};
 use std::sync::Arc;
 
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn, Token};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
 
 use crate::activation::directory::Directory;
 use crate::activation::handler_watch::HandlerWatch;
@@ -132,7 +132,7 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// # Errors
     /// If this node does not lead the actor's shard, cannot read its state, or has no store.
-    fn open(self: Arc<Self>, address: &ActorAddress, _token: Token) -> Result<Box<dyn Persistence>, Failure> {
+    fn open(self: Arc<Self>, address: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
         let detail = format!("{address} is durable, but this node has no store");
         Err(Failure::new(FailureCode::ActivationFailed, detail))
     }

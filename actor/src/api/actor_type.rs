@@ -200,7 +200,7 @@ async fn activate<A: Actor>(activation: &Activation<StateCell<A>>, chain: &Chain
 /// Loads the state of a durable actor after its newest step.
 pub(super) fn open<A>(activation: &Activation<StateCell<A>>, codec: &StateCodec<A>) -> TurnEnd<StateCell<A>> {
     let info = &activation.info;
-    let opened = Arc::clone(&info.host).open(&info.address, info.address.token());
+    let opened = Arc::clone(&info.host).open(&info.address);
     match opened.and_then(|persistence| StateCell::load(codec, persistence, activation.commits())) {
         Ok(cell) => {
             info.host.loaded(&info.address);
@@ -218,7 +218,7 @@ async fn open_after_trial<A: 'static>(
 ) -> TurnEnd<StateCell<A>> {
     let info = &activation.info;
     // The actor is opened again afterwards, because this node may lose the shard during the trial.
-    let stored = Arc::clone(&info.host).open(&info.address, info.address.token()).map(|opened| opened.load());
+    let stored = Arc::clone(&info.host).open(&info.address).map(|opened| opened.load());
     let tried = match stored {
         Ok(Some(stored)) if codec.needs_migration(&stored) => {
             trials.run(info.host.as_ref(), &info.address, codec, stored).await

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Token};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant};
 
 use crate::activation::behaviour::Job;
 use crate::activation::host::Host;
@@ -28,7 +28,6 @@ use crate::durable::turn_context::TurnContext;
 pub struct ActorRef<A> {
     host: Arc<dyn Host>,
     address: ActorAddress,
-    token: Token,
     chain: Chain,
     /// The deadline of the handler that uses this reference. Calls through the reference end by this time.
     until: Option<Instant>,
@@ -102,7 +101,7 @@ impl<A: Send + 'static> ActorRef<A> {
     pub fn new(host: Arc<dyn Host>, address: ActorAddress, chain: Chain) -> Self {
         let token = address.token();
         let (address, cache) = (address.with_token(token), ActivationCache::empty());
-        Self { host, address, token, chain, until: None, turn: None, cache }
+        Self { host, address, chain, until: None, turn: None, cache }
     }
 
     /// Binds the reference to a handler. Calls through it end by `deadline`. If the handler is durable, they
@@ -177,7 +176,7 @@ impl<A: Send + 'static> ActorRef<A> {
         one_way: bool,
         key: Option<Arc<[u8]>>,
     ) -> Header {
-        let header = Header::new(self.address.clone(), self.token, method, deadline);
+        let header = Header::new(self.address.clone(), method, deadline);
         let header = header.with_origin(InvocationSource::of_key(key));
         match one_way {
             // No actor waits for a message, so its chain contains only the sender, which the receiver may
@@ -216,7 +215,7 @@ impl<A: Send + 'static> ActorRef<A> {
                 entered => return Some((Entry::Cached(known), entered)),
             }
         }
-        let activation = self.host.directory().get(self.token, &self.address)?;
+        let activation = self.host.directory().get(&self.address)?;
         let activation = activation.as_any().downcast::<Activation<StateCell<A>>>().ok()?;
         self.cache.insert(&activation);
         let entered = activation.enter(make);
@@ -240,7 +239,6 @@ impl<A> Clone for ActorRef<A> {
         Self {
             host: Arc::clone(&self.host),
             address: self.address.clone(),
-            token: self.token,
             chain: self.chain.clone(),
             until: self.until,
             turn: self.turn.clone(),

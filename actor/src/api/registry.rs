@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use gritmesh_runtime::{ActorAddress, BoxFuture, Failure, Token};
+use gritmesh_runtime::{ActorAddress, BoxFuture, Failure};
 
 use crate::activation::Activation;
 use crate::activation::behaviour::Behaviour;
@@ -319,7 +319,7 @@ pub trait ActorType: Send + Sync {
     fn schema(&self) -> &TypeSchema;
 
     /// Creates an activation, which the caller must start.
-    fn create(&self, address: ActorAddress, token: Token, host: Arc<dyn Host>) -> Arc<dyn AnyActivation>;
+    fn create(&self, address: ActorAddress, host: Arc<dyn Host>) -> Arc<dyn AnyActivation>;
 }
 
 struct RegisteredType<A: Actor>(Arc<TypeEntry<A>>);
@@ -353,10 +353,10 @@ impl<A: Actor> ActorType for RegisteredType<A> {
         self.0.schema()
     }
 
-    fn create(&self, address: ActorAddress, token: Token, host: Arc<dyn Host>) -> Arc<dyn AnyActivation> {
+    fn create(&self, address: ActorAddress, host: Arc<dyn Host>) -> Arc<dyn AnyActivation> {
         let now_s = host.coarse_seconds();
         let behaviour: Arc<dyn Behaviour<_>> = Arc::<TypeEntry<A>>::clone(&self.0);
-        let info = ActivationInfo { address: address.with_token(token), host };
+        let info = ActivationInfo { address, host };
         Arc::new(Activation::new(info, behaviour, now_s))
     }
 }

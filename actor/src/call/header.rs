@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Instant, Token};
+use gritmesh_runtime::{ActorAddress, Instant};
 
 use crate::call::caller::Caller;
 use crate::call::chain::Chain;
@@ -18,8 +18,6 @@ use crate::call::limits::ActorLimits;
 pub struct Header {
     /// The actor that runs the call or message.
     pub address: ActorAddress,
-    /// The token of the address, computed once.
-    pub token: Token,
     /// The method to run. Names that begin with `$` belong to Gritmesh.
     pub method: Cow<'static, str>,
     /// When the caller stops waiting.
@@ -36,16 +34,12 @@ pub struct Header {
 
 impl Header {
     /// The header of a call from code next to a node, without an idempotency key, whose caller waits for the
-    /// answer. `token` is the token of the address. A caller that makes many calls computes it once.
-    pub const fn new(
-        address: ActorAddress,
-        token: Token,
-        method: Cow<'static, str>,
-        deadline: Instant,
-    ) -> Self {
+    /// answer.
+    pub fn new(address: ActorAddress, method: Cow<'static, str>, deadline: Instant) -> Self {
+        // Routing reads the token several times, so the address must store it.
+        let token = address.token();
         Self {
-            address,
-            token,
+            address: address.with_token(token),
             method,
             deadline,
             chain: Chain::EMPTY,

@@ -15,8 +15,7 @@ use crate::call::reply_to::ReplyTo;
 pub(crate) fn send(host: &Arc<dyn Host>, message: Outgoing) {
     let Outgoing { from, to, method, arguments, .. } = message;
     let deadline = host.clock().now() + host.default_deadline();
-    let token = to.token();
-    let header = Header::new(to, token, method, deadline).one_way(true);
+    let header = Header::new(to, method, deadline).one_way(true);
     let header = header.with_chain(Chain::sent_by(Caller::Actor(from)));
     let payload = EncodedPayload::new(arguments, ReplyTo::None, Arc::clone(host));
     Arc::clone(host).submit(Envelope { header, payload: Box::new(payload) });

@@ -114,14 +114,9 @@ fn closing_an_activation_that_never_started_reroutes_its_call() {
     let header = host.header("probe/a", "note");
     let arguments = gritmesh_actor::codec::encode(&(5u64,)).unwrap();
     let host_again: Arc<dyn gritmesh_actor::Host> = Arc::clone(&host) as _;
-    let (activation, _) =
-        gritmesh_actor::Host::directory(&*host).get_or_create(header.token, &header.address, || {
-            registry.get("probe").unwrap().create(
-                header.address.clone(),
-                header.token,
-                Arc::clone(&host_again),
-            )
-        });
+    let (activation, _) = gritmesh_actor::Host::directory(&*host).get_or_create(&header.address, || {
+        registry.get("probe").unwrap().create(header.address.clone(), Arc::clone(&host_again))
+    });
     let (sender, mut answer) = futures::channel::oneshot::channel();
     let reply = gritmesh_actor::ReplyTo::Local(sender);
     let payload = gritmesh_actor::EncodedPayload::new(arguments, reply, host_again);

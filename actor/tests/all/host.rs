@@ -9,7 +9,7 @@ use gritmesh_actor::{
     Actor, ActorLimits, ActorRef, AnyActivation, Chain, Directory, Envelope, Header, Host, Persistence,
     Registry, ReplyTo,
 };
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn, Token};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
 
 use crate::durable::store::MemoryStore;
 
@@ -99,13 +99,13 @@ impl LocalHost {
 
     pub(crate) fn activation(&self, address: &str) -> Option<Arc<dyn AnyActivation>> {
         let address: ActorAddress = address.parse().unwrap();
-        self.directory.get(address.token(), &address)
+        self.directory.get(&address)
     }
 
     pub(crate) fn header(&self, address: &str, method: &'static str) -> Header {
         let address: ActorAddress = address.parse().unwrap();
-        let (token, deadline) = (address.token(), self.clock.now() + self.default_deadline);
-        Header::new(address, token, method.into(), deadline)
+        let deadline = self.clock.now() + self.default_deadline;
+        Header::new(address, method.into(), deadline)
     }
 }
 
@@ -132,9 +132,8 @@ impl Host for LocalHost {
             return payload.answer(Err(Failure::new(FailureCode::UnknownType, "no such type")));
         };
         let host: Arc<dyn Host> = Arc::<Self>::clone(&self);
-        let (activation, created) = self.directory.get_or_create(header.token, &header.address, || {
-            known.create(header.address.clone(), header.token, host)
-        });
+        let (activation, created) =
+            self.directory.get_or_create(&header.address, || known.create(header.address.clone(), host));
         payload.deliver(header, Arc::<dyn AnyActivation>::clone(&activation));
         if created {
             self.activations.fetch_add(1, Ordering::Relaxed);
@@ -186,7 +185,7 @@ impl Host for LocalHost {
         self.unreadable.lock().unwrap().remove(&address.to_string());
     }
 
-    fn open(self: Arc<Self>, address: &ActorAddress, _: Token) -> Result<Box<dyn Persistence>, Failure> {
+    fn open(self: Arc<Self>, address: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
         let nothing = || Failure::new(FailureCode::ActivationFailed, "this host has no store");
         self.store.lock().unwrap().as_ref().ok_or_else(nothing)?.open(address)
     }

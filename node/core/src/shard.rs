@@ -156,7 +156,7 @@ impl Shard {
     fn has_unpersisted_steps(&self, header: &Header, context: &Context<'_>) -> bool {
         // The deliberate bug `SkipCompareAndSet` also disables this check, which would otherwise hide the bug.
         !context.shared.options.sabotage.skips_compare_and_set()
-            && self.commits.has_unpersisted(|| ActorKey::at(&header.address, header.token))
+            && self.commits.has_unpersisted(|| ActorKey::of(&header.address))
     }
 
     /// Queues a change for the log.

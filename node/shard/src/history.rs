@@ -32,7 +32,7 @@ mod step_builder;
 use std::sync::Arc;
 
 use gritmesh_actor::Persistence;
-use gritmesh_runtime::{ActorAddress, Failure, Reads, Token};
+use gritmesh_runtime::{ActorAddress, Failure, Reads};
 
 use crate::keys::ActorKey;
 use actor::ActorHistory;
@@ -60,8 +60,8 @@ impl Histories {
     ///
     /// # Errors
     /// If the history cannot be read. Damage has already been reported to the [`Proposer`].
-    pub fn open(&self, address: &ActorAddress, token: Token) -> Result<Box<dyn Persistence>, Failure> {
-        let actor = ActorKey::at(address, token);
+    pub fn open(&self, address: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
+        let actor = ActorKey::of(address);
         let pool = ObjectPool::new(Arc::clone(&self.reads), Arc::clone(&self.proposer), actor, self.limits);
         let pool = Arc::new(pool);
         match ActorHistory::open(address, Arc::clone(&pool)) {

@@ -28,7 +28,7 @@ impl Shard {
         let reads: Arc<dyn Reads> = self.replica.tables.clone();
         let proposer: Arc<dyn Proposer> = self.node.clone();
         let address: ActorAddress = address.parse().unwrap();
-        Histories::new(reads, proposer, crate::HistoryLimits::PRODUCTION).open(&address, address.token())
+        Histories::new(reads, proposer, crate::HistoryLimits::PRODUCTION).open(&address)
     }
 
     pub(crate) fn open(&self, address: &str) -> Box<dyn Persistence> {

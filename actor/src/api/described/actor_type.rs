@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::future::ready;
 use std::sync::Arc;
 
-use gritmesh_runtime::{ActorAddress, BoxFuture, Failure, Token};
+use gritmesh_runtime::{ActorAddress, BoxFuture, Failure};
 
 use crate::activation::Activation;
 use crate::activation::behaviour::{Behaviour, TurnEnd};
@@ -74,10 +74,10 @@ impl ActorType for SharedType {
         &self.described().schema
     }
 
-    fn create(&self, address: ActorAddress, token: Token, host: Arc<dyn Host>) -> Arc<dyn AnyActivation> {
+    fn create(&self, address: ActorAddress, host: Arc<dyn Host>) -> Arc<dyn AnyActivation> {
         let now_s = host.coarse_seconds();
         let behaviour: Arc<dyn Behaviour<_>> = Arc::<DescribedBehaviour>::clone(&self.behaviour);
-        let info = ActivationInfo { address: address.with_token(token), host };
+        let info = ActivationInfo { address, host };
         Arc::new(DescribedActivation::new(info, behaviour, now_s))
     }
 }

@@ -7,7 +7,7 @@ use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use gritmesh_runtime::sync::Mutex;
-use gritmesh_runtime::{ActorAddress, Clock, Failure, Rng, Seed, Spawn, Token};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, Rng, Seed, Spawn};
 
 use super::objects::TestObjects;
 use super::request::Request;
@@ -184,7 +184,7 @@ impl Host for TestHost {
     /// Does nothing, because the test gets the panic as the answer to its call.
     fn panicked(&self, _: &ActorAddress, _: &str) {}
 
-    fn open(self: Arc<Self>, _: &ActorAddress, _: Token) -> Result<Box<dyn Persistence>, Failure> {
+    fn open(self: Arc<Self>, _: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
         Ok(Box::new(self.store.clone()))
     }
 }

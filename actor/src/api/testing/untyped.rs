@@ -89,7 +89,7 @@ impl UntypedTestActor {
         let host = Arc::clone(&self.host) as Arc<dyn Host>;
         // The call has no deadline. Otherwise, virtual time would pass up to the deadline while a handler computes on a
         // thread of its own.
-        let header = Header::new(self.address.clone(), self.address.token(), method.into(), Instant::MAX);
+        let header = Header::new(self.address.clone(), method.into(), Instant::MAX);
         let (sender, mut answer) = oneshot::channel();
         let payload = Box::new(EncodedPayload::new(arguments, ReplyTo::Local(sender), Arc::clone(&host)));
         let is_open = |known: &Arc<dyn AnyActivation>| known.status().phase != ActivationPhase::Closing;
@@ -100,7 +100,7 @@ impl UntypedTestActor {
                 self.activation = Some(activation);
             }
             None => {
-                let created = self.actor_type.create(self.address.clone(), self.address.token(), host);
+                let created = self.actor_type.create(self.address.clone(), host);
                 payload.deliver(header, Arc::<dyn AnyActivation>::clone(&created));
                 Arc::clone(&created).start(true);
                 self.activation = Some(created);

@@ -25,13 +25,13 @@ impl Routes {
     /// because only the leader knows whether an operator has skipped them.
     pub(crate) fn route(&self, header: &Header) -> Route {
         if !is_administrative(&header.method) {
-            let route = self.routing.route(header.token, header.address.actor_type());
+            let route = self.routing.route(header.address.token(), header.address.actor_type());
             let is_message = matches!(header.origin, InvocationSource::Message { .. });
             if !is_message || !matches!(route, Route::Unhosted { .. }) {
                 return route;
             }
         }
-        let shard = self.table.shard_of(header.token);
+        let shard = self.table.shard_of(header.address.token());
         match shard.leader {
             Some(node) => Route::Node { node, shard: shard.id, version: shard.version() },
             None => Route::NoLeader { shard: shard.id },

@@ -72,7 +72,7 @@ pub(super) async fn answer(
         NodeRequest::InMemory { actor } => {
             let address = ActorAddress::from_key(&actor);
             let address = address.map_err(|error| NodeRefusal::Malformed { detail: error.to_string() })?;
-            Ok(NodeAnswer::InMemory(node.hosting.directory().get(address.token(), &address).is_some()))
+            Ok(NodeAnswer::InMemory(node.hosting.directory().get(&address).is_some()))
         }
         NodeRequest::Runs { shard, takes_over, work } => {
             Ok(NodeAnswer::Runs(other_builds::runs(node, from, ShardId(shard), takes_over, work)))

@@ -67,9 +67,9 @@ pub(super) fn is_query(node: &Node, call: &DynamicCall) -> bool {
 
 fn submit(node: &Node, call: DynamicCall, caller: Caller, reply_to: ReplyTo, one_way: bool) {
     let timeout = call.timeout.unwrap_or(node.options.call_timeout);
-    let (token, deadline) = (call.address.token(), node.environment.clock.now() + timeout);
+    let deadline = node.environment.clock.now() + timeout;
     let origin = InvocationSource::of_key(call.key.map(|key| key.into_bytes().into()));
-    let header = Header::new(call.address, token, Cow::Owned(call.method), deadline);
+    let header = Header::new(call.address, Cow::Owned(call.method), deadline);
     let header = header.with_chain(Chain::sent_by(caller)).one_way(one_way).with_origin(origin);
     enter(node, header, call.arguments, reply_to);
 }

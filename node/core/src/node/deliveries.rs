@@ -66,8 +66,8 @@ pub(super) fn fire(
 pub(super) fn forward(node: &Arc<Node>, outgoing: Outgoing) {
     let Outgoing { from, to, method, arguments, .. } = outgoing;
     let payload = EncodedPayload::new(arguments, ReplyTo::None, Arc::<Node>::clone(node));
-    let (token, deadline) = (to.token(), node.environment.clock.now() + node.options.call_timeout);
-    let header = Header::new(to, token, method, deadline).one_way(true);
+    let deadline = node.environment.clock.now() + node.options.call_timeout;
+    let header = Header::new(to, method, deadline).one_way(true);
     let header = header.with_chain(Chain::sent_by(Caller::Actor(from)));
     Arc::clone(node).submit(Envelope { header, payload: Box::new(payload) });
 }
@@ -89,8 +89,8 @@ pub(super) fn pause(node: &Arc<Node>, actor: ActorAddress, failing: String, reas
 /// The header of a call that the node makes for an actor.
 fn header(node: &Node, to: ActorAddress, method: &str, origin: InvocationSource) -> Header {
     let deadline = node.environment.clock.now() + node.options.limits.calls.delivery;
-    let (token, method) = (to.token(), Cow::Owned(method.to_owned()));
-    Header::new(to, token, method, deadline).with_origin(origin)
+    let method = Cow::Owned(method.to_owned());
+    Header::new(to, method, deadline).with_origin(origin)
 }
 
 fn submit(

@@ -18,11 +18,7 @@ use crate::shard::{Commit, ShardEvent};
 use crate::watcher::Mark;
 
 /// Opens a durable actor whose shard this node leads.
-pub(super) fn open(
-    node: Arc<Node>,
-    address: &ActorAddress,
-    token: Token,
-) -> Result<Box<dyn Persistence>, Failure> {
+pub(super) fn open(node: Arc<Node>, address: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
     if node.options.sabotage.refuses_states(node.info.incarnation) {
         return Err(Failure::new(FailureCode::NewerState, "a deliberate bug refuses the state"));
     }
@@ -30,9 +26,9 @@ pub(super) fn open(
     admin::refuse_paused(&*disk, address)?;
     let opened = pausing::open(&node, address, || {
         let (opening, limits) = (Arc::<Node>::clone(&node), node.options.limits.shard.history);
-        Histories::new(disk, opening, limits).open(address, token)
+        Histories::new(disk, opening, limits).open(address)
     })?;
-    if node.hosting.builds.is_behind() && may_need_other_code(&node, address, token) {
+    if node.hosting.builds.is_behind() && may_need_other_code(&node, address) {
         deployments::catch_up(&node);
         let detail = "the actor has run after a decision about deployments that this node does not know yet";
         return Err(Failure::new(FailureCode::NotDelivered, detail));
@@ -50,13 +46,13 @@ pub(super) fn refuse_unhosted(node: &Arc<Node>, message: Envelope, failure: Fail
 }
 
 /// Whether a deployment decision that is still unknown to this node may have assigned an actor to another build.
-fn may_need_other_code(node: &Node, address: &ActorAddress, token: Token) -> bool {
+fn may_need_other_code(node: &Node, address: &ActorAddress) -> bool {
     if node.hosting.types().native().get(address.actor_type()).is_none() {
         return true;
     }
     // Decisions change only deployed types. But a deployed build may have replaced this type of the
     // application.
-    let build = newest_build(&*node.environment.disk, &ActorKey::at(address, token)).ok().flatten();
+    let build = newest_build(&*node.environment.disk, &ActorKey::of(address)).ok().flatten();
     build.is_some_and(|build| BuildMark(build).decision() > node.hosting.builds.decision())
 }
 
@@ -72,10 +68,10 @@ pub(super) fn skip_unloaded(
     if !is_sent || !node.dead_letters.skips.include(&message.header) {
         return Some((message, failure));
     }
-    let Header { address, token, origin, .. } = &message.header;
+    let Header { address, origin, .. } = &message.header;
     let disk: Arc<dyn Reads> = Arc::clone(&node.environment.disk) as _;
     let histories = Histories::new(disk, Arc::<Node>::clone(node), node.options.limits.shard.history);
-    let Ok(mut history) = histories.open(address, *token) else { return Some((message, failure)) };
+    let Ok(mut history) = histories.open(address) else { return Some((message, failure)) };
     match history.deduplicate(origin) {
         DedupResult::Run => {}
         // An earlier attempt has made a dead letter of the message, but the sender did not get the answer.

@@ -8,7 +8,7 @@ use gritmesh_actor::{
     ActorLimits, Chain, DeadLetter, Directory, Envelope, HandlerWatch, Header, Host, InvocationSource,
     ObjectAccess, Outgoing, Persistence, ReplyTo,
 };
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn, Token};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
 
 use super::{Node, durable, objects, other_builds};
 use crate::engine::Event;
@@ -32,7 +32,7 @@ impl Host for Node {
     }
 
     fn submit(self: Arc<Self>, envelope: Envelope) {
-        let shard = self.cluster.shard_of(envelope.header.token);
+        let shard = self.cluster.shard_of(envelope.header.address.token());
         self.machines.tell_engine(shard, Event::Submit(envelope));
     }
 
@@ -117,8 +117,8 @@ impl Host for Node {
         self.dead_letters.loaded(address);
     }
 
-    fn open(self: Arc<Self>, address: &ActorAddress, token: Token) -> Result<Box<dyn Persistence>, Failure> {
-        durable::open(self, address, token)
+    fn open(self: Arc<Self>, address: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
+        durable::open(self, address)
     }
 
     fn dead_letter(&self, letter: DeadLetter<'_>) {

@@ -77,7 +77,7 @@ impl Hosting {
         if types.marks.is_empty() {
             return None;
         }
-        let activation = self.directory.get(actor.token(), actor)?;
+        let activation = self.directory.get(actor)?;
         types.mark(actor.actor_type(), activation.info())
     }
 
@@ -111,7 +111,7 @@ impl Hosting {
     /// The activation that can run a call without an engine, if the actor is in memory.
     pub(super) fn in_memory(&self, header: &Header) -> Option<Arc<dyn AnyActivation>> {
         let asks_engine = is_administrative(&header.method);
-        if asks_engine { None } else { self.directory.get(header.token, &header.address) }
+        if asks_engine { None } else { self.directory.get(&header.address) }
     }
 
     /// The activation that can run a peer's call without an engine, if the actor is in memory. `key` is the
@@ -135,12 +135,12 @@ impl Hosting {
     ) -> Result<(Arc<dyn AnyActivation>, bool), Failure> {
         let types = self.types.current();
         let actor_type = types.choose(&header.address)?;
-        let (activation, is_new) = self.directory.get_or_create(header.token, &header.address, || {
+        let (activation, is_new) = self.directory.get_or_create(&header.address, || {
             // The directory is locked here, and the types may have changed. If this second read misses the newest
             // types, `evict_replaced` finds the activation.
             let newest = self.types.current();
             let actor_type = newest.choose(&header.address).unwrap_or(actor_type);
-            actor_type.create(header.address.clone(), header.token, host())
+            actor_type.create(header.address.clone(), host())
         });
         if is_new {
             self.metrics.activations.inc();
@@ -163,7 +163,7 @@ impl Hosting {
 
     /// Removes one actor from memory without running its code.
     pub(super) fn evict_actor(&self, address: &ActorAddress) {
-        if let Some(activation) = self.directory.get(address.token(), address) {
+        if let Some(activation) = self.directory.get(address) {
             activation.roll_back();
         }
     }

@@ -87,7 +87,7 @@ fn work_of(
     };
     let method = header.method.to_string();
     let work = Work { actor_type: actor_type.to_owned(), method, arguments, newer_than };
-    Some((node.cluster.shard_of(header.token)?, work))
+    Some((node.cluster.shard_of(header.address.token())?, work))
 }
 
 /// Shortens arguments that this build refuses, so that they fit into a request to other nodes. Returns `None` if they
@@ -144,7 +144,7 @@ pub(super) fn pass_on(node: Arc<Node>, message: Envelope, failure: Failure) -> O
 /// Handles a call that this node cannot run now. If the node is still loading the code of the actor, or does not know a
 /// decision about it yet, the call is retried soon. Delivery retries messages of durable actors by itself.
 pub(super) fn wait_for_build(node: &Node, call: Envelope, failure: Failure) {
-    let shard = node.cluster.shard_of(call.header.token);
+    let shard = node.cluster.shard_of(call.header.address.token());
     let waits = failure.code == FailureCode::NotDelivered && !call.header.origin.is_delivery();
     let Some(shard) = shard.filter(|_| waits && node.builds.begin_search()) else {
         return node.dead_letters.refuse(call, failure);
@@ -242,7 +242,7 @@ pub(super) fn follow(node: &Arc<Node>, shard: ShardId, call: Envelope) {
 /// Whether another node's build can run a call that this node's build cannot.
 pub(super) async fn is_run_elsewhere(node: &Node, call: &DynamicCall, failure: &Failure) -> bool {
     let (address, method) = (call.address.clone(), call.method.clone().into());
-    let header = Header::new(address, call.address.token(), method, node.environment.clock.now());
+    let header = Header::new(address, method, node.environment.clock.now());
     match work_of(node, &header, Some(&call.arguments), failure) {
         Some((shard, work)) => {
             !matches!(find_other(node, shard, &work, false, Instant::MAX).await, Other::None)

@@ -55,7 +55,7 @@ impl Purges {
 
 /// Whether an actor is in memory. Such an actor keeps its tombstone, because a purge would make its next step fail.
 fn is_in_memory(node: &Node, address: &ActorAddress) -> bool {
-    node.hosting.directory().get(address.token(), address).is_some()
+    node.hosting.directory().get(address).is_some()
 }
 
 /// Purges an actor. Returns `None` if it cannot be purged now.

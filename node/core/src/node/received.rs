@@ -104,14 +104,14 @@ fn receive(
     };
     let arrived = node.options.sabotage.arrival(now);
     let deadline = arrived + Duration::from_micros(call.timeout_us.to_native()).min(TIMEOUT_MAX);
-    let header = |address, token| {
-        let header = Header::new(address, token, Cow::Owned((*call.method).to_owned()), deadline);
+    let header = |address| {
+        let header = Header::new(address, Cow::Owned((*call.method).to_owned()), deadline);
         let header = header.with_chain(chain).one_way(call.one_way).with_origin(origin);
         header.with_refused_for(refused_for::read(body))
     };
     let in_memory = node.hosting.in_memory_by_key(Token(call.token.to_native()), &call.key, &call.method);
     if let Some(activation) = in_memory {
-        let header = header(activation.address().clone(), activation.token());
+        let header = header(activation.address().clone());
         let payload = EncodedCall { arguments: &call.arguments, reply_to };
         activation.receive(Envelope { header, payload });
         return Ok(());
@@ -122,9 +122,8 @@ fn receive(
     };
     // The token in the envelope is only used to find activations. A new activation computes the token from
     // its address.
-    let token = address.token();
-    let header = header(address.with_token(token), token);
-    events.add(node.cluster.shard_of(token), route(node, call, header, (caller, reply_to)));
+    let header = header(address);
+    events.add(node.cluster.shard_of(header.address.token()), route(node, call, header, (caller, reply_to)));
     Ok(())
 }
 

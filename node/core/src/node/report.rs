@@ -158,6 +158,6 @@ pub(super) fn locate(node: &Node, address: &ActorAddress) -> Option<Location> {
         shard: shard.0,
         epoch: version.epoch.0,
         token: token.to_string(),
-        active: here.then(|| node.hosting.directory().get(token, address).is_some()),
+        active: here.then(|| node.hosting.directory().get(address).is_some()),
     })
 }

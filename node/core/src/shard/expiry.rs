@@ -79,7 +79,7 @@ fn expired_answers(
         scanned = read;
         Ok((keys, next))
     });
-    let is_behind = keys.len() * BEHIND >= scanned && shard.expiry.from.is_some();
+    let is_behind = keys.len() * BEHIND >= scanned && shard.expiry.has_rows_left();
     (!keys.is_empty()).then_some((keys, is_behind))
 }
 
@@ -92,7 +92,7 @@ fn expired_letters(
 ) -> Vec<Command> {
     let scan = &mut shard.letter_expiry;
     let Some(kept) = options.letters_kept else {
-        scan.next_round_at = Instant::MAX;
+        scan.set_next_round(Instant::MAX);
         return Vec::new();
     };
     let next_round_at = now + kept / ROUNDS;
@@ -101,7 +101,7 @@ fn expired_letters(
     }
     if shard.time.is_doubted(now, Duration::MAX) {
         // The wall clock may be wrong, so no letter expires before the next round.
-        scan.next_round_at = next_round_at;
+        scan.set_next_round(next_round_at);
         return Vec::new();
     }
     let rows = options.limits.engine.rows_per_look;
@@ -109,12 +109,12 @@ fn expired_letters(
     let mut letters = scan.scan(shard.id, next_round_at, |from| {
         expired_dead_letters(&*options.disk, tokens, from, before_ms, rows, limits)
     });
-    if let (None, Some(outputs)) = (&scan.from, &shard.outputs) {
+    if let (false, Some(outputs)) = (scan.has_rows_left(), &shard.outputs) {
         let from_actors = letters.len();
         letters.extend(outputs.expired_letters_from_outside(before_ms).take(rows));
         if letters.len() - from_actors == rows {
             // More letters from outside may have expired, so the next scan begins at once.
-            scan.next_round_at = now;
+            scan.set_next_round(now);
         }
     }
     letters

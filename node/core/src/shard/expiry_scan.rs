@@ -7,14 +7,23 @@ use gritmesh_shard::StateError;
 #[derive(Debug, Default)]
 pub(super) struct ExpiryScan {
     /// The next row to scan; `None` at the start of a scan.
-    pub(super) from: Option<Vec<u8>>,
+    from: Option<Vec<u8>>,
     /// When the next scan of all rows can start.
-    pub(super) next_round_at: Instant,
+    next_round_at: Instant,
 }
 
 impl ExpiryScan {
     pub(super) fn is_due(&self, now: Instant) -> bool {
         self.next_round_at <= now
+    }
+
+    pub(super) const fn set_next_round(&mut self, at: Instant) {
+        self.next_round_at = at;
+    }
+
+    /// Whether the last scan stopped before the last row.
+    pub(super) const fn has_rows_left(&self) -> bool {
+        self.from.is_some()
     }
 
     /// Scans some rows. `read` gets the key of the first row. It returns the expired rows, and the key at

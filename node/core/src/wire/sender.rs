@@ -115,8 +115,7 @@ mod tests {
 
     fn header(sender: Caller) -> Header {
         let address = ActorAddress::new("counter", "alice").unwrap();
-        let token = address.token();
-        Header::new(address, token, "add".into(), Instant::ZERO).with_chain(Chain::sent_by(sender))
+        Header::new(address, "add".into(), Instant::ZERO).with_chain(Chain::sent_by(sender))
     }
 
     #[test]

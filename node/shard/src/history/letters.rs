@@ -174,7 +174,7 @@ mod tests {
             let mut shard = Shard::new();
             let limits = HistoryLimits { letters, letters_bytes, ..HistoryLimits::PRODUCTION };
             let histories = Histories::new(shard.replica.tables.clone(), shard.node.clone(), limits);
-            let mut history = histories.open(&bob, bob.token()).unwrap();
+            let mut history = histories.open(&bob).unwrap();
             let mut refuse = |shard: &mut Shard, sequence| refuse(shard, &mut *history, sequence, length);
             assert!((1..=3).all(|sequence| refuse(&mut shard, sequence)));
             assert!(!refuse(&mut shard, 4), "the message waits");

@@ -85,7 +85,7 @@ impl Router {
             incarnation: options.incarnation.0,
             number: *number,
             engine: options.index,
-            token: header.token.0,
+            token: header.address.token().0,
             shard: shard.0,
             term: version.term,
             epoch: version.epoch.0,

@@ -671,7 +671,7 @@ impl World {
         let proposals = Arc::<Proposals>::default();
         let reads: Arc<dyn Reads> = Arc::new(self.sites[site].disk.clone());
         let history = Histories::new(reads, proposals.clone(), NodeLimits::default().shard.history)
-            .open(&address, address.token())
+            .open(&address)
             .unwrap();
         ActorWriter { address, history, proposals }
     }
@@ -708,8 +708,8 @@ impl World {
         method: &'static str,
     ) -> Envelope {
         let address: ActorAddress = to.parse().unwrap();
-        let (token, deadline) = (address.token(), self.now + Duration::from_millis(timeout_ms));
-        let header = Header::new(address, token, method.into(), deadline).one_way(one_way);
+        let deadline = self.now + Duration::from_millis(timeout_ms);
+        let header = Header::new(address, method.into(), deadline).one_way(one_way);
         let seen = Arc::clone(&self.sites[0].seen);
         Envelope { header, payload: Box::new(Recorder(seen, self.argument_bytes)) }
     }

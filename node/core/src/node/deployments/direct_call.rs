@@ -14,7 +14,7 @@ use gritmesh_actor::{
     ObjectAccess, Payload, Persistence, ReplyTo,
 };
 use gritmesh_deployment::DeployedBuild;
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Reads, Spawn, Token};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Reads, Spawn};
 use gritmesh_shard::Histories;
 
 use super::builds_here::Bundle;
@@ -42,12 +42,12 @@ pub(super) async fn run(
         check_leader(node, &address)?;
     }
     let deadline = node.environment.clock.now() + timeout.unwrap_or(node.options.call_timeout);
-    let (token, host) = (address.token(), DirectHost::of_call(node, address.clone()));
-    let header = Header::new(address.clone(), token, Cow::Owned(method), deadline);
+    let host = DirectHost::of_call(node, address.clone());
+    let header = Header::new(address.clone(), Cow::Owned(method), deadline);
     let header = header.with_chain(Chain::sent_by(Caller::of_client(principal)));
     let (sender, answer) = oneshot::channel();
     let payload = Box::new(EncodedPayload::new(arguments, ReplyTo::Local(sender), Arc::clone(&host)));
-    let activation = of_type.create(address, token, host);
+    let activation = of_type.create(address, host);
     Payload::deliver(payload, header, Arc::<dyn AnyActivation>::clone(&activation));
     Arc::clone(&activation).start(true);
     let result = answer.await;
@@ -158,9 +158,9 @@ impl Host for DirectHost {
         self.host.panicked(address, message);
     }
 
-    fn open(self: Arc<Self>, address: &ActorAddress, token: Token) -> Result<Box<dyn Persistence>, Failure> {
+    fn open(self: Arc<Self>, address: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
         let node = &self.node;
         let disk: Arc<dyn Reads> = Arc::clone(&node.environment.disk) as _;
-        Histories::new(disk, Arc::<Node>::clone(node), node.options.limits.shard.history).open(address, token)
+        Histories::new(disk, Arc::<Node>::clone(node), node.options.limits.shard.history).open(address)
     }
 }

@@ -43,7 +43,7 @@ impl Activation {
         let (address, steps) = (address(actor), &leader.written().histories[actor].steps);
         Ok(Self {
             actor,
-            history: histories.open(&address, address.token())?,
+            history: histories.open(&address)?,
             collections: [None, None],
             newest: steps.last().map(|step| step.id),
             number: steps.len(),
