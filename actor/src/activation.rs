@@ -26,6 +26,7 @@ pub(crate) mod options;
 pub(crate) mod panics;
 pub(crate) mod pending_commits;
 mod queries;
+mod queue_progress;
 pub(crate) mod reminder_info;
 pub(crate) mod sink;
 pub(crate) mod turn;
@@ -46,6 +47,7 @@ use crate::activation::mailbox::{Jobs, PhaseAtClose};
 use crate::activation::on_stack::{OnStack, SpinWait};
 use crate::activation::panics::catch_panic;
 use crate::activation::pending_commits::{PendingCommits, ReleaseGuard};
+use crate::activation::queue_progress::QueueProgress;
 use crate::call::chain::Chain;
 use crate::call::limits::ActorLimits;
 
@@ -59,6 +61,7 @@ pub struct Activation<S> {
     pub(crate) behaviour: Arc<dyn Behaviour<S>>,
     mailbox: Mutex<Mailbox<S>>,
     on_stack: OnStack,
+    progress: QueueProgress,
 }
 
 type Mailbox<S> = mailbox::Mailbox<S, dyn Job<S>>;
@@ -102,7 +105,7 @@ impl<S> Activation<S> {
         last_used_s: u32,
     ) -> Self {
         let mailbox = Mutex::new(Mailbox::new(last_used_s));
-        Self { info, behaviour, mailbox, on_stack: OnStack::new() }
+        Self { info, behaviour, mailbox, on_stack: OnStack::new(), progress: QueueProgress::new() }
     }
 
     pub(crate) fn limits(&self) -> &ActorLimits {
@@ -122,6 +125,11 @@ impl<S> Activation<S> {
     /// The answers of this activation that wait for a commit.
     pub(crate) fn commits(&self) -> Arc<PendingCommits> {
         Arc::clone(self.mailbox.lock().commits())
+    }
+
+    /// Waits briefly if another thread is about to empty the queue.
+    pub(crate) fn wait_for_queue(&self) {
+        self.progress.wait();
     }
 
     /// Takes the state if the actor is idle or will be idle very soon. Otherwise queues the job that `make`
@@ -163,8 +171,9 @@ impl<S> Activation<S> {
         self.mailbox.lock()
     }
 
-    /// Records that the current turn continues in a task, so that callers no longer expect it to end soon.
+    /// Records that this thread stops running turns, so that callers no longer expect the actor to be idle soon.
     pub(crate) fn leave_stack(&self) {
+        self.progress.stop();
         self.on_stack.set(false);
     }
 
@@ -183,6 +192,7 @@ impl<S> Activation<S> {
             TurnEnd::State(state) => match mailbox.pop() {
                 Some(job) => {
                     self.on_stack.set_queue(mailbox.queued() > 0);
+                    self.progress.advance(mailbox.queued());
                     Next::Run(job, state)
                 }
                 None => {

@@ -208,7 +208,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         late
     }
 
-    /// Removes the alarm of a turn that has ended.
+    /// Cancels the next check of deadlines, because the turn has ended.
     pub(crate) fn drop_alarm(&mut self) {
         self.alarm = None;
     }

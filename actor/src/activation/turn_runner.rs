@@ -121,6 +121,7 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
             }
             match self.poll_turn(cx) {
                 Poll::Pending => {
+                    self.activation.leave_stack();
                     while self.is_task && self.watch_deadlines(cx) {
                         self.alarm = None;
                     }
@@ -138,6 +139,7 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
                     let pauses = turns >= self.turns_at_once && !matches!(next, Next::Done);
                     self.next = Some(next);
                     if pauses {
+                        self.activation.leave_stack();
                         cx.waker().wake_by_ref();
                         return Poll::Pending;
                     }

@@ -271,7 +271,7 @@ fn start<A: Handler<M>, M: Message>(
         let header = reference.header(Cow::Borrowed(M::METHOD), deadline, false, key.take());
         Box::new(Envelope { header, payload: TypedPayload::<A, M>::new(message, Sink::Typed(sink)) })
     };
-    match reference.enter(&mut job) {
+    match reference.enter(!A::DURABLE, &mut job) {
         Some((_, Entered::Queued)) => {}
         Some((activation, Entered::Took(state))) if !reference.runs_inline() => {
             activation.begin_in_background(job(), state);
@@ -335,7 +335,7 @@ fn send<A: Handler<M>, M: Message>(call: Call<'_, A, M>) -> Result<(), CallError
     }
     let mut job: Option<Box<dyn Job<StateCell<A>>>> = Some(Box::new(Envelope { header, payload }));
     let mut job = || job.take().expect("the job is taken once");
-    match reference.enter(&mut job) {
+    match reference.enter(false, &mut job) {
         Some((_, Entered::Queued)) => {}
         Some((activation, Entered::Took(state))) => {
             activation.begin_in_background(job(), state);

@@ -205,12 +205,22 @@ impl<A: Send + 'static> ActorRef<A> {
     /// Enters the actor's activation in this process. If the actor is idle, takes its state, so that the
     /// caller can run the call itself. If the actor is busy, queues the job that `make` returns. `None` if
     /// this process has no activation of the actor.
+    ///
+    /// `waits_for_queue` lets the thread spin while a queue becomes empty. Only an awaited call of a volatile actor
+    /// gains from that: all others need a job anyway.
     pub(crate) fn enter(
         &self,
+        waits_for_queue: bool,
         make: &mut dyn FnMut() -> Box<dyn Job<StateCell<A>>>,
     ) -> Option<(Entry<A>, Entered<StateCell<A>>)> {
+        let mut enter = |activation: &Activation<StateCell<A>>| {
+            if waits_for_queue {
+                activation.wait_for_queue();
+            }
+            activation.enter(make)
+        };
         if let Some(known) = self.cache.get() {
-            match known.enter(make) {
+            match enter(&known) {
                 Entered::Closed => {}
                 entered => return Some((Entry::Cached(known), entered)),
             }
@@ -218,7 +228,7 @@ impl<A: Send + 'static> ActorRef<A> {
         let activation = self.host.directory().get(&self.address)?;
         let activation = activation.as_any().downcast::<Activation<StateCell<A>>>().ok()?;
         self.cache.insert(&activation);
-        let entered = activation.enter(make);
+        let entered = enter(&activation);
         Some((Entry::LookedUp(activation), entered))
     }
 }

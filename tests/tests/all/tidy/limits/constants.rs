@@ -280,6 +280,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
         names: &[
             ("actor/src/activation/on_stack.rs", "PAUSES_MIN"),
             ("actor/src/activation/on_stack.rs", "PAUSES_MAX"),
+            ("actor/src/activation/queue_progress.rs", "CHECKS_MAX"),
         ],
     },
 ];
