@@ -25,6 +25,10 @@ const PART_OF_DATA: u64 = 4;
 /// The load counts as heavy if the log grows by this many bytes between two checks: twice the largest memtable.
 const HEAVY_BYTES: u64 = 32 << 20;
 
+/// The load must be light at this many checks in a row. An early flush at the start of a heavy load, or in a short
+/// pause of it, leaves small files, and these make the next compaction come sooner.
+const LIGHT_CHECKS: u32 = 3;
+
 /// With this many files in level 0, the compactions of a table lag behind. Further flushes would slow down all writes.
 const LAGGING_FILES: u64 = 8;
 
@@ -34,27 +38,26 @@ pub(crate) struct Journal {
     tables: &'static [Table],
     /// The options of the database. RocksDB stores its statistics counters in them.
     options: rocksdb::Options,
-    /// The number of bytes that had been written to the log at the last check.
-    written_bytes: u64,
+    load: Load,
 }
 
 impl Journal {
-    pub(crate) const fn new(options: rocksdb::Options, tables: &'static [Table], space: Space) -> Self {
-        Self { space, tables, options, written_bytes: 0 }
+    pub(crate) fn new(options: rocksdb::Options, tables: &'static [Table], space: Space) -> Self {
+        Self { space, tables, options, load: Load::default() }
     }
 
     /// Begins to flush all tables if the log is too large. Waits only for earlier flushes.
     pub(crate) fn shorten(&mut self, database: &DB) {
-        let written_bytes = self.options.get_ticker_count(Ticker::WalFileBytes);
-        let new_bytes =
-            written_bytes.saturating_sub(std::mem::replace(&mut self.written_bytes, written_bytes));
+        if !self.load.stays_light(self.options.get_ticker_count(Ticker::WalFileBytes)) {
+            return;
+        }
         let data_bytes = ["rocksdb.live-sst-files-size", SEPARATE_BYTES]
             .map(|size| of_tables(database, self.tables, size).sum::<u64>());
         let is_lagging = || {
             of_tables(database, self.tables, "rocksdb.num-files-at-level0")
                 .any(|files| files >= LAGGING_FILES)
         };
-        let is_due = is_too_large(self.space.journal_bytes(), data_bytes.iter().sum(), new_bytes);
+        let is_due = is_too_large(self.space.journal_bytes(), data_bytes.iter().sum());
         // A flush needs space before it frees any. If a flush ran out of space, the database would refuse all writes.
         if !is_due || is_lagging() || !self.space.has_room() {
             return;
@@ -68,14 +71,32 @@ impl Journal {
     }
 }
 
+/// How fast the log has grown at the last checks.
+#[derive(Default)]
+struct Load {
+    /// The number of bytes that had been written to the log at the last check.
+    written_bytes: u64,
+    light_checks: u32,
+}
+
+impl Load {
+    /// Records a check, and returns whether the load has been light for long enough.
+    fn stays_light(&mut self, written_bytes: u64) -> bool {
+        let is_light = written_bytes.saturating_sub(self.written_bytes) < HEAVY_BYTES;
+        let light_checks = if is_light { self.light_checks.saturating_add(1) } else { 0 };
+        *self = Self { written_bytes, light_checks };
+        light_checks >= LIGHT_CHECKS
+    }
+}
+
 /// The values that a numeric property has in all tables.
 fn of_tables(database: &DB, tables: &[Table], property: &str) -> impl Iterator<Item = u64> {
     let value = move |table| database.property_int_value_cf(family(database, table), property).ok().flatten();
     tables.iter().copied().filter_map(value)
 }
 
-fn is_too_large(journal_bytes: u64, data_bytes: u64, new_bytes: u64) -> bool {
-    new_bytes < HEAVY_BYTES && journal_bytes > BYTES_MIN.max(data_bytes / PART_OF_DATA)
+fn is_too_large(journal_bytes: u64, data_bytes: u64) -> bool {
+    journal_bytes > BYTES_MIN.max(data_bytes / PART_OF_DATA)
 }
 
 #[cfg(test)]
@@ -91,10 +112,16 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn the_log_may_grow_with_the_data_and_under_a_heavy_load() {
-        assert!(!is_too_large(4 * MIB, 0, 0) && is_too_large(5 * MIB, 0, 0));
-        assert!(!is_too_large(25 * MIB, 100 * MIB, 0) && is_too_large(26 * MIB, 100 * MIB, 0));
-        assert!(!is_too_large(100 * MIB, 0, HEAVY_BYTES));
+    fn the_log_may_grow_with_the_data() {
+        assert!(!is_too_large(4 * MIB, 0) && is_too_large(5 * MIB, 0));
+        assert!(!is_too_large(25 * MIB, 100 * MIB) && is_too_large(26 * MIB, 100 * MIB));
+    }
+
+    #[test]
+    fn the_start_and_the_pauses_of_a_heavy_load_do_not_count_as_light() {
+        let mut load = Load::default();
+        let light = [10, 50, 60, 70, 80, 90, 130].map(|mib| load.stays_light(mib * MIB));
+        assert_eq!(light, [false, false, false, false, true, true, false]);
     }
 
     #[test]
@@ -109,13 +136,13 @@ mod tests {
             database.put_cf(family(database, tables::QUEUE), [key], vec![key; MIB as usize]).unwrap();
         }
         assert!(space.journal_bytes() > 5 * MIB);
-        journal.shorten(database);
+        (0..LIGHT_CHECKS).for_each(|_| journal.shorten(database));
         let begun = Instant::now();
         while space.journal_bytes() > MIB {
             assert!(begun.elapsed() < Duration::from_secs(60), "the log is still there");
             std::thread::sleep(Duration::from_millis(10));
         }
-        assert!(journal.written_bytes > 5 * MIB, "a copy of the options has the same counters");
+        assert!(journal.load.written_bytes > 5 * MIB, "a copy of the options has the same counters");
         assert_eq!(
             of_tables(database, &tables::ALL, "rocksdb.num-files-at-level0").sum::<u64>(),
             3,
