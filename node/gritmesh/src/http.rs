@@ -25,6 +25,7 @@ mod closing;
 mod cluster;
 mod connection;
 mod content;
+mod declared_inputs;
 mod delayed_messages;
 mod deployments;
 #[expect(unused_qualifications, reason = "the macro that describes routes writes them")]

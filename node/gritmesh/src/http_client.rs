@@ -273,7 +273,7 @@ fn title_of(code: &str) -> &'static str {
         "build_failed" => "The nodes cannot load the build",
         "called_off" => "The drain was cancelled",
         "not_all" => "Some requests failed",
-        _ => "No answer",
+        _ => "The command failed",
     }
 }
 

@@ -30,7 +30,8 @@ Exit codes:
   5    no node answers at the address
   130  a second signal interrupted the shutdown, or a signal ended `grit get`
 
-With -o json, every failure is one JSON document on standard output, with `code`, `message` and `exit`.";
+With -o json, every failure is one JSON document on standard output, with `code`, `message` and `exit`.
+A command that a signal ends prints none.";
 
 impl Exit {
     pub(super) fn of(api_error: &ApiError) -> Self {

@@ -260,6 +260,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_local_failure_does_not_blame_the_node() {
+        let document = CommandError::Broken("cannot write no/x".to_owned()).document();
+        assert_eq!(document["title"], "The command failed");
+    }
+
+    #[test]
     fn a_cause_is_named_once() {
         let source = std::io::Error::other("no such device").into();
         let error = DiskError::Io { operation: "reading", path: "data".into(), source };

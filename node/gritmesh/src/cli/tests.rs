@@ -140,3 +140,10 @@ fn completions_use_the_name_of_the_program() {
     let script = String::from_utf8(script).unwrap();
     assert!(script.contains("cart__subcmd__up") || script.contains("cart__up"), "{script}");
 }
+
+#[test]
+fn a_ref_needs_a_name() {
+    let words = ["gritmesh", "grit", "ref", "set", "", "0a"];
+    let error = command("gritmesh", &[]).try_get_matches_from(words).unwrap_err();
+    assert!(error.to_string().contains("cannot be empty"), "{error}");
+}

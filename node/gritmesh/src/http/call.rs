@@ -256,9 +256,6 @@ impl Invocation {
         };
         let body = read_body(body).await?;
         let arguments = match parameters.args {
-            Some(ArgumentForm::Named) if build.is_some() => {
-                return Err(bad_request("a call to a given build needs its arguments in an array"));
-            }
             Some(ArgumentForm::Named) => named_arguments::read(&state.core, &address, &method, &body).await?,
             None => codec::arguments_from_json(&body).map_err(|error| {
                 let detail =

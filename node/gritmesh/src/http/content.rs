@@ -23,7 +23,6 @@ use super::body_stream::{BodyStream, PORTION_TIME_MAX};
 use super::object_paths::{OBJECT, OBJECTS};
 use super::objects::{ObjectPath, ObjectReceipt, TenantObjects};
 use super::problem::{HttpCode, Problem};
-use super::request::{EmptyQuery, QueryParameters};
 use super::requested_range::RequestedRange;
 
 /// Stores an object of any size
@@ -39,7 +38,6 @@ use super::requested_range::RequestedRange;
 )]
 pub(super) async fn store_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     body: Body,
 ) -> Result<(StatusCode, Json<ObjectReceipt>), Problem> {
     receive(&objects, body, None).await
@@ -58,7 +56,6 @@ pub(super) async fn store_object(
 )]
 pub(super) async fn store_known_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
     body: Body,
 ) -> Result<(StatusCode, Json<ObjectReceipt>), Problem> {
@@ -109,7 +106,6 @@ async fn upload(
 )]
 pub(super) async fn load_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
     method: Method,
     headers: HeaderMap,

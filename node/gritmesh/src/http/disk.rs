@@ -13,7 +13,7 @@ use super::api::Refusal;
 use super::authorization::Operator;
 use super::cluster::{OTHERS_TIME_MAX, ask_others};
 use super::problem::{Problem, bad_request};
-use super::request::QueryParameters;
+use super::request::{QueryParameters, check_names};
 use super::state::SharedState;
 
 /// The use of the disks of all nodes.
@@ -92,6 +92,7 @@ pub(super) async fn excess(
     _: Operator,
     QueryParameters(ExcessParameters { tenant, actor_type, after, limit }): QueryParameters<ExcessParameters>,
 ) -> Result<Json<ExcessList>, Problem> {
+    check_names(tenant.as_deref(), actor_type.as_deref())?;
     if let Some(Err(error)) = after.as_ref().map(|after| after.parse::<ActorAddress>()) {
         return Err(bad_request(format!("`after` is not the address of an actor: {error}")));
     }

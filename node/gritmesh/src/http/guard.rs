@@ -1,4 +1,4 @@
-//! The checks that every request passes: origin, body, the limit on concurrent requests, panics, and metrics.
+//! The checks that every request passes: origin, parameters, body, the limit on concurrent requests, panics, and metrics.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use tokio::sync::SemaphorePermit;
 
+use super::declared_inputs::{RouteInputs, check_no_body};
 use super::framing::Ambiguous;
 use super::object_paths::is_streamed;
 use super::problem::{HttpCode, Problem, Refused, bad_request};
@@ -46,7 +47,11 @@ async fn pass(state: &AppState, route: &str, request: Request, next: Next) -> Re
     parameters::check_escapes(request.uri())?;
     duplicates::check(&request)?;
     state.hosts.check(&request)?;
-    let request = receive(state, route, request).await?;
+    let inputs = state.inputs.of(request.method(), route);
+    let request = receive(state, route, inputs, request).await?;
+    if let Some(inputs) = inputs {
+        inputs.check_query(request.uri())?;
+    }
     let _permit = admit(state, route)?;
     Ok(next.run(request).await)
 }
@@ -69,16 +74,26 @@ fn check_coding(headers: &HeaderMap) -> Result<(), Problem> {
     }
 }
 
-/// Receives the body of a POST or PUT request. No other method has a handler that reads a body. The handlers of large
-/// objects read their content themselves, part by part.
-async fn receive(state: &AppState, route: &str, request: Request) -> Result<Request, Problem> {
-    if ![Method::POST, Method::PUT].contains(request.method()) || is_streamed(route) {
+/// Receives the body of a POST or PUT request, and refuses a body that the route does not declare. The handlers of
+/// large objects read their content themselves, part by part.
+async fn receive(
+    state: &AppState,
+    route: &str,
+    inputs: Option<&RouteInputs>,
+    request: Request,
+) -> Result<Request, Problem> {
+    let must_be_empty = inputs.is_some_and(|inputs| !inputs.has_body());
+    let is_buffered = [Method::POST, Method::PUT].contains(request.method()) && !is_streamed(route);
+    if !must_be_empty && !is_buffered {
         return Ok(request);
     }
     let from = request.extensions().get::<ConnectInfo<SocketAddr>>();
     let from = from.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |from| from.0.ip());
     let (parts, body) = request.into_parts();
     let body = state.bodies.receive(from, body).await?;
+    if must_be_empty {
+        check_no_body(&body)?;
+    }
     Ok(Request::from_parts(parts, Body::from(body)))
 }
 

@@ -4,7 +4,6 @@
 //! Only the request to forget a node goes to all other nodes instead. Without an id, the request is for the
 //! contacted node. An HTTP address cannot identify a node, because a proxy may answer there.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use axum::Json;
@@ -130,7 +129,8 @@ pub(super) async fn undrain(
     Operator(peer): Operator,
     request: Request,
 ) -> Result<Json<Draining>, Problem> {
-    let node = target_of(&state, peer, request, "end the drain of a node").await?;
+    let node = read_command::<Target>(request).await?.node(&state)?;
+    tracing::info!(%peer, node = %node.short(), "request to end the drain of a node");
     state.core.undrain_node(node, ANSWER_TIME_MAX).await?;
     Ok(Json(Draining { draining: false, name: name_of(&state, node), node_id: node.to_string() }))
 }
@@ -140,7 +140,7 @@ pub(super) async fn undrain(
     post,
     path = "/v1/node/forget",
     tag = "Cluster",
-    request_body = Option<Target>,
+    request_body = ForgetOrder,
     responses((status = 200, description = "The member is forgotten", body = Forgotten), Refusal),
     security(("token" = []))
 )]
@@ -149,23 +149,20 @@ pub(super) async fn forget(
     Operator(peer): Operator,
     request: Request,
 ) -> Result<Json<Forgotten>, Problem> {
-    let node = target_of(&state, peer, request, "forget a member").await?;
+    let ForgetOrder { node } = read_command(request).await?;
+    let node = Target { node: Some(node) }.node(&state)?;
+    tracing::info!(%peer, node = %node.short(), "request to forget a member");
     let name = name_of(&state, node);
     let unreached = state.core.forget_member(node, ANSWER_TIME_MAX).await?;
     Ok(Json(Forgotten { forgotten: true, name, node_id: node.to_string(), unreached }))
 }
 
-/// Reads the target node of a command, and logs the command.
-async fn target_of(
-    state: &AppState,
-    peer: SocketAddr,
-    request: Request,
-    what: &str,
-) -> Result<NodeId, Problem> {
-    let target: Target = read_command(request).await?;
-    let node = target.node(state)?;
-    tracing::info!(%peer, node = %node.short(), "request to {what}");
-    Ok(node)
+/// The member to forget.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ForgetOrder {
+    /// The whole id of the member
+    node: String,
 }
 
 fn name_of(state: &AppState, node: NodeId) -> Option<String> {

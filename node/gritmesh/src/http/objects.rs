@@ -13,7 +13,7 @@ use super::api::{LargeObjectPath, Refusal, TenantHeader};
 use super::authorization::check_tenant;
 use super::object_paths::OBJECTS;
 use super::problem::{HttpCode, Problem, bad_request};
-use super::request::{EmptyQuery, QueryParameters, bad_path, tenant};
+use super::request::{QueryParameters, bad_path, tenant};
 use super::state::SharedState;
 
 /// Default and maximum number of objects or refs on a page. The catalog itself returns no more.
@@ -169,7 +169,6 @@ pub(super) async fn list_objects(
 )]
 pub(super) async fn pin_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
 ) -> Result<Json<ObjectSummary>, Problem> {
     set_pin(&objects, id, true).await
@@ -187,7 +186,6 @@ pub(super) async fn pin_object(
 )]
 pub(super) async fn unpin_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
 ) -> Result<Json<ObjectSummary>, Problem> {
     set_pin(&objects, id, false).await
@@ -227,7 +225,6 @@ pub(super) struct ObjectCopies {
 )]
 pub(super) async fn verify_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
 ) -> Result<Json<ObjectCopies>, Problem> {
     let VerifiedObject { bytes, pieces, copies, repaired, unverified } = objects.verify(id).await?;

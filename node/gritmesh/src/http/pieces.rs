@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use super::api::{LargeObjectPath, Refusal, TenantHeader};
 use super::objects::{ObjectPath, ObjectReceipt, TenantObjects, object_id};
 use super::problem::{Problem, bad_request};
-use super::request::{EmptyQuery, QueryParameters, read_body, read_command};
+use super::request::{QueryParameters, read_body, read_command};
 
 /// The pieces of an upload.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -48,7 +48,6 @@ pub(super) struct MissingPieces {
 )]
 pub(super) async fn find_missing_pieces(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     request: Request,
 ) -> Result<Json<MissingPieces>, Problem> {
     let OfferedPieces { upload, ids, bytes } = read_command(request).await?;
@@ -126,7 +125,6 @@ pub(super) struct CompleteUpload {
 )]
 pub(super) async fn complete_object(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     ObjectPath(id): ObjectPath,
     request: Request,
 ) -> Result<Json<ObjectReceipt>, Problem> {

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 use super::api::{Refusal, TenantHeader};
 use super::objects::{SHOWN, SHOWN_MAX, TenantObjects, object_id};
 use super::problem::{Problem, bad_request};
-use super::request::{EmptyQuery, QueryParameters, bad_path, read_command};
+use super::request::{QueryParameters, bad_path, read_command};
 use super::state::SharedState;
 
 const REF: &str = "/v1/grit/refs/{name}";
@@ -129,7 +129,6 @@ pub(super) async fn list_refs(
 )]
 pub(super) async fn ref_history(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     RefName(name): RefName,
 ) -> Result<Json<RefHistory>, Problem> {
     if objects.find_ref(name.clone()).await?.is_none() {
@@ -154,7 +153,6 @@ fn no_ref() -> Problem {
 )]
 pub(super) async fn find_ref(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     RefName(name): RefName,
 ) -> Result<Response, Problem> {
     let id = objects.find_ref(name.clone()).await?;
@@ -175,7 +173,6 @@ pub(super) async fn find_ref(
 )]
 pub(super) async fn set_ref(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     RefName(name): RefName,
     request: Request,
 ) -> Result<Json<ObjectRef>, Problem> {
@@ -198,7 +195,6 @@ pub(super) async fn set_ref(
 )]
 pub(super) async fn delete_ref(
     TenantObjects(objects): TenantObjects,
-    _: QueryParameters<EmptyQuery>,
     RefName(name): RefName,
     headers: HeaderMap,
 ) -> Result<Json<ObjectRef>, Problem> {

@@ -11,7 +11,7 @@ use super::api::Refusal;
 use super::authorization::Operator;
 use super::cluster::{OTHERS_TIME_MAX, ask_others};
 use super::problem::{Problem, bad_request};
-use super::request::QueryParameters;
+use super::request::{QueryParameters, check_names};
 use super::state::SharedState;
 
 /// Default and maximum number of reminders on a page.
@@ -65,6 +65,7 @@ pub(super) async fn reminders(
     QueryParameters(parameters): QueryParameters<ReminderParameters>,
 ) -> Result<Json<Reminders>, Problem> {
     let ReminderParameters { tenant, actor_type, actor, after, limit } = parameters;
+    check_names(tenant.as_deref(), actor_type.as_deref())?;
     if let Some(Err(error)) = actor.as_ref().map(|actor| actor.parse::<ActorAddress>()) {
         return Err(bad_request(format!("`actor`: {error}")));
     }

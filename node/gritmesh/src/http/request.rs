@@ -6,7 +6,6 @@ use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use gritmesh_runtime::{ActorAddress, DEFAULT_TENANT, Failure, FailureCode};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::bodies::BODY_BYTES_MAX;
@@ -29,15 +28,15 @@ impl<T: DeserializeOwned> FromRequestParts<SharedState> for QueryParameters<T> {
     }
 }
 
-/// The query of a route without parameters. If the route ignored `?tenant=acme`, it would act on another tenant than
-/// the client means.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct EmptyQuery {}
-
 /// The address from the path and the header `X-Tenant`.
 pub(super) fn address(headers: &HeaderMap, actor_type: &str, id: &str) -> Result<ActorAddress, Problem> {
     Ok(ActorAddress::in_tenant(tenant(headers)?, actor_type, id)?)
+}
+
+/// Refuses a tenant or a type that no address can have.
+pub(super) fn check_names(tenant: Option<&str>, actor_type: Option<&str>) -> Result<(), Problem> {
+    ActorAddress::in_tenant(tenant.unwrap_or(DEFAULT_TENANT), actor_type.unwrap_or("any"), "any")?;
+    Ok(())
 }
 
 /// The tenant from the header `X-Tenant`.
@@ -71,9 +70,13 @@ pub(super) async fn read_body(body: Body) -> Result<Bytes, Problem> {
 
 /// Reads the body of a command, which is a JSON object or empty.
 pub(super) async fn read_command<T: DeserializeOwned>(request: Request) -> Result<T, Problem> {
-    let body = read_body(request.into_body()).await?;
+    parse_command(&read_body(request.into_body()).await?)
+}
+
+/// Parses the body of a command. An empty body and `null` mean `{}`.
+pub(super) fn parse_command<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     let is_absent = body.is_ascii() && matches!(body.trim_ascii(), b"" | b"null");
-    let body = if is_absent { &b"{}"[..] } else { &body[..] };
+    let body = if is_absent { &b"{}"[..] } else { body };
     // Serde would also accept an array and read its items as the fields in their order, so arrays are refused
     // here.
     if body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {

@@ -12,6 +12,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::api::{self, Description};
+use super::declared_inputs::DeclaredInputs;
 use super::problem::{HttpCode, Problem};
 use super::state::{AppState, HttpOptions, SharedState};
 use super::{
@@ -21,8 +22,8 @@ use super::{
 
 /// Returns the router of a node, and the state that it shares with the server.
 pub(super) fn router(setup: HttpOptions) -> (Router, SharedState) {
-    let state = Arc::new(AppState::new(setup));
     let (router, description) = routes().split_for_parts();
+    let state = Arc::new(AppState::new(setup, DeclaredInputs::new(&description)));
     let description = Bytes::from(description.to_json().expect("the API description can be written as JSON"));
     let router = router
         .route(api::PATH, get(async move || ([(CONTENT_TYPE, "application/json")], description)))

@@ -8,6 +8,7 @@ use gritmesh_transport::Peers;
 use tokio::sync::Semaphore;
 
 use super::bodies::Bodies;
+use super::declared_inputs::DeclaredInputs;
 use super::delayed_messages::DelayedMessages;
 use super::metrics::HttpMetrics;
 use super::origin::Hosts;
@@ -45,6 +46,7 @@ pub(super) struct AppState {
     pub(super) token: Token,
     pub(super) hosts: Hosts,
     pub(super) trusted_proxies: Vec<IpNetwork>,
+    pub(super) inputs: DeclaredInputs,
     pub(super) bodies: Bodies,
     pub(super) requests: Semaphore,
     /// Permits for requests other than calls and messages. These requests use them when `requests` has no
@@ -60,13 +62,14 @@ pub(super) struct AppState {
 pub(super) type SharedState = Arc<AppState>;
 
 impl AppState {
-    pub(super) fn new(setup: HttpOptions) -> Self {
+    pub(super) fn new(setup: HttpOptions, inputs: DeclaredInputs) -> Self {
         let HttpOptions { core, peers, token, limits, hosts, trusted_proxies, .. } = setup;
         Self {
             core,
             token,
             hosts,
             trusted_proxies,
+            inputs,
             bodies: Bodies::new(setup.connections_max),
             reserve: Semaphore::new(RESERVED_REQUESTS),
             requests: Semaphore::new(limits.http_requests.min(Semaphore::MAX_PERMITS)),

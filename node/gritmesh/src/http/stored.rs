@@ -13,7 +13,7 @@ use super::api::{ActorPath, Refusal, TenantHeader};
 use super::authorization::Operator;
 use super::cluster::{OTHERS_TIME_MAX, ask_others};
 use super::problem::{Problem, bad_request};
-use super::request::QueryParameters;
+use super::request::{QueryParameters, check_names};
 use super::state::SharedState;
 
 /// Default and maximum number of actors on a page.
@@ -79,6 +79,7 @@ pub(super) async fn stored(
     let StoredParameters { tenant, actor_type, prefix, expression, after, limit } = parameters;
     let expression = expression.map(|text| Expression::parse(&text)).transpose();
     let expression = expression.map_err(|error| bad_request(format!("`where`: {error}")))?;
+    check_names(tenant.as_deref(), actor_type.as_deref())?;
     if let Some(Err(error)) = after.as_ref().map(|after| after.parse::<ActorAddress>()) {
         return Err(bad_request(format!("`after` is not the address of an actor: {error}")));
     }

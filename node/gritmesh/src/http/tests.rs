@@ -15,6 +15,7 @@ mod large_objects;
 mod lists;
 mod reference;
 mod stopping;
+mod undeclared_inputs;
 mod views;
 
 use std::io::{Read, Write};

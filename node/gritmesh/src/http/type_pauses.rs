@@ -10,7 +10,7 @@ use super::actor::reason_of_pause;
 use super::api::Refusal;
 use super::authorization::Operator;
 use super::problem::{HttpCode, Problem};
-use super::request::{bad_path, read_command};
+use super::request::{bad_path, check_names, read_command};
 use super::state::{AppState, SharedState};
 
 /// What to pause.
@@ -58,7 +58,7 @@ pub(super) async fn pause_type(
     request: Request,
 ) -> Result<Json<PausedType>, Problem> {
     let Path(actor_type) = path.map_err(bad_path)?;
-    refuse_volatile(&state, &actor_type)?;
+    check_type(&state, &actor_type)?;
     let TypePauseOrder { method, reason } = read_command(request).await?;
     let reason = reason_of_pause(reason)?;
     tracing::info!(actor_type, method, reason, %peer, "request to pause a type");
@@ -83,14 +83,16 @@ pub(super) async fn resume_type(
     request: Request,
 ) -> Result<Json<PausedType>, Problem> {
     let Path(actor_type) = path.map_err(bad_path)?;
-    refuse_volatile(&state, &actor_type)?;
+    check_type(&state, &actor_type)?;
     let TypeResumeOrder { method } = read_command(request).await?;
     tracing::info!(actor_type, method, %peer, "request to resume a type");
     let was_paused = state.core.resume_type(&actor_type, method.as_deref()).await?;
     Ok(Json(PausedType { paused: false, was_paused: Some(was_paused) }))
 }
 
-fn refuse_volatile(state: &AppState, actor_type: &str) -> Result<(), Problem> {
+/// Refuses an invalid name and a volatile type.
+fn check_type(state: &AppState, actor_type: &str) -> Result<(), Problem> {
+    check_names(None, Some(actor_type))?;
     if !state.core.is_volatile(actor_type) {
         return Ok(());
     }

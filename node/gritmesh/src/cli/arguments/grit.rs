@@ -149,7 +149,7 @@ impl GetArguments {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RefArguments {
     /// The name of the ref
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "NAME", value_parser = name_of_ref)]
     pub(in crate::cli) name: String,
     #[command(flatten)]
     pub(in crate::cli) access: Access,
@@ -158,7 +158,7 @@ pub(in crate::cli) struct RefArguments {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct SetRefArguments {
     /// The name of the ref
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "NAME", value_parser = name_of_ref)]
     pub(in crate::cli) name: String,
     /// The new object: its id, or the beginning of the id
     #[arg(value_name = "ID", value_parser = beginning_of_id)]
@@ -176,7 +176,7 @@ pub(in crate::cli) struct SetRefArguments {
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RemoveRefArguments {
     /// The name of the ref
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "NAME", value_parser = name_of_ref)]
     pub(in crate::cli) name: String,
     /// Delete the ref only if it still names this object
     #[arg(long, value_name = "ID", value_parser = beginning_of_id)]
@@ -219,6 +219,13 @@ pub(in crate::cli) struct ListArguments {
     pub(in crate::cli) limit: u16,
     #[command(flatten)]
     pub(in crate::cli) access: Access,
+}
+
+fn name_of_ref(text: &str) -> Result<String, String> {
+    match text.is_empty() {
+        true => Err("the name of a ref cannot be empty".to_owned()),
+        false => Ok(text.to_owned()),
+    }
 }
 
 fn beginning_of_id(text: &str) -> Result<String, String> {

@@ -10,18 +10,21 @@ use crate::http::{api, router};
 const CALL: &str = "/v1/call/counter/x/add";
 
 /// A request to a route of the API.
-struct RouteRequest {
-    method: String,
-    path: String,
+pub(super) struct RouteRequest {
+    pub(super) method: String,
+    pub(super) path: String,
+    /// Whether the route declares a body.
+    pub(super) has_body: bool,
     /// Whether the request needs authorization.
     is_administrative: bool,
 }
 
 /// A request to each route that the API document describes, and one for the document itself.
-fn every_route() -> Vec<RouteRequest> {
+pub(super) fn every_route() -> Vec<RouteRequest> {
     let document = serde_json::to_value(router::routes().into_openapi()).unwrap();
     let path = api::PATH.to_owned();
-    let mut requests = vec![RouteRequest { method: "GET".into(), path, is_administrative: false }];
+    let mut requests =
+        vec![RouteRequest { method: "GET".into(), path, has_body: false, is_administrative: false }];
     for (route, item) in document["paths"].as_object().unwrap() {
         let values =
             [("{type}", "counter"), ("{id}", "x"), ("{method}", "add"), ("{name}", "x"), ("{build_id}", "x")];
@@ -31,7 +34,8 @@ fn every_route() -> Vec<RouteRequest> {
         for (method, operation) in item.as_object().unwrap() {
             let (method, path) = (method.to_uppercase(), path.clone());
             let is_administrative = operation["security"].is_array();
-            requests.push(RouteRequest { method, path, is_administrative });
+            let has_body = operation["requestBody"].is_object();
+            requests.push(RouteRequest { method, path, has_body, is_administrative });
         }
     }
     requests
