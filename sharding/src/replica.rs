@@ -61,7 +61,7 @@ use hibernation::{Hibernation, tick_after};
 use installation::Installation;
 use lease::Lease;
 pub use limits::ReplicaLimits;
-pub use member::{Config, MEMBERS_MAX, Member, MemberRole, ReplicaId};
+pub use member::{Config, MEMBERS_MAX, MemberRole, ReplicaId, ShardMember};
 use member::{Reconfiguration, ReconfigureStep};
 use message::HeartbeatRound;
 pub use message::{MessageError, MessageHeader};

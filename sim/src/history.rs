@@ -22,7 +22,7 @@ use gritmesh_core::ObjectMark;
 use gritmesh_runtime::Instant;
 
 pub use build_mark::BuildMark;
-pub use call::{Call, End};
+pub use call::{End, RecordedCall};
 pub use deployed_carts::{BuildAction, BuildRequest, CartOrder, DeployedCarts, OrderAnswer, RequestEnd};
 pub use edn::write_edn;
 pub use errands::{Errand, ErrandReports, Errands};
@@ -43,7 +43,7 @@ use crate::world::NodeIndex;
 #[derive(Debug)]
 pub struct History {
     /// All calls, indexed by number.
-    pub calls: Vec<Call>,
+    pub calls: Vec<RecordedCall>,
     /// All runs of handlers of volatile actors.
     pub runs: Vec<Run>,
     /// For each node, the total time for which it was stalled so far.
@@ -299,7 +299,7 @@ impl History {
 
     /// The fate of each operation, by number.
     pub fn fates(&self) -> Vec<Fate> {
-        let mut attempts: Vec<Vec<&Call>> = vec![Vec::new(); self.operations.len()];
+        let mut attempts: Vec<Vec<&RecordedCall>> = vec![Vec::new(); self.operations.len()];
         for call in &self.calls {
             if let Some(number) = call.operation {
                 attempts[number as usize].push(call);

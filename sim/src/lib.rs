@@ -60,7 +60,7 @@ pub use space_time::SpaceTime;
 pub use trace::{Kind, Line, Record};
 #[cfg(feature = "test")]
 pub use trial::Trial;
-pub use world::{BlockError, Finding, NodeIndex, NodeSlot, PANIC, Partition, SPIN, TraceWriter, World};
+pub use world::{BlockError, NodeIndex, NodeSlot, PANIC, Partition, RunFinding, SPIN, TraceWriter, World};
 
 // Types that tests need, in addition to those that an application needs.
 pub use gritmesh_actor::Registry;

@@ -20,7 +20,7 @@ use gritmesh_runtime::Instant;
 use crate::faults::Plan;
 use crate::run::Report;
 use crate::trace::Line;
-use crate::world::Finding;
+use crate::world::RunFinding;
 
 /// Maximum number of arrows and events on a page: some megabytes, which a browser draws without delay.
 pub(crate) const ITEMS_MAX: usize = 20_000;
@@ -77,7 +77,7 @@ pub(crate) struct Subject<'a> {
     /// The report as text.
     pub(crate) report: String,
     pub(crate) nodes: u16,
-    pub(crate) findings: &'a [Finding],
+    pub(crate) findings: &'a [RunFinding],
     pub(crate) plan: &'a Plan,
     /// The virtual time from which the plan counts.
     pub(crate) faults_begin: Instant,

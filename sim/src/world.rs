@@ -23,7 +23,7 @@ use gritmesh_runtime::{
     Environment, Incarnation, Instant, NetworkHandler, NodeId, NodeInfo, Seed, TrafficClass,
 };
 
-pub use finding::{Finding, PANIC, SPIN};
+pub use finding::{PANIC, RunFinding, SPIN};
 pub use node::{NodeIndex, NodeSlot};
 pub use partition::Partition;
 pub use step::BlockError;
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// All findings so far.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<RunFinding> {
         self.shared.lock().findings.clone()
     }
 

@@ -35,7 +35,7 @@ use gritmesh_runtime::{Instant, NodeId};
 
 pub use event::{Effect, Event};
 pub use limits::ExchangeLimits;
-pub use operation::{ExchangeError, Operation, Outcome};
+pub use operation::{ExchangeError, PieceOperation, PieceOutcome};
 pub use piece::{Claim, ParseUploadIdError, Piece, UploadId};
 pub use question::{Answer, Holding, Question};
 
@@ -89,15 +89,15 @@ impl Exchange {
         self.running.values().map(Running::due).min()
     }
 
-    fn begin(&mut self, now: Instant, number: u64, operation: Operation, out: &mut Vec<Effect>) {
+    fn begin(&mut self, now: Instant, number: u64, operation: PieceOperation, out: &mut Vec<Effect>) {
         let running = match operation {
-            Operation::Write { claim, bytes, to, quorum } => {
+            PieceOperation::Write { claim, bytes, to, quorum } => {
                 let write = Write::new(Question::Store { claim, bytes }, to, quorum);
                 self.waiting.push_back((number, write));
                 return self.begin_writes(now, out);
             }
-            Operation::Read { piece, from } => Running::Read(Read::new(piece, from)),
-            Operation::Offer { claims, to } => Running::Offer(Offer::new(claims, to)),
+            PieceOperation::Read { piece, from } => Running::Read(Read::new(piece, from)),
+            PieceOperation::Offer { claims, to } => Running::Offer(Offer::new(claims, to)),
         };
         self.running.insert(number, running);
         self.step(now, number, out, Running::begin);

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   either side                     other side
-//!   Greeting ─────────────────────► ◄───────────────────── Greeting      both at once
+//!   HandshakeStart ───────────────► ◄─────────────── HandshakeStart      both at once
 //!   dialler: Proof ───────────────────────────────────────► listener     proves the secret for both nonces
 //!   dialler ◄─────────────────────────────────────── listener: Proof     after a valid proof, same secret
 //!   higher id: Decision::Ready ───────────────────────────► lower id
@@ -30,7 +30,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::connection::Connection;
-use crate::control::{ControlError, ControlMessage, ControlStream, Decision, Greeting};
+use crate::control::{ControlError, ControlMessage, ControlStream, Decision, HandshakeStart};
 use crate::options::{ADMISSION_TIME_MAX, CLOSE_TIME_MAX};
 use crate::outbox::LinkCommand;
 use crate::peer::{Peer, SessionCommand, SessionHandle, Slot};
@@ -142,10 +142,11 @@ async fn exchange(
 ) -> Result<Admitted, Rejection> {
     let version = ours.info.wire_version;
     let (we, they) = (shared.local.id(), connection.peer);
-    let greeting = Greeting { hello: ours.clone(), nonce: shared.random(), process: shared.local.process() };
+    let greeting =
+        HandshakeStart { hello: ours.clone(), nonce: shared.random(), process: shared.local.process() };
     let our_nonce = greeting.nonce;
-    control.send(version, &ControlMessage::Greeting(Box::new(greeting))).await?;
-    let ControlMessage::Greeting(theirs) = expect(control).await? else {
+    control.send(version, &ControlMessage::HandshakeStart(Box::new(greeting))).await?;
+    let ControlMessage::HandshakeStart(theirs) = expect(control).await? else {
         return Err(unexpected_message());
     };
     let mut theirs = *theirs;
@@ -204,7 +205,7 @@ fn unexpected_message() -> Rejection {
 async fn decide(
     shared: &Shared,
     control: &mut ControlStream,
-    theirs: Greeting,
+    theirs: HandshakeStart,
 ) -> Result<Admitted, Rejection> {
     let ControlMessage::Decision(Decision::Ready) = expect(control).await? else {
         return Err(unexpected_message());
@@ -239,7 +240,7 @@ async fn decide(
 async fn follow(
     shared: &Shared,
     control: &mut ControlStream,
-    theirs: Greeting,
+    theirs: HandshakeStart,
 ) -> Result<Admitted, Rejection> {
     let session = match shared.peers.get(theirs.hello.info.node_id) {
         Some(peer) => peer.slot.lock().await.session().cloned(),
@@ -280,7 +281,7 @@ async fn follow(
     }
 }
 
-fn enter(shared: &Shared, theirs: &Greeting) -> Result<Arc<Peer>, Rejection> {
+fn enter(shared: &Shared, theirs: &HandshakeStart) -> Result<Arc<Peer>, Rejection> {
     shared
         .peers
         .enter(theirs.hello.info.node_id, None)
@@ -299,7 +300,7 @@ fn install(
     shared: &Shared,
     peer: &Peer,
     slot: &mut Slot,
-    theirs: Greeting,
+    theirs: HandshakeStart,
     ordinal: u64,
 ) -> mpsc::Receiver<SessionCommand> {
     let (sender, commands) = mpsc::channel(SESSION_COMMANDS_MAX);

@@ -20,7 +20,7 @@ use crate::options::CONTROL_BYTES_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) enum ControlMessage {
     /// The first message of each side, with what the node reports about itself.
-    Greeting(Box<Greeting>),
+    HandshakeStart(Box<HandshakeStart>),
     /// The proof that the sender knows a secret.
     Proof([u8; 32]),
     /// The sender's decision on the connection.
@@ -34,7 +34,7 @@ pub(crate) enum ControlMessage {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(crate) struct Greeting {
+pub(crate) struct HandshakeStart {
     pub(crate) hello: Hello,
     /// A random number chosen for this connection. The proof depends on it, so the proof is invalid for any
     /// other connection.
@@ -140,7 +140,7 @@ fn decode(bytes: &[u8]) -> Result<Option<(ControlMessage, usize)>, ControlError>
 /// Checks that the names in a greeting are short and printable, because gossip spreads them and tools print
 /// them. rkyv does not check this.
 fn check(message: &ControlMessage) -> Result<(), ControlError> {
-    let ControlMessage::Greeting(greeting) = message else { return Ok(()) };
+    let ControlMessage::HandshakeStart(greeting) = message else { return Ok(()) };
     let hello = &greeting.hello;
     let info = &hello.info;
     for name in [&info.name, &info.zone, &hello.cluster_name].into_iter().chain(&hello.types) {
@@ -188,7 +188,7 @@ mod tests {
             ..NodeInfo::new(NodeId([7; 32]), ([127, 0, 0, 1], 7946))
         };
         let hello = Hello { types: vec!["counter".into()], ..Hello::new(info) };
-        ControlMessage::Greeting(Box::new(Greeting { hello, nonce: 1, process: 2 }))
+        ControlMessage::HandshakeStart(Box::new(HandshakeStart { hello, nonce: 1, process: 2 }))
     }
 
     #[test]
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn unprintable_names_are_refused() {
-        let ControlMessage::Greeting(message) = greeting() else { unreachable!() };
+        let ControlMessage::HandshakeStart(message) = greeting() else { unreachable!() };
         for bad in ["a\u{1b}[2J", "a\u{202e}b", "a\n"] {
             let mut named: [_; 4] = std::array::from_fn(|_| message.clone());
             named[0].hello.info.name = bad.into();
@@ -247,7 +247,7 @@ mod tests {
             named[2].hello.cluster_name = bad.into();
             named[3].hello.types = vec![bad.into()];
             for message in named {
-                let bytes = encode(WIRE_VERSION, &ControlMessage::Greeting(message)).unwrap();
+                let bytes = encode(WIRE_VERSION, &ControlMessage::HandshakeStart(message)).unwrap();
                 let error = decode(&bytes).unwrap_err();
                 assert!(matches!(error, ControlError::Refused(Refusal::Malformed { .. })), "{error}");
                 assert!(!error.to_string().chars().any(is_unprintable), "{error}");
@@ -258,18 +258,18 @@ mod tests {
     #[test]
     fn oversized_messages_and_names_are_refused() {
         assert!(decode(&u32::MAX.to_le_bytes()).is_err());
-        let ControlMessage::Greeting(mut message) = greeting() else { unreachable!() };
+        let ControlMessage::HandshakeStart(mut message) = greeting() else { unreachable!() };
         let too_long = "z".repeat(NAME_BYTES_MAX + 1);
         for cluster_name in [false, true] {
             let mut message = message.clone();
             let name =
                 if cluster_name { &mut message.hello.cluster_name } else { &mut message.hello.info.zone };
             name.clone_from(&too_long);
-            let bytes = encode(WIRE_VERSION, &ControlMessage::Greeting(message)).unwrap();
+            let bytes = encode(WIRE_VERSION, &ControlMessage::HandshakeStart(message)).unwrap();
             assert!(decode(&bytes).is_err());
         }
         message.hello.types = vec!["t".repeat(CONTROL_BYTES_MAX)];
-        assert!(encode(WIRE_VERSION, &ControlMessage::Greeting(message)).is_err());
+        assert!(encode(WIRE_VERSION, &ControlMessage::HandshakeStart(message)).is_err());
     }
 
     proptest! {

@@ -268,7 +268,7 @@ impl<'a> Session<'a> {
                 self.said_goodbye = true;
                 None
             }
-            ControlMessage::Greeting(_) | ControlMessage::Proof(_) | ControlMessage::Decision(_) => {
+            ControlMessage::HandshakeStart(_) | ControlMessage::Proof(_) | ControlMessage::Decision(_) => {
                 self.shared.malformed(self.peer.id, "control stream: an unexpected message".into());
                 Some(LossReason::Local)
             }

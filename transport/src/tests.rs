@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::control::{ControlMessage, ControlStream, Decision, Greeting};
+use crate::control::{ControlMessage, ControlStream, Decision, HandshakeStart};
 use crate::driver;
 use crate::peer_table::PeerTable;
 use crate::streams::{OpenRequest, StreamKind, Streams};
@@ -96,17 +96,17 @@ impl ManualPeer {
         ControlStream::new(self.open(StreamKind::Control).await)
     }
 
-    fn greeting(&self) -> Greeting {
+    fn greeting(&self) -> HandshakeStart {
         let mut hello = options().hello;
         hello.info.node_id = self.id;
         hello.info.peer_address.set_port(1);
-        Greeting { hello, nonce: 5, process: 6 }
+        HandshakeStart { hello, nonce: 5, process: 6 }
     }
 
     /// Completes the handshake correctly.
     async fn be_admitted(&self, node: &mut Node) -> ControlStream {
         let mut control = self.control().await;
-        send(&mut control, ControlMessage::Greeting(Box::new(self.greeting()))).await;
+        send(&mut control, ControlMessage::HandshakeStart(Box::new(self.greeting()))).await;
         let nonce = nonce_of(control.receive().await.unwrap());
         let proof = Secret::none().proof(self.id, node.id, 5, nonce);
         send(&mut control, ControlMessage::Proof(proof)).await;
@@ -134,7 +134,7 @@ impl ManualPeer {
 }
 
 fn nonce_of(message: ControlMessage) -> u64 {
-    let ControlMessage::Greeting(greeting) = message else { panic!("{message:?} is no greeting") };
+    let ControlMessage::HandshakeStart(greeting) = message else { panic!("{message:?} is no greeting") };
     greeting.nonce
 }
 
@@ -168,7 +168,7 @@ async fn false_greetings_and_unexpected_messages_are_refused() {
     let mut false_greeting = peer.greeting();
     false_greeting.hello.info.node_id = NodeId([3; 32]);
     for message in [
-        ControlMessage::Greeting(Box::new(false_greeting)),
+        ControlMessage::HandshakeStart(Box::new(false_greeting)),
         ControlMessage::Proof([0; 32]),
         ControlMessage::Ping(1),
         ControlMessage::Decision(Decision::Admitted(u64::MAX)),
@@ -189,8 +189,8 @@ async fn an_unauthenticated_peer_gets_no_proof() {
     for wrong in [false, true] {
         let peer = ManualPeer::connect(&node).await;
         let mut control = peer.control().await;
-        send(&mut control, ControlMessage::Greeting(Box::new(peer.greeting()))).await;
-        assert!(matches!(control.receive().await.unwrap(), ControlMessage::Greeting(_)));
+        send(&mut control, ControlMessage::HandshakeStart(Box::new(peer.greeting()))).await;
+        assert!(matches!(control.receive().await.unwrap(), ControlMessage::HandshakeStart(_)));
         let message =
             if wrong { ControlMessage::Proof([7; 32]) } else { ControlMessage::Decision(Decision::Ready) };
         send(&mut control, message).await;
@@ -215,7 +215,7 @@ async fn new_secrets_apply_to_new_connections() {
     );
     let late = ManualPeer::connect(&node).await;
     let mut control = late.control().await;
-    send(&mut control, ControlMessage::Greeting(Box::new(late.greeting()))).await;
+    send(&mut control, ControlMessage::HandshakeStart(Box::new(late.greeting()))).await;
     let nonce = nonce_of(control.receive().await.unwrap());
     send(&mut control, ControlMessage::Proof(Secret::none().proof(late.id, node.id, 5, nonce))).await;
     node.expect(&["Refused", "WrongSecret"]).await;

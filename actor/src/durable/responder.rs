@@ -125,7 +125,8 @@ impl Responder {
         match retry_apart(self.method.on_error, &step.origin, &failure, now, || state.reminders()) {
             Some(repeat) => {
                 step.reminders.push(repeat);
-                // The new reminder `repeat` waits until the retry. The recurring reminder continues at once.
+                // `repeat` sets a separate reminder that retries this firing after the delay. So the failure
+                // needs no delay of its own, which would hold up the recurring reminder.
                 let failure = Failure { retry_after_ms: 0, ..failure };
                 self.answer(call, state, Some(failure), step);
             }

@@ -20,7 +20,7 @@ use crate::durable::value_codec::ValueCodec;
 use crate::durable::version::{Version, stored_version};
 
 /// The state of an actor, which its activation gives to one turn at a time. While a handler of a durable
-/// actor runs, its [`TurnContext`](crate::durable::turn_context::TurnContext) holds the store access.
+/// actor runs, its [`TurnContext`](crate::durable::turn_context::TurnContext) holds the [`DurableState`].
 pub(crate) struct StateCell<A> {
     pub(crate) state: A,
     durable: Option<Box<DurableState>>,
@@ -82,26 +82,26 @@ impl<A> StateCell<A> {
 
     /// The pending commits of a durable actor between two turns.
     pub(crate) fn commits(&self) -> &PendingCommits {
-        &self.durable.as_ref().expect("the store access is there between two turns").commits
+        &self.durable.as_ref().expect("the `DurableState` is there between two turns").commits
     }
 
-    /// The store access of a durable actor between two turns.
+    /// The [`DurableState`] of a durable actor between two turns.
     pub(crate) fn durable(&mut self) -> &mut DurableState {
-        self.durable.as_mut().expect("the store access is there between two turns")
+        self.durable.as_mut().expect("the `DurableState` is there between two turns")
     }
 
-    /// Takes the store access out before a handler runs.
+    /// Takes the [`DurableState`] out before a handler runs.
     pub(crate) fn take_durable(&mut self) -> Box<DurableState> {
-        self.durable.take().expect("the store access is there between two turns")
+        self.durable.take().expect("the `DurableState` is there between two turns")
     }
 
-    /// Puts the store access back after the handler has ended.
+    /// Puts the [`DurableState`] back after the handler has ended.
     pub(crate) fn put_durable(&mut self, durable: Box<DurableState>) {
         self.durable = Some(durable);
     }
 }
 
-/// The store access of a durable actor, and the data with which a turn finds out what has changed.
+/// A durable actor's access to its stored state, and the data with which a turn finds out what has changed.
 pub(crate) struct DurableState {
     persistence: Box<dyn Persistence>,
     commits: Arc<PendingCommits>,

@@ -37,7 +37,7 @@ pub(crate) struct DurableTurn<A> {
 enum Stage<A> {
     /// The call or message is not checked for duplicates yet.
     New(New<A>),
-    /// The handler runs. It holds the state, and the context holds the store access.
+    /// The handler runs. It holds the state, and the context holds the `DurableState`.
     Running(Box<dyn Invocation<A>>, Arc<TurnContext>),
     Ended,
 }

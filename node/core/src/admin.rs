@@ -16,7 +16,8 @@ use std::task::Poll;
 use gritmesh_actor::{ATTACHMENTS, DELETE, MIGRATE};
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Reads};
 use gritmesh_shard::{
-    ActorKey, ReadLimits, StateError, Verification, letter_from_actor, letter_from_outside, pending_of_pair,
+    ActorKey, ReadLimits, ShardStateError, Verification, letter_from_actor, letter_from_outside,
+    pending_of_pair,
 };
 use gritmesh_store::ObjectId;
 use serde::Serialize;
@@ -175,9 +176,9 @@ pub(crate) fn volatile(address: &ActorAddress) -> Failure {
 
 /// The failure for a step that cannot be read. If the newest step is missing, the failure says that the actor
 /// never existed, or was purged.
-fn missing(address: &ActorAddress, step: Option<ObjectId>, error: StateError) -> Failure {
+fn missing(address: &ActorAddress, step: Option<ObjectId>, error: ShardStateError) -> Failure {
     match (error, step) {
-        (StateError::NotFound, None) => {
+        (ShardStateError::NotFound, None) => {
             let detail = format!("{address} never existed or was deleted: there is no step in its history");
             Failure::new(FailureCode::BadArguments, detail)
         }
@@ -187,12 +188,12 @@ fn missing(address: &ActorAddress, step: Option<ObjectId>, error: StateError) ->
 
 /// The failure for a part of an actor's history that cannot be read. Its code is one that nodes of earlier
 /// releases can decode. The node that asked replaces the code with a more exact one, see [`translated`].
-pub(crate) fn failed(error: StateError) -> Failure {
+pub(crate) fn failed(error: ShardStateError) -> Failure {
     match error {
-        StateError::NotFound => {
+        ShardStateError::NotFound => {
             Failure::new(FailureCode::BadArguments, "the actor has no such step or message")
         }
-        error @ StateError::NotKept { .. } => Failure::new(FailureCode::BadArguments, error.to_string()),
+        error @ ShardStateError::NotKept { .. } => Failure::new(FailureCode::BadArguments, error.to_string()),
         error => Failure::new(FailureCode::ActivationFailed, error.to_string()),
     }
 }

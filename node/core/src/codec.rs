@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, ShardId};
-use gritmesh_shard::{Commands, StateError};
+use gritmesh_shard::{Commands, ShardStateError};
 use gritmesh_sharding::{CommandReadError, LogCodec};
 
 /// Converts log entries between their full form and their disk format.
@@ -24,7 +24,7 @@ impl LogCodec for StepLog {
         // The entry may raise the shard to a format level that this node does not support.
         let known = Commands::check_level(&Bytes::copy_from_slice(stub), self.format_level);
         known.and_then(|()| gritmesh_shard::attach_packs(stub, index, disk)).map_err(|error| match error {
-            StateError::Disk(error) => CommandReadError::Disk(error),
+            ShardStateError::Disk(error) => CommandReadError::Disk(error),
             newer if newer.needs_newer_release() => CommandReadError::Newer(newer.to_string()),
             damage => CommandReadError::Damaged(damage.to_string()),
         })

@@ -231,7 +231,7 @@ impl Control {
 
     /// Records the format level of a shard on this node. From then on, a member that does not support this
     /// level counts as dead in placement.
-    fn format_level_found(&mut self, now: Instant, level: u8, out: &mut Effects) {
+    fn handle_format_level(&mut self, now: Instant, level: u8, out: &mut Effects) {
         if self.levels.find(level) {
             self.view_changed(now, out);
         }
@@ -356,8 +356,8 @@ impl Machine for Control {
             Event::Busy(is_busy) => self.tell_placement(now, sharding::Event::Busy(is_busy)),
             Event::Declined(shard) => self.tell_placement(now, sharding::Event::Declined(shard)),
             Event::Needed(shard, node) => self.tell_placement(now, sharding::Event::Needed { shard, node }),
-            Event::Report(Report::Founded) => self.founded(out),
-            Event::Report(Report::Level(level)) => self.format_level_found(now, level, out),
+            Event::Report(Report::Founded) => self.handle_founded(out),
+            Event::Report(Report::Level(level)) => self.handle_format_level(now, level, out),
             Event::Report(report) => {
                 for_placement(report).into_iter().for_each(|it| self.tell_placement(now, it))
             }

@@ -136,7 +136,7 @@ impl Machine for Engine {
             }
             Event::Shard(shard, event) => self.handle_shard_event(now, shard, event, out),
             Event::Consensus { from, messages } => self.handle_message(now, from, &messages, out),
-            Event::Persisted { number, result } => self.handle_write(now, number, result, out),
+            Event::Persisted { number, result } => self.handle_persisted(now, number, result, out),
             Event::Chunk { from, stream_id, number, chunk } => {
                 receivers.handle_chunk(from, stream_id, (number, chunk), context)
             }
@@ -225,9 +225,9 @@ impl Engine {
     }
 
     /// Handles the result of a write: of a batch, or of a part of a snapshot.
-    fn handle_write(&mut self, now: Instant, number: u64, result: Result<(), DiskError>, out: &mut Effects) {
-        if !self.shared.writer.awaits(number) {
-            return self.handle_loaded(now, number, result, out);
+    fn handle_persisted(&mut self, now: Instant, id: u64, result: Result<(), DiskError>, out: &mut Effects) {
+        if !self.shared.writer.awaits(id) {
+            return self.handle_loaded(now, id, result, out);
         }
         match self.shared.writer.completed(now, result) {
             Completed::Durable(durable) => self.durable(now, durable, out),

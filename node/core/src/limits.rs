@@ -168,11 +168,11 @@ limits! {
         /// The longest backoff of a call that could not be routed.
         retry_max: Duration = Duration::from_millis(500), small ["20ms"];
         /// After a change of leader, an engine reads the shard's pending messages and reminders from the disk
-        /// in turns. This is the number of rows in a turn. A row takes about five microseconds, including its
+        /// in slices. This is the number of rows in a slice. A row takes about five microseconds, including its
         /// entry in memory.
         turn: usize = 512, small ["9", "40"];
-        /// The interval between the starts of two turns in which an engine reads pending messages and reminders after
-        /// a change of leader. A turn takes about half of this interval, so that a long backlog leaves time for calls.
+        /// The interval between the starts of two slices in which an engine reads pending messages and reminders after
+        /// a change of leader. A slice takes about half of this interval, so that a long backlog leaves time for calls.
         turn_every: Duration = Duration::from_millis(5), small ["20ms", "100ms"];
         /// After a change of leader, the maximum number of reminders that an engine gets from one read of the
         /// disk. The same limit applies to pairs of a sender and a receiver with pending messages.

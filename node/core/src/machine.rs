@@ -10,7 +10,7 @@ use gritmesh_runtime::Instant;
 /// A machine may read the node's own store inside [`handle`](Self::handle). The engines and the machine for large
 /// objects do so. The store is embedded in the process, and the rows are usually cached. If reads were effects, each
 /// read would delay a shard's log until a later event. But a read from the physical disk blocks the whole machine.
-/// So a machine reads single rows and short pages, and [divides longer reads into turns](crate::engine).
+/// So a machine reads single rows and short pages, and [divides longer reads into slices](crate::engine).
 /// `ARCHITECTURE.md` has the measured duration of a read.
 pub(crate) trait Machine: Send {
     /// The input of the machine.

@@ -38,7 +38,9 @@ use std::sync::Arc;
 
 use futures::channel::oneshot;
 use gritmesh_runtime::{Batch, Disk, DiskError, Incarnation, Instant, NodeId};
-use gritmesh_store::exchange::{self, Answer, Claim, Exchange, Operation, Outcome, Piece, Question};
+use gritmesh_store::exchange::{
+    self, Answer, Claim, Exchange, Piece, PieceOperation, PieceOutcome, Question,
+};
 
 pub(crate) use cache::PieceCache;
 pub use catalog::{CATALOG_ID, Catalog, CatalogEntry, CatalogError, CatalogRef, ExpectedRef, RefChange};
@@ -56,7 +58,7 @@ const OPERATION_BITS: u32 = 40;
 /// Events of the machine.
 pub(crate) enum Event {
     /// Begin an operation. Its outcome goes to the caller.
-    Begin { operation: Operation, caller: oneshot::Sender<Outcome> },
+    Begin { operation: PieceOperation, caller: oneshot::Sender<PieceOutcome> },
     /// A node, possibly this one, asks to store a piece.
     Store { from: NodeId, number: u64, claim: Claim, bytes: Arc<[u8]> },
     /// A node, possibly this one, offers pieces. This node has no intact copy of the `unreadable` ones, whatever its
@@ -87,7 +89,7 @@ pub(crate) enum Effect {
     /// Answer a node, possibly this one.
     Answer { to: NodeId, number: u64, answer: Answer },
     /// Give the outcome of an operation to its caller.
-    Finish { caller: oneshot::Sender<Outcome>, outcome: Outcome },
+    Finish { caller: oneshot::Sender<PieceOutcome>, outcome: PieceOutcome },
     /// Report how many pieces were deleted.
     Released { done: oneshot::Sender<usize>, pieces: usize },
 }
@@ -99,7 +101,7 @@ pub(crate) struct Objects {
     exchange: Exchange,
     holder: Holder,
     /// The callers of the running operations.
-    callers: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    callers: BTreeMap<u64, oneshot::Sender<PieceOutcome>>,
     /// The number of the last operation. Its high bits contain the incarnation, so that no answer to an earlier
     /// incarnation matches an operation.
     last: u64,

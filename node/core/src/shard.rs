@@ -16,7 +16,7 @@
 //! | `snapshots` | snapshots that followers fetch |
 //! | `time`, `expiry`, `letter_expiry` | the age of the answers for idempotency keys, and of dead letters |
 //!
-//! Only `advance`, `event` and `expiry` use a whole shard.
+//! Only `advance`, `event`, `expiry` and `rebalance` use a whole shard.
 //!
 //! **Deliberately absent.** State that shards share. The engine owns it and passes it as a [`Context`].
 
@@ -30,6 +30,7 @@ pub(crate) mod key_ranges;
 mod outcome;
 mod outputs;
 mod placement;
+mod rebalance;
 mod serving;
 mod snapshots;
 mod tables;
@@ -60,6 +61,7 @@ use crate::wire::Bulk;
 use commits::Commits;
 use expiry_scan::ExpiryScan;
 use placement::Rebalancer;
+use rebalance::rebalance;
 use serving::{Evicted, Phase, Serving};
 use snapshots::Snapshots;
 use tables::{Tables, supported_level};
@@ -77,7 +79,7 @@ pub(crate) struct Shard {
     tables: Tables,
     commits: Commits,
     serving: Serving,
-    /// Moves the shard towards its target placement while this node leads it.
+    /// Decides where the shard should move while this node leads it.
     rebalancer: Rebalancer,
     /// The messages and reminders that this node must send. `None` while the shard is not served here.
     outputs: Option<Outputs>,
@@ -332,7 +334,7 @@ impl Shard {
         let note = self.time.store_if_due(context.now, self.id, wall_ms, context.shared.options.answers_kept);
         context.shared.writer.write_soon(context.now, note);
         self.raise_level(context);
-        self.rebalance(context);
+        rebalance(self, context);
     }
 
     /// Reads some of the pending messages and reminders that a new leader has not read yet.

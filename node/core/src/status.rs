@@ -88,18 +88,9 @@ pub enum DrainState {
 }
 
 /// What a node reports about itself.
-#[derive(
-    Clone,
-    Debug,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-    ToSchema,
-)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+// Nodes also send the report to each other.
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct NodeReport {
     /// The node's key.
     pub node_id: String,
@@ -112,7 +103,8 @@ pub struct NodeReport {
     /// Whether the drain is complete, so that the node has no shards left.
     pub drained: bool,
     /// The number of other nodes that could take over the node's shards.
-    pub heirs: u32,
+    #[serde(rename = "heirs")]
+    pub takeover_candidates: u32,
     /// The number of shards that the node leads.
     pub shards_led: u32,
     /// The number of shards of which the node has a replica.

@@ -22,7 +22,7 @@ mod units;
 
 pub use copy_limit::CopyLimit;
 pub use filter::{LogFilter, LogFilterError};
-pub use history::History;
+pub use history::HistorySettings;
 pub(crate) use hosts::HostName;
 pub use hosts::HostPattern;
 pub use layers::{ConfigError, Layers};

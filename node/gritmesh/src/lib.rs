@@ -75,6 +75,7 @@
 //! * [`CallError`] says why a call failed, and whether a retry is safe.
 //! * [`Registry`] lists the actors of an application, for its nodes and its tests. [`testing`] calls one handler
 //!   without a node.
+//! * [`deployments`] has the types with which a program deploys bundles.
 //! * [`cli`] is the command line, [`config`] the settings, [`samples`] the actors of the stock binary.
 //!
 //! `#[actor(volatile)]` declares an actor without durable state. Its state is only in memory, and every
@@ -92,6 +93,7 @@ mod bundle_loader;
 pub mod cli;
 mod compatible;
 pub mod config;
+pub mod deployments;
 mod files;
 mod http;
 mod http_client;

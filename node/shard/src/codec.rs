@@ -21,7 +21,7 @@ use gritmesh_store::ObjectId;
 
 use crate::command::{self, CUT, LOCATED_MAX, STEP, VERSION};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::objects::check_pack;
@@ -33,7 +33,7 @@ use crate::step_index::is_indexed;
 ///
 /// # Errors
 /// If the bytes are not a valid entry.
-pub fn detach_packs(entry: &Bytes) -> Result<(Vec<u8>, Vec<Change>), StateError> {
+pub fn detach_packs(entry: &Bytes) -> Result<(Vec<u8>, Vec<Change>), ShardStateError> {
     let mut stub = Vec::with_capacity(entry.len().min(512));
     let mut changes = Vec::new();
     if !entry.is_empty() {
@@ -74,7 +74,7 @@ pub fn detach_packs(entry: &Bytes) -> Result<(Vec<u8>, Vec<Change>), StateError>
 ///
 /// # Errors
 /// If the bytes are not a valid entry, or a pack is missing or damaged on disk.
-pub fn attach_packs(stub: &[u8], index: u64, reads: &dyn Reads) -> Result<Bytes, StateError> {
+pub fn attach_packs(stub: &[u8], index: u64, reads: &dyn Reads) -> Result<Bytes, ShardStateError> {
     let stub = Bytes::copy_from_slice(stub);
     let mut entry = Vec::with_capacity(stub.len() * 2);
     if !stub.is_empty() {
@@ -99,11 +99,11 @@ pub fn attach_packs(stub: &[u8], index: u64, reads: &dyn Reads) -> Result<Bytes,
                 entry.extend_from_slice(&step.body[4..]);
                 continue;
             }
-            return Err(StateError::Damaged { token: step.token, id: step.head, missing: true });
+            return Err(ShardStateError::Damaged { token: step.token, id: step.head, missing: true });
         };
         // This node may send the entry to replicas that do not check its packs, so the check happens here.
         if !matches!(check_pack(step.token, &pack), Ok((id, ..)) if id == step.head) {
-            return Err(StateError::Damaged { token: step.token, id: step.head, missing: false });
+            return Err(ShardStateError::Damaged { token: step.token, id: step.head, missing: false });
         }
         entry.u32((step.body.len() + pack.len()) as u32);
         entry.u32(pack.len() as u32);
@@ -127,7 +127,7 @@ struct StepPrefix {
 }
 
 impl StepPrefix {
-    fn read(body: Bytes) -> Result<Self, StateError> {
+    fn read(body: Bytes) -> Result<Self, ShardStateError> {
         let mut reader = Reader::new(body.clone(), "a step of the log");
         let length = reader.u32()?;
         let (is_marked, pack_bytes) = (length == CUT, if length == CUT { 0 } else { length as usize });
@@ -150,7 +150,7 @@ impl StepPrefix {
 
     /// Whether the step was cut from its actor's history. The tables may lag behind the log, but the head is still
     /// reliable here: a cut deletes the pack and writes the new horizon to the head in one batch.
-    fn was_cut(&self, reads: &dyn Reads) -> Result<bool, StateError> {
+    fn was_cut(&self, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         let head = read_head(&ActorKey::read(self.actor.clone())?, reads)?;
         Ok(head.is_some_and(|head| self.number < head.oldest()))
     }
@@ -158,7 +158,7 @@ impl StepPrefix {
     /// Whether the step belongs to a purged actor. That actor's head is missing or belongs to a new history.
     /// So the test is that the log entry `index` precedes a purge, and that the step is not in the history's index. An
     /// applied step stays in that index as long as its pack exists.
-    fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, StateError> {
+    fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         let is_before = PurgeRecord::read(reads, self.token)?.is_some_and(|purges| index < purges.index());
         Ok(is_before && !is_indexed(reads, self.token, self.number, &self.head)?)
     }

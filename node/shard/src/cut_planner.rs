@@ -40,7 +40,7 @@ use gritmesh_store::ObjectId;
 
 use crate::command::{COMMANDS_BYTES_MAX, CutCommand};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::horizon::CutReason;
 use crate::keys::{self, ActorKey};
 use crate::rows::HeadRow;
@@ -103,7 +103,7 @@ limits! {
     }
 }
 
-const MALFORMED: StateError = StateError::Malformed { what: "the index of a history" };
+const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "the index of a history" };
 /// Number of packs that are read to estimate the size of all deleted ones.
 const SAMPLED_PACKS: usize = 16;
 /// Size limit of the mailboxes in a command that deletes the state of a deleted actor. A pack has at most 1 MiB,
@@ -147,7 +147,7 @@ impl CutPlanner {
         kept: &KeptHistory,
         now_unix_ms: u64,
         limits: &CutLimits,
-    ) -> Result<Option<Self>, StateError> {
+    ) -> Result<Option<Self>, ShardStateError> {
         let Some(head) = read_head(actor, reads)? else { return Ok(None) };
         if !is_alone(reads, actor.token())? {
             return Ok(None);
@@ -194,7 +194,7 @@ impl CutPlanner {
     ///
     /// # Errors
     /// If the history cannot be read.
-    pub fn search(&mut self, reads: &dyn Reads) -> Result<bool, StateError> {
+    pub fn search(&mut self, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         if self.next > self.command.newest {
             return self.loose.search(reads, &self.limits);
         }
@@ -215,7 +215,7 @@ impl CutPlanner {
     /// # Errors
     /// If [`Self::search`] has not searched all kept steps, the disk cannot be read, or the command would not fit into
     /// the log.
-    pub fn finish(self, reads: &dyn Reads) -> Result<PlannedCut, StateError> {
+    pub fn finish(self, reads: &dyn Reads) -> Result<PlannedCut, ShardStateError> {
         if self.next <= self.command.newest {
             return Err(MALFORMED);
         }
@@ -229,7 +229,7 @@ impl CutPlanner {
         // No replica could read a larger command in its log.
         if command.size_hint() > COMMANDS_BYTES_MAX {
             let (what, bytes) = ("a command that cuts a history", command.size_hint());
-            return Err(StateError::TooLarge { what, bytes, limit: COMMANDS_BYTES_MAX });
+            return Err(ShardStateError::TooLarge { what, bytes, limit: COMMANDS_BYTES_MAX });
         }
         let bytes = bytes + size_of(reads, &command.actor, &command.steps)?;
         Ok(PlannedCut { command, bytes, has_more: self.has_more || remainder.is_some() })
@@ -249,7 +249,7 @@ pub fn cut_due_unix_ms(
     actor: &ActorKey,
     head: &HeadRow,
     kept: &KeptHistory,
-) -> Result<Option<u64>, StateError> {
+) -> Result<Option<u64>, ShardStateError> {
     if head.has_deleted_steps() || head.remainder.is_some() {
         return Ok(Some(0));
     }
@@ -275,7 +275,7 @@ pub fn excess_history(
     head: &HeadRow,
     kept: &KeptHistory,
     now_unix_ms: u64,
-) -> Result<(u64, u64), StateError> {
+) -> Result<(u64, u64), ShardStateError> {
     // The steps are in the order of time, so a binary search finds the first step that must stay.
     let (mut from, mut to) = (head.oldest(), head.number);
     while from < to {
@@ -297,7 +297,7 @@ fn steps_from(
     actor: &ActorKey,
     from: u64,
     limit: usize,
-) -> Result<Vec<IndexedStep>, StateError> {
+) -> Result<Vec<IndexedStep>, ShardStateError> {
     let steps = indexed_steps(reads, actor.token(), from, limit)?;
     let has_gap = steps.iter().zip(from..).any(|(step, number)| step.number != number);
     if has_gap { Err(MALFORMED) } else { Ok(steps) }
@@ -338,7 +338,7 @@ fn loose_before(
     head: &HeadRow,
     steps: &[IndexedStep],
     limits: &CutLimits,
-) -> Result<Option<(LooseChanges, CutReason)>, StateError> {
+) -> Result<Option<(LooseChanges, CutReason)>, ShardStateError> {
     let is_single = steps.len() <= 2;
     if steps.last().is_some_and(|oldest| oldest.number == head.deleted) {
         // After the deletion of the actor, only its mailboxes are left. The state before the deletion is not
@@ -355,7 +355,7 @@ fn loose_before(
 }
 
 /// The approximate size of the packs of these steps.
-fn size_of(reads: &dyn Reads, actor: &ActorKey, steps: &[ObjectId]) -> Result<u64, StateError> {
+fn size_of(reads: &dyn Reads, actor: &ActorKey, steps: &[ObjectId]) -> Result<u64, ShardStateError> {
     let (mut read, mut bytes) = (0, 0);
     for step in steps.iter().step_by(steps.len().div_ceil(SAMPLED_PACKS).max(1)) {
         let pack = reads.get(disk_tables::OBJECT, &keys::object(actor.token(), step))?;

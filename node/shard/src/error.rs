@@ -5,7 +5,7 @@ use gritmesh_store::{ObjectError, ObjectId, PackError};
 
 /// An error of a shard's state. Nothing was changed.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum StateError {
+pub enum ShardStateError {
     /// The disk returned an error.
     #[error(transparent)]
     Disk(#[from] DiskError),
@@ -76,7 +76,7 @@ pub enum StateError {
     },
 }
 
-impl StateError {
+impl ShardStateError {
     /// Whether the error means that stored data is damaged. `false` if the disk only failed to read it, or if the data
     /// needs a newer release.
     pub fn is_damage(&self) -> bool {

@@ -4,7 +4,7 @@
 
 use bytes::{Buf, Bytes};
 
-use crate::error::StateError;
+use crate::error::ShardStateError;
 
 /// Appends values to a buffer.
 pub(crate) trait Write {
@@ -60,8 +60,8 @@ impl Reader {
     }
 
     /// The error for malformed content.
-    pub(crate) const fn malformed(&self) -> StateError {
-        StateError::Malformed { what: self.what }
+    pub(crate) const fn malformed(&self) -> ShardStateError {
+        ShardStateError::Malformed { what: self.what }
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -73,51 +73,51 @@ impl Reader {
         self.rest.len()
     }
 
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<Bytes, StateError> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<Bytes, ShardStateError> {
         if bytes > self.rest.len() {
             return Err(self.malformed());
         }
         Ok(self.rest.split_to(bytes))
     }
 
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], StateError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], ShardStateError> {
         let bytes = self.rest.first_chunk::<N>().copied().ok_or_else(|| self.malformed())?;
         self.rest.advance(N);
         Ok(bytes)
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, StateError> {
+    pub(crate) fn u8(&mut self) -> Result<u8, ShardStateError> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    pub(crate) fn u16(&mut self) -> Result<u16, StateError> {
+    pub(crate) fn u16(&mut self) -> Result<u16, ShardStateError> {
         self.array().map(u16::from_le_bytes)
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, StateError> {
+    pub(crate) fn u32(&mut self) -> Result<u32, ShardStateError> {
         self.array().map(u32::from_le_bytes)
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, StateError> {
+    pub(crate) fn u64(&mut self) -> Result<u64, ShardStateError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    pub(crate) fn short(&mut self) -> Result<Bytes, StateError> {
+    pub(crate) fn short(&mut self) -> Result<Bytes, ShardStateError> {
         let length = self.u16()?;
         self.take(usize::from(length))
     }
 
-    pub(crate) fn long(&mut self) -> Result<Bytes, StateError> {
+    pub(crate) fn long(&mut self) -> Result<Bytes, ShardStateError> {
         let length = self.u32()?;
         self.take(length as usize)
     }
 
-    pub(crate) fn text(&mut self, bytes: Bytes) -> Result<String, StateError> {
+    pub(crate) fn text(&mut self, bytes: Bytes) -> Result<String, ShardStateError> {
         String::from_utf8(bytes.into()).map_err(|_| self.malformed())
     }
 
     /// Reads a byte that must be 0 or 1.
-    pub(crate) fn flag(&mut self) -> Result<bool, StateError> {
+    pub(crate) fn flag(&mut self) -> Result<bool, ShardStateError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -126,7 +126,7 @@ impl Reader {
     }
 
     /// Checks the first byte of a record: the version of its encoding.
-    pub(crate) fn version(&mut self, version: u8) -> Result<(), StateError> {
+    pub(crate) fn version(&mut self, version: u8) -> Result<(), ShardStateError> {
         if self.u8()? == version { Ok(()) } else { Err(self.malformed()) }
     }
 
@@ -136,7 +136,7 @@ impl Reader {
     }
 
     /// Checks that no bytes remain.
-    pub(crate) fn end(&self) -> Result<(), StateError> {
+    pub(crate) fn end(&self) -> Result<(), ShardStateError> {
         if self.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
 }

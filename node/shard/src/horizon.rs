@@ -2,7 +2,7 @@
 
 use gritmesh_store::ObjectId;
 
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 
 /// The record that stands for the steps that were cut from a history. It keeps the other steps verifiable: the
@@ -63,7 +63,7 @@ impl Horizon {
         row.u8(self.reason as u8);
     }
 
-    pub(crate) fn read(row: &mut Reader) -> Result<Self, StateError> {
+    pub(crate) fn read(row: &mut Reader) -> Result<Self, ShardStateError> {
         let (oldest, number) = (ObjectId::from_bytes(row.array()?), row.u64()?);
         let (previous, time_unix_ms) = (ObjectId::from_bytes(row.array()?), row.u64()?);
         let reason = CutReason::from_number(row.u8()?).ok_or_else(|| row.malformed())?;

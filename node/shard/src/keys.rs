@@ -31,7 +31,7 @@ use gritmesh_actor::KEY_BYTES_MAX;
 use gritmesh_runtime::{ActorAddress, NAME_BYTES_MAX, Token};
 use gritmesh_store::ObjectId;
 
-use crate::error::StateError;
+use crate::error::ShardStateError;
 
 /// Length of the token at the start of a key.
 pub(crate) const TOKEN_BYTES: usize = 8;
@@ -71,10 +71,10 @@ impl ActorKey {
     ///
     /// # Errors
     /// If the bytes are not the key of an actor.
-    pub fn read(bytes: Bytes) -> Result<Self, StateError> {
+    pub fn read(bytes: Bytes) -> Result<Self, ShardStateError> {
         let key = Self(bytes);
         if key.unchecked_address()?.token() != key.token() {
-            return Err(StateError::Malformed { what: "the token of an actor's key" });
+            return Err(ShardStateError::Malformed { what: "the token of an actor's key" });
         }
         Ok(key)
     }
@@ -83,7 +83,7 @@ impl ActorKey {
     ///
     /// # Errors
     /// If the bytes do not begin with an actor's key.
-    pub fn split(bytes: &Bytes) -> Result<(Self, Bytes), StateError> {
+    pub fn split(bytes: &Bytes) -> Result<(Self, Bytes), ShardStateError> {
         let zeros = bytes.iter().enumerate().skip(TOKEN_BYTES).filter(|(_, byte)| **byte == 0);
         let end = zeros.map(|(at, _)| at + 1).nth(2).ok_or(MALFORMED)?;
         Ok((Self::read(bytes.slice(..end))?, bytes.slice(end..)))
@@ -100,12 +100,12 @@ impl ActorKey {
     ///
     /// # Errors
     /// If the bytes are not the key of an actor.
-    pub fn address(&self) -> Result<ActorAddress, StateError> {
+    pub fn address(&self) -> Result<ActorAddress, ShardStateError> {
         Ok(self.unchecked_address()?.with_token(self.token()))
     }
 
     /// Parses the address, but does not cache the key's token in it, because that token may be wrong.
-    fn unchecked_address(&self) -> Result<ActorAddress, StateError> {
+    fn unchecked_address(&self) -> Result<ActorAddress, ShardStateError> {
         let text = self.0.get(TOKEN_BYTES..).and_then(|text| text.strip_suffix(&[0])).ok_or(MALFORMED)?;
         let text = std::str::from_utf8(text).map_err(|_| MALFORMED)?;
         ActorAddress::from_key(text).map_err(|_| MALFORMED)
@@ -132,7 +132,7 @@ impl ActorKey {
     }
 }
 
-const MALFORMED: StateError = StateError::Malformed { what: "the key of an actor" };
+const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "the key of an actor" };
 
 impl fmt::Debug for ActorKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -217,7 +217,7 @@ pub fn outbox_pair(sender: &ActorKey, receiver: &ActorKey) -> (Vec<u8>, Vec<u8>)
 ///
 /// # Errors
 /// If the key is malformed.
-pub fn read_outbox(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), StateError> {
+pub fn read_outbox(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), ShardStateError> {
     read_numbered(key)
 }
 
@@ -237,7 +237,7 @@ pub fn dead_letter(receiver: &ActorKey, sender: &ActorKey, sequence: u64) -> Vec
 ///
 /// # Errors
 /// If the key is malformed.
-pub fn read_dead_letter(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), StateError> {
+pub fn read_dead_letter(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), ShardStateError> {
     read_numbered(key)
 }
 
@@ -249,7 +249,7 @@ fn numbered(owner: &ActorKey, other: &ActorKey, sequence: u64) -> Vec<u8> {
     key
 }
 
-fn read_numbered(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), StateError> {
+fn read_numbered(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), ShardStateError> {
     let (owner, rest) = ActorKey::split(key)?;
     let (other, rest) = ActorKey::split(&rest)?;
     let sequence = rest.as_ref().try_into().map_err(|_| MALFORMED)?;

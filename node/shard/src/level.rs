@@ -13,7 +13,7 @@
 
 use gritmesh_runtime::{Change, Reads, ShardId, Table};
 
-use crate::error::StateError;
+use crate::error::ShardStateError;
 
 /// The highest format level that this release supports. A release that adds a command to the logs, or a new
 /// encoding of rows or objects, raises it.
@@ -32,20 +32,20 @@ const KEY: &[u8] = b"level/";
 ///
 /// # Errors
 /// If the disk cannot be read, or the row is malformed.
-pub fn stored_level(reads: &dyn Reads, shard: ShardId) -> Result<u8, StateError> {
+pub fn stored_level(reads: &dyn Reads, shard: ShardId) -> Result<u8, ShardStateError> {
     match reads.get(Table::NODE, &key(shard))?.as_deref() {
         None => Ok(FIRST_LEVEL),
         Some([level]) => Ok(*level),
-        Some(_) => Err(StateError::Malformed { what: "the format level of a shard" }),
+        Some(_) => Err(ShardStateError::Malformed { what: "the format level of a shard" }),
     }
 }
 
 /// Checks that a release supports a level.
 ///
 /// # Errors
-/// [`StateError::NewerFormat`] if the level is higher than the `supported` one.
-pub const fn check_level(level: u8, supported: u8) -> Result<(), StateError> {
-    if level <= supported { Ok(()) } else { Err(StateError::NewerFormat { level, supported }) }
+/// [`ShardStateError::NewerFormat`] if the level is higher than the `supported` one.
+pub const fn check_level(level: u8, supported: u8) -> Result<(), ShardStateError> {
+    if level <= supported { Ok(()) } else { Err(ShardStateError::NewerFormat { level, supported }) }
 }
 
 /// The change that stores the level of a shard.

@@ -83,7 +83,7 @@ pub use delivery::{
     Delivery, DeliveryCounters, DeliveryEffect, DeliveryLimits, OutboxLimits, PairName, PendingMessage,
     WaitingMessage,
 };
-pub use error::StateError;
+pub use error::ShardStateError;
 pub use history::{Damage, Histories, HistoryLimits, Proposal, Proposer};
 pub use horizon::{CutReason, Horizon};
 pub use keys::ActorKey;

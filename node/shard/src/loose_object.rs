@@ -9,7 +9,7 @@ use gritmesh_runtime::{Change, Reads, Token};
 use gritmesh_store::{Object, ObjectId, ObjectKind};
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::Write;
 use crate::keys;
 use crate::step_index::{CHECKSUM_BYTES, seal, unseal};
@@ -54,7 +54,7 @@ pub(crate) fn is_loose(copy: &[u8]) -> bool {
 ///
 /// # Errors
 /// If the disk cannot be read, or the row is damaged.
-pub(crate) fn occurrences(reads: &dyn Reads, token: Token, id: &ObjectId) -> Result<u64, StateError> {
+pub(crate) fn occurrences(reads: &dyn Reads, token: Token, id: &ObjectId) -> Result<u64, ShardStateError> {
     occurrences_and_bytes(reads, token, id).map(|(count, _)| count)
 }
 
@@ -63,8 +63,9 @@ pub(crate) fn occurrences_and_bytes(
     reads: &dyn Reads,
     token: Token,
     id: &ObjectId,
-) -> Result<(u64, u64), StateError> {
-    const MALFORMED: StateError = StateError::Malformed { what: "the number of occurrences of an object" };
+) -> Result<(u64, u64), ShardStateError> {
+    const MALFORMED: ShardStateError =
+        ShardStateError::Malformed { what: "the number of occurrences of an object" };
     let key = keys::occurrences(token, id);
     if let Some(row) = reads.get(disk_tables::OBJECT, &key)? {
         let count = unseal(&key, &row).and_then(|count| count.try_into().ok()).ok_or(MALFORMED)?;

@@ -15,7 +15,7 @@ use gritmesh_runtime::{ActorAddress, Change, DiskError, Reads, Token};
 use gritmesh_store::{GritError, ObjectError, ObjectId, ObjectKind, Objects, Pack, ReadError};
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey, ID_BYTES};
 use crate::loose_object;
 use crate::rows::HeadRow;
@@ -46,7 +46,7 @@ impl<'a> DiskObjects<'a> {
     ///
     /// # Errors
     /// If the pack is missing or damaged.
-    pub fn pack(&self, step: &ObjectId) -> Result<Pack, StateError> {
+    pub fn pack(&self, step: &ObjectId) -> Result<Pack, ShardStateError> {
         let row = self.row(&keys::object(self.token, step), step)?;
         let bytes = row.ok_or_else(|| self.damaged(step, true))?;
         let pack = Pack::open(bytes, false).map_err(|_| self.damaged(step, false))?;
@@ -57,52 +57,52 @@ impl<'a> DiskObjects<'a> {
     }
 
     /// Finds the pack or the row that contains an object. A step is in its own pack.
-    fn find(&self, id: &ObjectId) -> Result<Found, StateError> {
+    fn find(&self, id: &ObjectId) -> Result<Found, ShardStateError> {
         match self.look_for(id) {
             // `look_for` reads several rows. A cut in between may have moved the object, so the search is
             // repeated once.
-            Err(StateError::Damaged { missing: true, .. }) => self.look_for(id),
+            Err(ShardStateError::Damaged { missing: true, .. }) => self.look_for(id),
             found => found,
         }
     }
 
-    fn look_for(&self, id: &ObjectId) -> Result<Found, StateError> {
+    fn look_for(&self, id: &ObjectId) -> Result<Found, ShardStateError> {
         let Some(row) = self.row(&keys::object(self.token, id), id)? else { return self.find_loose(id) };
         match <[u8; ID_BYTES]>::try_from(row.as_slice()) {
             Ok(step) => match self.pack(&ObjectId::from_bytes(step)) {
                 Ok(pack) => Ok(Found::Pack(pack)),
                 // The location row names a step whose pack this replica never had, because the step was cut
                 // before the replica got its log entry.
-                Err(StateError::Damaged { missing: true, .. }) => self.find_loose(id),
+                Err(ShardStateError::Damaged { missing: true, .. }) => self.find_loose(id),
                 // The error names the object, not the step, because the location row may be damaged instead of
                 // the pack. The repair then replaces both.
-                Err(StateError::Damaged { missing, .. }) => Err(self.damaged(id, missing)),
+                Err(ShardStateError::Damaged { missing, .. }) => Err(self.damaged(id, missing)),
                 Err(other) => Err(other),
             },
             Err(_) => self.pack(id).map(Found::Pack),
         }
     }
 
-    fn find_loose(&self, id: &ObjectId) -> Result<Found, StateError> {
+    fn find_loose(&self, id: &ObjectId) -> Result<Found, ShardStateError> {
         let row = self.row(&keys::loose_object(self.token, id), id)?;
         row.map(Found::Row).ok_or_else(|| self.damaged(id, true))
     }
 
     /// Converts an error that occurred while these objects were read.
-    pub fn explain(&self, error: GritError) -> StateError {
+    pub fn explain(&self, error: GritError) -> ShardStateError {
         match error {
             GritError::Read(ReadError::Missing(id)) => self.damaged(&id, true),
             GritError::Object { id, .. } => self.damaged(&id, false),
-            GritError::Read(ReadError::Unavailable(error)) => StateError::Disk(error),
+            GritError::Read(ReadError::Unavailable(error)) => ShardStateError::Disk(error),
             GritError::Argument(ObjectError::TooLarge { what, size, limit }) => {
-                StateError::TooLarge { what, bytes: size as usize, limit: limit as usize }
+                ShardStateError::TooLarge { what, bytes: size as usize, limit: limit as usize }
             }
             GritError::Argument(error) => error.into(),
         }
     }
 
     /// Reads a row of an object.
-    fn row(&self, key: &[u8], id: &ObjectId) -> Result<Option<Vec<u8>>, StateError> {
+    fn row(&self, key: &[u8], id: &ObjectId) -> Result<Option<Vec<u8>>, ShardStateError> {
         match self.reads.get(disk_tables::OBJECT, key) {
             // The database detected the damage by its own checksum.
             Err(DiskError::Corrupt { .. }) => Err(self.damaged(id, false)),
@@ -110,15 +110,15 @@ impl<'a> DiskObjects<'a> {
         }
     }
 
-    const fn damaged(&self, id: &ObjectId, missing: bool) -> StateError {
-        StateError::Damaged { token: self.token, id: *id, missing }
+    const fn damaged(&self, id: &ObjectId, missing: bool) -> ShardStateError {
+        ShardStateError::Damaged { token: self.token, id: *id, missing }
     }
 }
 
 impl Objects for DiskObjects<'_> {
     fn read(&self, id: &ObjectId) -> Result<Arc<[u8]>, ReadError> {
         let found = self.find(id).map_err(|error| match error {
-            StateError::Disk(error) => ReadError::Unavailable(error),
+            ShardStateError::Disk(error) => ReadError::Unavailable(error),
             _ => ReadError::Missing(*id),
         })?;
         let bytes: Option<Arc<[u8]>> = match &found {
@@ -143,12 +143,16 @@ pub(crate) struct StepObjects<'a> {
 
 impl<'a> StepObjects<'a> {
     /// Reads a step. It must belong to this actor.
-    pub(crate) fn read(reads: &'a dyn Reads, actor: &ActorKey, id: &ObjectId) -> Result<Self, StateError> {
+    pub(crate) fn read(
+        reads: &'a dyn Reads,
+        actor: &ActorKey,
+        id: &ObjectId,
+    ) -> Result<Self, ShardStateError> {
         let disk = DiskObjects::new(reads, actor.token());
         let pack = disk.pack(id)?;
         let step = pack.step().expect("the pack's step was checked when it was read");
         if step.actor_key() != actor.address()?.as_key() {
-            return Err(StateError::NotFound);
+            return Err(ShardStateError::NotFound);
         }
         Ok(Self { disk, pack })
     }
@@ -158,13 +162,15 @@ impl<'a> StepObjects<'a> {
         reads: &'a dyn Reads,
         actor: &ActorKey,
         head: &HeadRow,
-    ) -> Result<Self, StateError> {
+    ) -> Result<Self, ShardStateError> {
         let objects = Self::read(reads, actor, &head.id).map_err(|error| match error {
-            StateError::NotFound => StateError::Broken { id: head.id, what: "the head is another actor's" },
+            ShardStateError::NotFound => {
+                ShardStateError::Broken { id: head.id, what: "the head is another actor's" }
+            }
             other => other,
         })?;
         if objects.step().number() != head.number {
-            return Err(StateError::Broken { id: head.id, what: "the head has another number" });
+            return Err(ShardStateError::Broken { id: head.id, what: "the head has another number" });
         }
         Ok(objects)
     }
@@ -179,10 +185,12 @@ impl<'a> StepObjects<'a> {
 
     /// Converts an error that occurred while these objects were read. Some objects exist only in this step's
     /// pack, so if that pack is damaged the step itself must be repaired.
-    pub(crate) fn explain(&self, error: GritError) -> StateError {
+    pub(crate) fn explain(&self, error: GritError) -> ShardStateError {
         match self.disk.explain(error) {
-            StateError::Damaged { token, .. } if check_pack(token, self.pack.bytes().as_ref()).is_err() => {
-                StateError::Damaged { token, id: self.pack.step_id(), missing: false }
+            ShardStateError::Damaged { token, .. }
+                if check_pack(token, self.pack.bytes().as_ref()).is_err() =>
+            {
+                ShardStateError::Damaged { token, id: self.pack.step_id(), missing: false }
             }
             other => other,
         }
@@ -216,16 +224,19 @@ pub(crate) fn located<'o>(
 ///
 /// # Errors
 /// If the pack is malformed, or its step does not belong to an actor with this token.
-pub(crate) fn check_pack(token: Token, bytes: &[u8]) -> Result<(ObjectId, Pack, Vec<ObjectId>), StateError> {
+pub(crate) fn check_pack(
+    token: Token,
+    bytes: &[u8],
+) -> Result<(ObjectId, Pack, Vec<ObjectId>), ShardStateError> {
     let pack = Pack::open(bytes, true)?;
     let step = pack.step()?;
     if ActorAddress::from_key(step.actor_key()).map(|address| address.token()) != Ok(token) {
-        return Err(StateError::Malformed { what: "the token of a pack" });
+        return Err(ShardStateError::Malformed { what: "the token of a pack" });
     }
     let (id, core) = (pack.step_id(), step.core());
     let entries: Vec<_> = pack.iter().skip(1).map(|entry| (entry.kind, entry.id())).collect();
     if !entries.contains(&(ObjectKind::Tree, core)) || !are_referred_to(&pack, &entries) {
-        return Err(StateError::Malformed {
+        return Err(ShardStateError::Malformed {
             what: "the core of a pack, or an object that nothing refers to,",
         });
     }
@@ -275,13 +286,13 @@ fn are_referred_to(pack: &Pack, entries: &[(ObjectKind, ObjectId)]) -> bool {
 ///
 /// # Errors
 /// If the object is missing or damaged on this node too.
-pub fn intact_pack(reads: &dyn Reads, token: Token, id: &ObjectId) -> Result<Bytes, StateError> {
+pub fn intact_pack(reads: &dyn Reads, token: Token, id: &ObjectId) -> Result<Bytes, ShardStateError> {
     match DiskObjects::new(reads, token).find(id)? {
         Found::Pack(pack) if pack.find(id).is_some() && check_pack(token, pack.bytes().as_ref()).is_ok() => {
             Ok(Bytes::copy_from_slice(pack.bytes()))
         }
         Found::Row(row) if loose_object::decode(token, id, &row).is_some() => Ok(row.into()),
-        Found::Pack(_) | Found::Row(_) => Err(StateError::Damaged { token, id: *id, missing: false }),
+        Found::Pack(_) | Found::Row(_) => Err(ShardStateError::Damaged { token, id: *id, missing: false }),
     }
 }
 
@@ -294,14 +305,14 @@ pub fn repair(
     token: Token,
     id: &ObjectId,
     copy: &[u8],
-) -> Result<Vec<Change>, StateError> {
+) -> Result<Vec<Change>, ShardStateError> {
     if loose_object::is_loose(copy) {
         let is_intact = loose_object::decode(token, id, copy).is_some();
         let row = Change::put(disk_tables::OBJECT, keys::loose_object(token, id), copy);
-        return if is_intact { Ok(vec![row]) } else { Err(StateError::NotFound) };
+        return if is_intact { Ok(vec![row]) } else { Err(ShardStateError::NotFound) };
     }
     let (step, pack, located) = check_pack(token, copy)?;
-    let object = pack.find(id).ok_or(StateError::NotFound)?;
+    let object = pack.find(id).ok_or(ShardStateError::NotFound)?;
     let mut rows = object_rows(token, &step, &pack, &located);
     // An object of the oldest kept step may also have a row as a loose object. If that row is damaged, it is
     // replaced.

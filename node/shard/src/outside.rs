@@ -25,7 +25,7 @@ use gritmesh_runtime::{Failure, FailureCode, Reads};
 use crate::command::{Command, ReminderEntry};
 use crate::dead_letter::StoredDeadLetter;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::reminders::reminder::PendingReminder;
 use crate::rows::{DeadLetterRow, IdempotencyRow, ReminderRow, key_reused};
@@ -93,9 +93,9 @@ impl OutsideMessage {
         let client = client.and_then(|client| client.parse::<Principal>().ok());
         let request = request_hash(client.as_ref(), &self.method, &self.arguments);
         let key = actor.with(&keys::idempotency_suffix(key.as_bytes()));
-        let row = reads.get(disk_tables::IDEMPOTENCY_RECORD, &key).map_err(StateError::from);
+        let row = reads.get(disk_tables::IDEMPOTENCY_RECORD, &key).map_err(ShardStateError::from);
         let answer = row.and_then(|row| row.map(IdempotencyRow::decode).transpose());
-        match answer.map_err(StateError::into_failure)? {
+        match answer.map_err(ShardStateError::into_failure)? {
             None => Ok(false),
             Some(answer) if answer.answers(Some(&request)) => Ok(true),
             Some(_) => Err(key_reused()),

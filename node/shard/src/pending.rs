@@ -10,7 +10,7 @@ use gritmesh_store::{Message, ObjectId, ObjectKind};
 use crate::command::{OutboxEntry, ReminderEntry};
 use crate::delivery::{PairName, PendingMessage};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::outside::without_arguments;
 use crate::page::{ReadLimits, bytes_of, read_page};
@@ -32,7 +32,7 @@ pub fn pending_pairs(
     from: Option<&[u8]>,
     limit: usize,
     limits: &ReadLimits,
-) -> Result<(Vec<Backlog>, Option<Vec<u8>>), StateError> {
+) -> Result<(Vec<Backlog>, Option<Vec<u8>>), ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let mut from = from.map_or(range.start, <[u8]>::to_vec);
     let (mut at_once, mut bytes, mut found) = (limits.rows_at_first, 0, Vec::new());
@@ -72,7 +72,7 @@ struct Pending {
     last: u64,
 }
 
-fn named(found: Vec<Pending>) -> Result<Vec<Backlog>, StateError> {
+fn named(found: Vec<Pending>) -> Result<Vec<Backlog>, ShardStateError> {
     let name = |pending: Pending| {
         let pair = PairName { sender: pending.sender.address()?, receiver: pending.receiver.address()? };
         Ok((pair, pending.first..=pending.last))
@@ -81,10 +81,10 @@ fn named(found: Vec<Pending>) -> Result<Vec<Backlog>, StateError> {
 }
 
 /// Finds the last pending sequence number by exponential and then binary search.
-fn last_pending(pending: &Pending, reads: &dyn Reads) -> Result<u64, StateError> {
+fn last_pending(pending: &Pending, reads: &dyn Reads) -> Result<u64, ShardStateError> {
     let is_there = |sequence| {
         let key = keys::outbox(&pending.sender, &pending.receiver, sequence);
-        Ok::<_, StateError>(reads.get(disk_tables::OUTBOX, &key)?.is_some())
+        Ok::<_, ShardStateError>(reads.get(disk_tables::OUTBOX, &key)?.is_some())
     };
     let (mut last, mut step) = (pending.last, 1_u64);
     while last.checked_add(step).map_or(Ok(false), is_there)? {
@@ -108,7 +108,7 @@ pub fn first_pending(
     sender: &ActorKey,
     receiver: &ActorKey,
     reads: &dyn Reads,
-) -> Result<Option<u64>, StateError> {
+) -> Result<Option<u64>, ShardStateError> {
     let (from, to) = keys::outbox_pair(sender, receiver);
     let rows = reads.scan(disk_tables::OUTBOX, &from[..]..&to[..], 1)?;
     let sequence =
@@ -128,7 +128,7 @@ pub fn pending_of_pair(
     limit: usize,
     reads: &dyn Reads,
     limits: &ReadLimits,
-) -> Result<Vec<PendingMessage>, StateError> {
+) -> Result<Vec<PendingMessage>, ShardStateError> {
     let from = keys::outbox(sender, receiver, from_sequence);
     let (_, to) = keys::outbox_pair(sender, receiver);
     let (rows, _) = read_page(reads, disk_tables::OUTBOX, &from[..]..&to[..], limit, limits)?;
@@ -150,7 +150,7 @@ pub fn pending_reminders(
     from: Option<&[u8]>,
     limit: usize,
     limits: &ReadLimits,
-) -> Result<(Vec<PendingReminder>, Option<Vec<u8>>), StateError> {
+) -> Result<(Vec<PendingReminder>, Option<Vec<u8>>), ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) = read_page(reads, disk_tables::REMINDER, rows, limit, limits)?;
@@ -167,16 +167,16 @@ impl OutboxEntry {
     ///
     /// # Errors
     /// If the row is damaged.
-    pub fn pending(&self, sender: &ActorKey, is_own: bool) -> Result<PendingMessage, StateError> {
+    pub fn pending(&self, sender: &ActorKey, is_own: bool) -> Result<PendingMessage, ShardStateError> {
         let row = OutboxRow::decode(self.row.clone())?;
         if !is_own && ObjectId::of(ObjectKind::Message, &row.message) != row.id {
-            return Err(StateError::Damaged { token: sender.token(), id: row.id, missing: false });
+            return Err(ShardStateError::Damaged { token: sender.token(), id: row.id, missing: false });
         }
         let message = Message::view(&row.message)?;
         let arguments: &[u8] = match (message.content_blob(), &row.content) {
             (None, _) => message.content(),
             (Some(_), Some(content)) => content,
-            (Some(_), None) => return Err(StateError::Malformed { what: "a message of the outbox" }),
+            (Some(_), None) => return Err(ShardStateError::Malformed { what: "a message of the outbox" }),
         };
         Ok(PendingMessage {
             sender: sender.address()?,
@@ -194,7 +194,7 @@ impl ReminderEntry {
     ///
     /// # Errors
     /// If the row is damaged.
-    pub fn pending(&self, actor: &ActorKey) -> Result<Option<PendingReminder>, StateError> {
+    pub fn pending(&self, actor: &ActorKey) -> Result<Option<PendingReminder>, ShardStateError> {
         self.row.clone().map(|row| reminder(actor, &self.name, row)).transpose()
     }
 
@@ -202,21 +202,21 @@ impl ReminderEntry {
     ///
     /// # Errors
     /// If it is not valid UTF-8.
-    pub fn name_text(&self) -> Result<Arc<str>, StateError> {
+    pub fn name_text(&self) -> Result<Arc<str>, ShardStateError> {
         text(&self.name)
     }
 }
 
-fn reminder(actor: &ActorKey, name: &Bytes, row: Bytes) -> Result<PendingReminder, StateError> {
+fn reminder(actor: &ActorKey, name: &Bytes, row: Bytes) -> Result<PendingReminder, ShardStateError> {
     let mut row = without_arguments(ReminderRow::decode(row)?, name)?;
     // A slice would keep the whole log entry in memory.
     row.arguments = Bytes::copy_from_slice(&row.arguments);
     Ok(PendingReminder { actor: actor.address()?, name: text(name)?, row })
 }
 
-fn text(bytes: &Bytes) -> Result<Arc<str>, StateError> {
-    let text =
-        std::str::from_utf8(bytes).map_err(|_| StateError::Malformed { what: "the name of a reminder" })?;
+fn text(bytes: &Bytes) -> Result<Arc<str>, ShardStateError> {
+    let text = std::str::from_utf8(bytes)
+        .map_err(|_| ShardStateError::Malformed { what: "the name of a reminder" })?;
     Ok(text.into())
 }
 

@@ -29,7 +29,7 @@ use gritmesh_store::{ObjectId, SortedMap, Value};
 
 use crate::command::PurgeCommand;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::history::STATE;
 use crate::keys::{self, ActorKey};
 use crate::objects::StepObjects;
@@ -61,7 +61,7 @@ pub struct PlannedPurge {
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub fn is_purgeable(reads: &dyn Reads, actor: &ActorKey, head: &HeadRow) -> Result<bool, StateError> {
+pub fn is_purgeable(reads: &dyn Reads, actor: &ActorKey, head: &HeadRow) -> Result<bool, ShardStateError> {
     if !head.is_tombstone() {
         return Ok(false);
     }
@@ -84,7 +84,7 @@ pub fn plan_purge(
     reads: &dyn Reads,
     actor: &ActorKey,
     tokens: (Token, Token),
-) -> Result<Option<PlannedPurge>, StateError> {
+) -> Result<Option<PlannedPurge>, ShardStateError> {
     let Some(head) = read_head(actor, reads)? else { return Ok(None) };
     if !is_purgeable(reads, actor, &head)? {
         return Ok(None);
@@ -103,7 +103,7 @@ pub fn plan_purge(
     let command = PurgeCommand {
         actor: actor.clone(),
         head: head.id,
-        located: indexed.ok_or(StateError::Malformed { what: "the index of a history" })?.located,
+        located: indexed.ok_or(ShardStateError::Malformed { what: "the index of a history" })?.located,
         has_loose: !reads.scan(disk_tables::OBJECT, &loose.0..&loose.1, 1)?.is_empty(),
         tokens,
         sequence: outbox.iter().map(|(_, sequence)| *sequence).max().unwrap_or(0),
@@ -114,14 +114,17 @@ pub fn plan_purge(
 }
 
 /// The actors in a mailbox, each with the sequence number of its last message.
-fn peers(objects: &StepObjects<'_>, root: Option<ObjectId>) -> Result<Vec<(ActorAddress, u64)>, StateError> {
+fn peers(
+    objects: &StepObjects<'_>,
+    root: Option<ObjectId>,
+) -> Result<Vec<(ActorAddress, u64)>, ShardStateError> {
     let mailbox = SortedMap::mailbox(objects, root);
     let peer = |(key, value): (Vec<u8>, Value)| {
         let Value::Message { sequence, .. } = value else { return None };
         Some((ActorAddress::from_key(std::str::from_utf8(&key).ok()?).ok()?, sequence))
     };
     let entries = mailbox.iter().map(|entry| entry.map_err(|error| objects.explain(error)));
-    entries.map(|entry| peer(entry?).ok_or(StateError::Malformed { what: "a mailbox" })).collect()
+    entries.map(|entry| peer(entry?).ok_or(ShardStateError::Malformed { what: "a mailbox" })).collect()
 }
 
 #[cfg(test)]

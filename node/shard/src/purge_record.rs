@@ -4,7 +4,7 @@ use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, Table, Token};
 
 use crate::command::{Fence, PurgeCommand, read_tokens, write_tokens};
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::starting_with;
 use crate::step_index::{seal, unseal};
@@ -38,7 +38,7 @@ impl PurgeRecord {
     ///
     /// # Errors
     /// If the disk cannot be read, or the record is damaged.
-    pub fn read(reads: &dyn Reads, token: Token) -> Result<Option<Self>, StateError> {
+    pub fn read(reads: &dyn Reads, token: Token) -> Result<Option<Self>, ShardStateError> {
         let (from, to) = (key(token), starting_with(KEY).1);
         let Some((_, row)) = reads.scan(Table::NODE, &from..&to, 1)?.pop() else { return Ok(None) };
         Ok(Some(Self::decode(&row)?).filter(|record| record.tokens.0 <= token))
@@ -100,8 +100,8 @@ impl PurgeRecord {
         row
     }
 
-    pub(crate) fn decode(row: &[u8]) -> Result<Self, StateError> {
-        let row = unseal(KEY, row).ok_or(StateError::Malformed { what: WHAT })?;
+    pub(crate) fn decode(row: &[u8]) -> Result<Self, ShardStateError> {
+        let row = unseal(KEY, row).ok_or(ShardStateError::Malformed { what: WHAT })?;
         let mut row = Reader::new(Bytes::copy_from_slice(row), WHAT);
         row.version(VERSION)?;
         let (tokens, index, sequence) = (read_tokens(&mut row)?, row.u64()?, row.u64()?);

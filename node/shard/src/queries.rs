@@ -22,7 +22,7 @@ use crate::command::OutboxEntry;
 use crate::dead_letter::StoredDeadLetter;
 use crate::delivery::PendingMessage;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::history::{FIELD, STATE};
 use crate::horizon::Horizon;
 use crate::keys::{self, ActorKey};
@@ -91,7 +91,7 @@ pub struct StateAtStep {
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub fn head(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<HeadRow>, StateError> {
+pub fn head(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<HeadRow>, ShardStateError> {
     read_head(&ActorKey::of(address), reads)
 }
 
@@ -99,16 +99,16 @@ pub fn head(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<HeadRow>
 /// the last step's `previous`.
 ///
 /// # Errors
-/// [`StateError::NotFound`] or [`StateError::NotKept`] if the actor has no such step, or an error of the
+/// [`ShardStateError::NotFound`] or [`ShardStateError::NotKept`] if the actor has no such step, or an error of the
 /// disk.
 pub fn log(
     reads: &dyn Reads,
     address: &ActorAddress,
     from: Option<ObjectId>,
     limit: usize,
-) -> Result<Vec<LoggedStep>, StateError> {
+) -> Result<Vec<LoggedStep>, ShardStateError> {
     let actor = ActorKey::of(address);
-    let head = read_head(&actor, reads)?.ok_or(StateError::NotFound)?;
+    let head = read_head(&actor, reads)?.ok_or(ShardStateError::NotFound)?;
     let mut steps = Vec::new();
     let mut next = Some(start(reads, &actor, &head, from)?);
     while let Some(id) = next {
@@ -126,15 +126,15 @@ pub fn log(
 /// The state after a step, or after the newest one.
 ///
 /// # Errors
-/// [`StateError::NotFound`] or [`StateError::NotKept`] if the actor has no such step, or an error of the
+/// [`ShardStateError::NotFound`] or [`ShardStateError::NotKept`] if the actor has no such step, or an error of the
 /// disk.
 pub fn show(
     reads: &dyn Reads,
     address: &ActorAddress,
     step: Option<ObjectId>,
-) -> Result<StateAtStep, StateError> {
+) -> Result<StateAtStep, ShardStateError> {
     let actor = ActorKey::of(address);
-    let head = read_head(&actor, reads)?.ok_or(StateError::NotFound)?;
+    let head = read_head(&actor, reads)?.ok_or(ShardStateError::NotFound)?;
     let id = start(reads, &actor, &head, step)?;
     let objects = StepObjects::read(reads, &actor, &id)?;
     let explain = |error| objects.explain(error);
@@ -158,12 +158,12 @@ pub fn show(
 /// This reads less than [`show`].
 ///
 /// # Errors
-/// [`StateError::NotFound`] if the actor has no step.
-pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Vec<u8>>, StateError> {
-    let head = read_head(actor, reads)?.ok_or(StateError::NotFound)?;
+/// [`ShardStateError::NotFound`] if the actor has no step.
+pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Vec<u8>>, ShardStateError> {
+    let head = read_head(actor, reads)?.ok_or(ShardStateError::NotFound)?;
     let objects = match StepObjects::read(reads, actor, &head.id) {
         // The actor was purged between the two reads.
-        Err(_) if read_head(actor, reads)?.is_none() => return Err(StateError::NotFound),
+        Err(_) if read_head(actor, reads)?.is_none() => return Err(ShardStateError::NotFound),
         objects => objects?,
     };
     let core = SortedMap::tree(&objects, Some(objects.step().core()));
@@ -176,7 +176,7 @@ pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Vec<u8
 ///
 /// # Errors
 /// If the step cannot be read.
-pub fn newest_build(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<ObjectId>, StateError> {
+pub fn newest_build(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<ObjectId>, ShardStateError> {
     let Some(head) = read_head(actor, reads)? else { return Ok(None) };
     let objects = StepObjects::read(reads, actor, &head.id)?;
     Ok(objects.step().build())
@@ -186,7 +186,10 @@ pub fn newest_build(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Object
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub fn dead_letters(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<StoredDeadLetter>, StateError> {
+pub fn dead_letters(
+    reads: &dyn Reads,
+    address: &ActorAddress,
+) -> Result<Vec<StoredDeadLetter>, ShardStateError> {
     let (from, to) = ActorKey::of(address).rows();
     let mut letters = listing::read_dead_letters(reads, from..to, LISTED_MAX)?;
     letters.extend(letters_from_outside(reads, address, LISTED_MAX)?);
@@ -197,7 +200,7 @@ pub fn dead_letters(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<Sto
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub fn paused(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<PausedRow>, StateError> {
+pub fn paused(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<PausedRow>, ShardStateError> {
     let row = reads.get(disk_tables::PAUSED, ActorKey::of(address).as_bytes())?;
     row.map(PausedRow::decode).transpose()
 }
@@ -206,7 +209,7 @@ pub fn paused(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<Paused
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub fn outbox(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<PendingMessage>, StateError> {
+pub fn outbox(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<PendingMessage>, ShardStateError> {
     let (from, to) = ActorKey::of(address).rows();
     let rows = reads.scan(disk_tables::OUTBOX, &from..&to, LISTED_MAX)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
@@ -220,15 +223,15 @@ pub fn outbox(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<PendingMe
 /// covers at most `limit` steps, newest first.
 ///
 /// # Errors
-/// [`StateError::NotFound`] if the message is not found, or [`StateError::NotKept`] if it may have been cut.
+/// [`ShardStateError::NotFound`] if the message is not found, or [`ShardStateError::NotKept`] if it may have been cut.
 pub fn sent_message(
     reads: &dyn Reads,
     sender: &ActorAddress,
     id: &ObjectId,
     limit: usize,
-) -> Result<PendingMessage, StateError> {
+) -> Result<PendingMessage, ShardStateError> {
     let actor = ActorKey::of(sender);
-    let head = read_head(&actor, reads)?.ok_or(StateError::NotFound)?;
+    let head = read_head(&actor, reads)?.ok_or(ShardStateError::NotFound)?;
     let mut next = Some(head.id);
     for _ in 0..limit {
         let Some(step) = next else { break };
@@ -241,7 +244,7 @@ pub fn sent_message(
             return message(&objects, &actor, id);
         }
     }
-    Err(StateError::NotFound)
+    Err(ShardStateError::NotFound)
 }
 
 /// A message of a sender's step, in the form that delivery needs.
@@ -249,11 +252,11 @@ fn message(
     objects: &StepObjects<'_>,
     sender: &ActorKey,
     id: &ObjectId,
-) -> Result<PendingMessage, StateError> {
-    let entry = objects.pack().find(id).ok_or(StateError::NotFound)?;
+) -> Result<PendingMessage, ShardStateError> {
+    let entry = objects.pack().find(id).ok_or(ShardStateError::NotFound)?;
     let view = Message::view(entry.bytes)?;
     let receiver = ActorAddress::from_key(view.receiver_key());
-    let receiver = receiver.map_err(|_| StateError::Malformed { what: "the receiver of a message" })?;
+    let receiver = receiver.map_err(|_| ShardStateError::Malformed { what: "the receiver of a message" })?;
     let content = match view.content_blob() {
         Some(blob) => {
             let blob = BlobReader::open(objects, blob).and_then(|blob| blob.read_all());
@@ -271,7 +274,7 @@ fn start(
     actor: &ActorKey,
     head: &HeadRow,
     step: Option<ObjectId>,
-) -> Result<ObjectId, StateError> {
+) -> Result<ObjectId, ShardStateError> {
     let Some(step) = step else { return Ok(head.id) };
     // A missing step does not mean damage here, because the caller chose the id.
     let row = reads.get(disk_tables::OBJECT, &keys::object(actor.token(), &step))?;
@@ -279,8 +282,9 @@ fn start(
 }
 
 /// The error for an item that is in no kept step.
-fn not_kept(head: &HeadRow) -> StateError {
-    head.horizon.map_or(StateError::NotFound, |horizon| StateError::NotKept { cut: horizon.cut_steps() })
+fn not_kept(head: &HeadRow) -> ShardStateError {
+    head.horizon
+        .map_or(ShardStateError::NotFound, |horizon| ShardStateError::NotKept { cut: horizon.cut_steps() })
 }
 
 /// Reads a step of the actor. `is_named` says that a later step names this step as its predecessor. A step of
@@ -291,10 +295,10 @@ fn own_step<'a>(
     actor: &ActorKey,
     id: &ObjectId,
     is_named: bool,
-) -> Result<StepObjects<'a>, StateError> {
+) -> Result<StepObjects<'a>, ShardStateError> {
     StepObjects::read(reads, actor, id).map_err(|error| match error {
-        StateError::NotFound if is_named => {
-            StateError::Broken { id: *id, what: "it is a step of another actor" }
+        ShardStateError::NotFound if is_named => {
+            ShardStateError::Broken { id: *id, what: "it is a step of another actor" }
         }
         other => other,
     })
@@ -305,7 +309,7 @@ fn logged(
     actor: &ActorKey,
     head: &HeadRow,
     objects: &StepObjects<'_>,
-) -> Result<LoggedStep, StateError> {
+) -> Result<LoggedStep, ShardStateError> {
     let step = objects.step();
     let previous = step.previous().filter(|previous| !head.was_cut(previous));
     let horizon = if previous == step.previous() { None } else { head.horizon };
@@ -338,7 +342,7 @@ fn read_between(
     objects: &StepObjects<'_>,
     before: Option<ObjectId>,
     after: Option<ObjectId>,
-) -> Result<Option<(ActorAddress, u64)>, StateError> {
+) -> Result<Option<(ActorAddress, u64)>, ShardStateError> {
     if before == after {
         return Ok(None);
     }
@@ -350,36 +354,41 @@ fn read_between(
     });
     let Some((peer, sequence)) = read else { return Ok(None) };
     let peer = std::str::from_utf8(&peer).ok().and_then(|peer| ActorAddress::from_key(peer).ok());
-    let peer = peer.ok_or(StateError::Malformed { what: "a peer of a mailbox" })?;
+    let peer = peer.ok_or(ShardStateError::Malformed { what: "a peer of a mailbox" })?;
     Ok(Some((peer, sequence)))
 }
 
 /// An object of the actor by its id, for `grit get`.
 ///
 /// # Errors
-/// [`StateError::NotFound`] if the id is neither a step of this actor nor an object of one.
+/// [`ShardStateError::NotFound`] if the id is neither a step of this actor nor an object of one.
 pub fn object(
     reads: &dyn Reads,
     address: &ActorAddress,
     id: &ObjectId,
-) -> Result<(ObjectKind, Bytes), StateError> {
+) -> Result<(ObjectKind, Bytes), ShardStateError> {
     let actor = ActorKey::of(address);
     let Some(row) = reads.get(disk_tables::OBJECT, &keys::object(actor.token(), id))? else {
         return find_loose(reads, &actor, id);
     };
     let step = <[u8; keys::ID_BYTES]>::try_from(row.as_slice()).map_or(*id, ObjectId::from_bytes);
     let objects = StepObjects::read(reads, &actor, &step)?;
-    let entry = objects.pack().find(id).ok_or(StateError::NotFound)?;
+    let entry = objects.pack().find(id).ok_or(ShardStateError::NotFound)?;
     Ok((entry.kind, Bytes::copy_from_slice(entry.bytes)))
 }
 
 /// A loose object of the actor. The row's key names only the token, not the actor. The object still cannot belong
 /// to another actor: the histories of actors that share a token are never cut, so they have no loose objects.
-fn find_loose(reads: &dyn Reads, actor: &ActorKey, id: &ObjectId) -> Result<(ObjectKind, Bytes), StateError> {
+fn find_loose(
+    reads: &dyn Reads,
+    actor: &ActorKey,
+    id: &ObjectId,
+) -> Result<(ObjectKind, Bytes), ShardStateError> {
     let token = actor.token();
-    read_head(actor, reads)?.and_then(|head| head.horizon).ok_or(StateError::NotFound)?;
-    let row = reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))?.ok_or(StateError::NotFound)?;
-    let damaged = StateError::Damaged { token, id: *id, missing: false };
+    read_head(actor, reads)?.and_then(|head| head.horizon).ok_or(ShardStateError::NotFound)?;
+    let row =
+        reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))?.ok_or(ShardStateError::NotFound)?;
+    let damaged = ShardStateError::Damaged { token, id: *id, missing: false };
     let object = loose_object::decode(token, id, &row).ok_or(damaged)?;
     Ok((object.kind(), Bytes::copy_from_slice(object.bytes())))
 }

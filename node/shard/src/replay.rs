@@ -20,7 +20,7 @@ use gritmesh_runtime::{ActorAddress, Reads};
 
 use crate::command::{DeadLetterEntry, ReminderEntry};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::outside::letter_from_outside;
 
@@ -78,11 +78,11 @@ impl ReplayedLetter {
         &self,
         receiver: &ActorAddress,
         reads: &dyn Reads,
-    ) -> Result<Option<LetterDeletion>, StateError> {
+    ) -> Result<Option<LetterDeletion>, ShardStateError> {
         let Some(sender) = &self.sender else {
             return match letter_from_outside(reads, receiver, self.number) {
                 Ok(letter) => Ok(Some(LetterDeletion::FromOutside(letter.deletion()))),
-                Err(StateError::NotFound) => Ok(None),
+                Err(ShardStateError::NotFound) => Ok(None),
                 Err(error) => Err(error),
             };
         };

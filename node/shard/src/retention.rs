@@ -5,7 +5,7 @@ use gritmesh_runtime::{Reads, Token};
 
 use crate::command::{Command, EXPIRED_RECORDS_MAX};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys;
 use crate::page::{ReadLimits, read_page};
 use crate::rows::{DeadLetterRow, IdempotencyRow};
@@ -31,7 +31,7 @@ pub fn expired_idempotency_records(
     before_unix_ms: u64,
     limit: usize,
     limits: &ReadLimits,
-) -> Result<(Vec<Bytes>, NextKey, usize), StateError> {
+) -> Result<(Vec<Bytes>, NextKey, usize), ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) =
@@ -58,7 +58,7 @@ pub fn expired_dead_letters(
     before_unix_ms: u64,
     limit: usize,
     limits: &ReadLimits,
-) -> Result<(Vec<Command>, NextKey), StateError> {
+) -> Result<(Vec<Command>, NextKey), ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) = read_page(reads, disk_tables::DEAD_LETTER, rows, limit.max(1), limits)?;

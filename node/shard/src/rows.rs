@@ -7,7 +7,7 @@ use gritmesh_actor::{MisfirePolicy, RequestHash};
 use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_store::ObjectId;
 
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::horizon::{CutReason, Horizon};
 
@@ -86,7 +86,7 @@ impl HeadRow {
     ///
     /// # Errors
     /// If the row is malformed.
-    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, StateError> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, ShardStateError> {
         let mut row = Reader::new(bytes.into(), "a head");
         row.version(VERSION)?;
         let (id, number, epoch) = (ObjectId::from_bytes(row.array()?), row.u64()?, row.u64()?);
@@ -132,7 +132,7 @@ impl OutboxRow {
     ///
     /// # Errors
     /// If the row is malformed.
-    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, StateError> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, ShardStateError> {
         let mut row = Reader::new(bytes.into(), "a row of the outbox");
         row.version(VERSION)?;
         let id = ObjectId::from_bytes(row.array()?);
@@ -182,7 +182,7 @@ impl ReminderRow {
     ///
     /// # Errors
     /// If the row is malformed.
-    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, StateError> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, ShardStateError> {
         let mut row = Reader::new(bytes.into(), "a reminder");
         row.version(VERSION)?;
         let (due_unix_ms, every_ms) = (row.u64()?, row.u64()?);
@@ -247,7 +247,7 @@ impl IdempotencyRow {
     ///
     /// # Errors
     /// If the row is malformed.
-    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, StateError> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, ShardStateError> {
         let mut row = Reader::new(bytes.into(), "an answer");
         row.version(VERSION)?;
         let time_unix_ms = row.u64()?;
@@ -321,7 +321,7 @@ impl DeadLetterRow {
     ///
     /// # Errors
     /// If the row is malformed.
-    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, StateError> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, ShardStateError> {
         let mut row = Reader::new(bytes.into(), "a dead letter");
         row.version(VERSION)?;
         let (id, time_unix_ms) = (ObjectId::from_bytes(row.array()?), row.u64()?);
@@ -359,7 +359,7 @@ impl PausedRow {
     ///
     /// # Errors
     /// If the row is malformed.
-    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, StateError> {
+    pub fn decode(bytes: impl Into<Bytes>) -> Result<Self, ShardStateError> {
         let mut row = Reader::new(bytes.into(), "the row of a paused actor");
         row.version(VERSION)?;
         let time_unix_ms = row.u64()?;
@@ -384,7 +384,7 @@ fn write_failure(row: &mut Vec<u8>, failure: &Failure) {
     row.long(&failure.data);
 }
 
-fn read_failure(row: &mut Reader) -> Result<Failure, StateError> {
+fn read_failure(row: &mut Reader) -> Result<Failure, ShardStateError> {
     let code = row.short()?;
     let known = FailureCode::ALL.into_iter().find(|known| known.as_str().as_bytes() == code);
     let code = known.ok_or_else(|| row.malformed())?;

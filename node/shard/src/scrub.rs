@@ -16,7 +16,7 @@ use gritmesh_runtime::{DiskError, Reads, Table, Token};
 use gritmesh_store::ObjectId;
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
 use crate::objects::check_pack;
@@ -36,8 +36,8 @@ pub struct CheckedPage {
     pub bytes: usize,
     /// The key at which the next page begins. `None` at the end of the range.
     pub next: Option<Vec<u8>>,
-    /// The damaged rows, as errors. If [`StateError::damage`] names an object, a peer's copy can repair it.
-    pub damaged: Vec<StateError>,
+    /// The damaged rows, as errors. If [`ShardStateError::damage`] names an object, a peer's copy can repair it.
+    pub damaged: Vec<ShardStateError>,
 }
 
 /// Checks the first rows of a range in a table of actors.
@@ -60,7 +60,7 @@ pub fn check_page(
 }
 
 /// Checks a row of the table Object.
-fn check_object(key: &[u8], row: &[u8]) -> Result<(), StateError> {
+fn check_object(key: &[u8], row: &[u8]) -> Result<(), ShardStateError> {
     let Some((token, name)) = key.split_first_chunk::<TOKEN_BYTES>() else { return Ok(()) };
     let token = Token(u64::from_be_bytes(*token));
     let Some(id) = name.last_chunk::<ID_BYTES>().map(|id| ObjectId::from_bytes(*id)) else { return Ok(()) };
@@ -70,11 +70,11 @@ fn check_object(key: &[u8], row: &[u8]) -> Result<(), StateError> {
         PACK => matches!(check_pack(token, row), Ok((step, ..)) if step == id),
         LOOSE_OBJECT => loose_object::decode(token, &id, row).is_some(),
         INDEXED_STEP | OCCURRENCES if unseal(key, row).is_none() => {
-            return Err(StateError::Malformed { what: "the index of a history" });
+            return Err(ShardStateError::Malformed { what: "the index of a history" });
         }
         _ => true,
     };
-    if is_intact { Ok(()) } else { Err(StateError::Damaged { token, id, missing: false }) }
+    if is_intact { Ok(()) } else { Err(ShardStateError::Damaged { token, id, missing: false }) }
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
     use crate::{CutLimits, intact_pack, repair};
 
     /// Checks a whole table in pages. Returns what is damaged.
-    fn check(tables: &MemoryDisk, limits: &ReadLimits) -> Vec<StateError> {
+    fn check(tables: &MemoryDisk, limits: &ReadLimits) -> Vec<ShardStateError> {
         let (mut range, mut damaged) = (token_range(ALL.0, ALL.1), Vec::new());
         loop {
             let page = check_page(tables, disk_tables::OBJECT, &range.start..&range.end, limits).unwrap();

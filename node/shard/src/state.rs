@@ -20,7 +20,7 @@ use gritmesh_runtime::{Change, Reads, limits};
 
 use crate::command::{Command, CutCommand, PurgeCommand, ReminderEntry, StepCommand};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, PURGE_LEVEL};
 use crate::purge_record::PurgeRecord;
@@ -125,7 +125,7 @@ impl ShardStateMachine {
         index: u64,
         commands: Vec<Command>,
         reads: &dyn Reads,
-    ) -> Result<Applied, StateError> {
+    ) -> Result<Applied, ShardStateError> {
         assert!(index > self.applied, "entries are applied in the order of the log");
         // All reads that can fail happen before the first change, so an error changes nothing.
         for command in &commands {
@@ -161,7 +161,7 @@ impl ShardStateMachine {
     ///
     /// # Errors
     /// If the disk cannot be read.
-    pub fn head(&self, actor: &ActorKey, reads: &dyn Reads) -> Result<Option<HeadRow>, StateError> {
+    pub fn head(&self, actor: &ActorKey, reads: &dyn Reads) -> Result<Option<HeadRow>, ShardStateError> {
         match self.heads.get(actor) {
             Some(known) => Ok(known.head),
             None => read_head(actor, reads),
@@ -169,7 +169,7 @@ impl ShardStateMachine {
     }
 
     /// Loads the head of an actor into memory.
-    fn load_head(&mut self, actor: &ActorKey, reads: &dyn Reads) -> Result<(), StateError> {
+    fn load_head(&mut self, actor: &ActorKey, reads: &dyn Reads) -> Result<(), ShardStateError> {
         if !self.heads.contains_key(actor) {
             let head = read_head(actor, reads)?;
             // The key points into the entry's buffer. A copy lets that buffer be freed.
@@ -180,7 +180,7 @@ impl ShardStateMachine {
         Ok(())
     }
 
-    fn load_for_purge(&mut self, purge: &PurgeCommand, reads: &dyn Reads) -> Result<(), StateError> {
+    fn load_for_purge(&mut self, purge: &PurgeCommand, reads: &dyn Reads) -> Result<(), ShardStateError> {
         if self.purges.is_none() {
             let stored = PurgeRecord::read(reads, purge.actor.token())?;
             self.purges = Some(stored.unwrap_or_else(|| PurgeRecord::new(purge.tokens)));
@@ -382,7 +382,7 @@ fn reminder(actor: &ActorKey, entry: &ReminderEntry) -> Change {
 }
 
 /// Reads the head of an actor from disk.
-pub(crate) fn read_head(actor: &ActorKey, reads: &dyn Reads) -> Result<Option<HeadRow>, StateError> {
+pub(crate) fn read_head(actor: &ActorKey, reads: &dyn Reads) -> Result<Option<HeadRow>, ShardStateError> {
     reads.get(disk_tables::HEAD, actor.as_bytes())?.map(HeadRow::decode).transpose()
 }
 

@@ -19,7 +19,7 @@ use gritmesh_runtime::{Change, KeyValue, Reads, Token};
 use gritmesh_store::{ObjectId, ObjectKind};
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys;
 
@@ -54,8 +54,8 @@ impl IndexedStep {
         32 + 65 * self.located.len()
     }
 
-    fn read((key, row): KeyValue) -> Result<Self, StateError> {
-        const MALFORMED: StateError = StateError::Malformed { what: "the index of a history" };
+    fn read((key, row): KeyValue) -> Result<Self, ShardStateError> {
+        const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "the index of a history" };
         let number = u64::from_be_bytes(*key.last_chunk().ok_or(MALFORMED)?);
         let row = unseal(&key, &row).ok_or(MALFORMED)?;
         let mut row = Reader::new(Bytes::copy_from_slice(row), "the index of a history");
@@ -89,7 +89,7 @@ pub(crate) fn indexed_steps(
     token: Token,
     from: u64,
     limit: usize,
-) -> Result<Vec<IndexedStep>, StateError> {
+) -> Result<Vec<IndexedStep>, ShardStateError> {
     let (from, to) = (keys::indexed_step(token, from), keys::indexed_step(token, u64::MAX));
     let rows = reads.scan(disk_tables::OBJECT, &from..&to, limit)?;
     rows.into_iter().map(IndexedStep::read).collect()
@@ -104,7 +104,7 @@ pub(crate) fn is_indexed(
     token: Token,
     number: u64,
     id: &ObjectId,
-) -> Result<bool, StateError> {
+) -> Result<bool, ShardStateError> {
     let key = keys::indexed_step(token, number);
     let Some(row) = reads.get(disk_tables::OBJECT, &key)? else { return Ok(false) };
     Ok(IndexedStep::read((key, row))?.id == *id)
@@ -114,7 +114,7 @@ pub(crate) fn is_indexed(
 ///
 /// # Errors
 /// If the disk cannot be read.
-pub(crate) fn is_alone(reads: &dyn Reads, token: Token) -> Result<bool, StateError> {
+pub(crate) fn is_alone(reads: &dyn Reads, token: Token) -> Result<bool, ShardStateError> {
     let heads = keys::token_range(token, token);
     Ok(reads.scan(disk_tables::HEAD, &heads.start..&heads.end, 2)?.len() < 2)
 }

@@ -64,7 +64,7 @@ pub enum MemberRole {
 
 /// A replica that belongs to a shard's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Member {
+pub struct ShardMember {
     /// The node that holds the replica.
     pub node: NodeId,
     /// The replica's id. A node gets a new one for each new replica.
@@ -79,7 +79,7 @@ pub struct Config {
     /// The number of changes of the members that have been applied.
     pub epoch: Epoch,
     /// The replicas, sorted by node, each node once. Empty if the replica does not know any members yet.
-    pub members: Vec<Member>,
+    pub members: Vec<ShardMember>,
     /// Whether the configuration is joint, between two sets of voters.
     pub joint: bool,
 }
@@ -91,27 +91,28 @@ impl Config {
     /// The configuration of a new shard.
     pub(super) fn bootstrap(me: NodeId, shard: ShardId) -> Self {
         let epoch = Epoch(1);
-        let member = Member { node: me, replica: ReplicaId::of(me, shard, epoch), role: MemberRole::Voter };
+        let member =
+            ShardMember { node: me, replica: ReplicaId::of(me, shard, epoch), role: MemberRole::Voter };
         Self { epoch, members: vec![member], joint: false }
     }
 
     /// The member on a node.
-    pub fn on(&self, node: NodeId) -> Option<&Member> {
+    pub fn on(&self, node: NodeId) -> Option<&ShardMember> {
         self.members.iter().find(|member| member.node == node)
     }
 
     /// The member with this id.
-    pub fn member(&self, replica: ReplicaId) -> Option<&Member> {
+    pub fn member(&self, replica: ReplicaId) -> Option<&ShardMember> {
         self.members.iter().find(|member| member.replica == replica)
     }
 
     /// The voters. In a joint configuration, the new ones.
-    pub fn voters(&self) -> impl Iterator<Item = &Member> {
+    pub fn voters(&self) -> impl Iterator<Item = &ShardMember> {
         self.members.iter().filter(|member| member.role.votes_in_new())
     }
 
     /// The old voters of a joint configuration. Any other configuration has none.
-    pub fn outgoing(&self) -> impl Iterator<Item = &Member> {
+    pub fn outgoing(&self) -> impl Iterator<Item = &ShardMember> {
         self.members.iter().filter(|member| self.joint && member.role.votes_in_old())
     }
 
@@ -146,7 +147,7 @@ impl Config {
 
     /// The configuration in the raft library's type.
     pub(super) fn to_raft(&self) -> ConfState {
-        let ids = |members: Vec<&Member>| members.iter().map(|member| member.replica.0).collect();
+        let ids = |members: Vec<&ShardMember>| members.iter().map(|member| member.replica.0).collect();
         let learners = self.members.iter().filter(|member| member.role == MemberRole::Learner);
         ConfState {
             voters: ids(self.voters().collect()),
@@ -172,7 +173,7 @@ impl Config {
                 if self.joint || self.on(*node).is_some() || self.member(*replica).is_some() {
                     return false;
                 }
-                self.members.push(Member { node: *node, replica: *replica, role: MemberRole::Learner });
+                self.members.push(ShardMember { node: *node, replica: *replica, role: MemberRole::Learner });
                 self.members.sort_unstable();
             }
             ReconfigureStep::RemoveLearner { replica } => {
@@ -209,7 +210,7 @@ impl Config {
         true
     }
 
-    fn set_roles(&mut self, role: impl Fn(&Member) -> MemberRole) {
+    fn set_roles(&mut self, role: impl Fn(&ShardMember) -> MemberRole) {
         self.members.iter_mut().for_each(|member| member.role = role(member));
     }
 
@@ -247,9 +248,9 @@ impl Config {
         if count * MEMBER_BYTES > reader.0.len() {
             return Err(FormatError("it has fewer members than it announces"));
         }
-        let member = |reader: &mut Reader<'_>| -> Result<Member, FormatError> {
+        let member = |reader: &mut Reader<'_>| -> Result<ShardMember, FormatError> {
             let (node, replica) = (reader.node()?, ReplicaId(reader.u64()?));
-            Ok(Member { node, replica, role: MemberRole::read(reader)? })
+            Ok(ShardMember { node, replica, role: MemberRole::read(reader)? })
         };
         let members = (0..count).map(|_| member(reader)).collect::<Result<_, _>>()?;
         let config = Self { epoch, members, joint };

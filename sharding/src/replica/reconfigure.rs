@@ -6,7 +6,7 @@ use gritmesh_runtime::{Epoch, Instant, NodeId};
 
 use super::consensus::Consensus;
 use super::lease::Lease;
-use super::member::{Member, MemberRole, ReconfigureStep, ReplicaId};
+use super::member::{MemberRole, ReconfigureStep, ReplicaId, ShardMember};
 
 /// The next action on the way to the desired voters.
 pub(super) enum Next {
@@ -68,9 +68,9 @@ pub(super) fn next_epoch(consensus: &Consensus) -> Epoch {
 }
 
 /// The voters to which this leader can transfer leadership: all others that stay and are not in quarantine.
-pub(super) fn possible_transferees(consensus: &Consensus) -> impl Iterator<Item = &Member> {
+pub(super) fn possible_transferees(consensus: &Consensus) -> impl Iterator<Item = &ShardMember> {
     let (me, quarantined) = (consensus.id(), consensus.members().quarantined());
-    let able = move |member: &&Member| member.replica != me && !quarantined.contains(&member.replica);
+    let able = move |member: &&ShardMember| member.replica != me && !quarantined.contains(&member.replica);
     consensus.config().voters().filter(able)
 }
 
@@ -78,6 +78,6 @@ pub(super) fn possible_transferees(consensus: &Consensus) -> impl Iterator<Item 
 pub(super) fn best_transferee(now: Instant, consensus: &Consensus, lease: &Lease) -> Option<NodeId> {
     let progress = consensus.raft().prs();
     let matched = |replica: ReplicaId| progress.get(replica.0).map_or(0, |it| it.matched);
-    let rank = |it: &&Member| (lease.is_answered_by(now, it.replica), matched(it.replica), it.replica);
+    let rank = |it: &&ShardMember| (lease.is_answered_by(now, it.replica), matched(it.replica), it.replica);
     possible_transferees(consensus).max_by_key(rank).map(|it| it.node)
 }

@@ -3,7 +3,7 @@
 use gritmesh_runtime::NodeId;
 
 use super::consensus::Consensus;
-use super::member::{Config, Member, ReplicaId};
+use super::member::{Config, ReplicaId, ShardMember};
 use super::offers::Offers;
 use super::options::COMMAND_BYTES_MAX;
 use super::progress::Role;
@@ -44,7 +44,7 @@ impl ReplicaStatus {
     pub(super) fn of(consensus: &Consensus, offers: &Offers, role: Role, hibernating: bool) -> Self {
         let (raft, log, config) = (consensus.raft(), consensus.log(), consensus.config());
         let others = config.members.iter().filter(|member| member.replica != consensus.id());
-        let follower = |member: &Member| {
+        let follower = |member: &ShardMember| {
             let progress = raft.prs().get(member.replica.0)?;
             Some(FollowerStatus {
                 node: member.node,

@@ -31,4 +31,4 @@ mod uses;
 mod interposed;
 
 pub use recorder::{prepare, take_uses, within};
-pub use uses::{Handler, Source, Use};
+pub use uses::{HandlerName, Source, Use};

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use crate::places;
 #[cfg(all(target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")))]
 use crate::uses::{FRAMES_MAX, Source};
-use crate::uses::{Handler, Noted, Use};
+use crate::uses::{HandlerName, Noted, Use};
 
 /// Maximum number of calls to non-deterministic functions that a thread records between two calls to
 /// [`take_uses`]. It ignores further ones, because the first ones are enough to report the mistake.
@@ -14,7 +14,7 @@ const USES_MAX: usize = 64;
 thread_local! {
     /// The handler that the thread runs. The value has no destructor, so it can be read even while the thread
     /// ends.
-    static HANDLER: Cell<Option<Handler>> = const { Cell::new(None) };
+    static HANDLER: Cell<Option<HandlerName>> = const { Cell::new(None) };
     /// The state of the generator for the keys of hash maps.
     static HASH_SEED: Cell<Option<u64>> = const { Cell::new(None) };
     static NOTED: RefCell<Vec<Noted>> = const { RefCell::new(Vec::new()) };
@@ -34,8 +34,8 @@ pub fn prepare(seed: u64) {
 
 /// Runs code of a handler. If the thread was [prepared](prepare), it records the non-deterministic functions that
 /// the code calls.
-pub fn within<T>(handler: Handler, run: impl FnOnce() -> T) -> T {
-    struct Restore(Option<Handler>);
+pub fn within<T>(handler: HandlerName, run: impl FnOnce() -> T) -> T {
+    struct Restore(Option<HandlerName>);
     impl Drop for Restore {
         fn drop(&mut self) {
             HANDLER.set(self.0);

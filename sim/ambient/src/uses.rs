@@ -9,14 +9,14 @@ pub(crate) const FRAMES_MAX: usize = 48;
 
 /// A method of an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Handler {
+pub struct HandlerName {
     /// The name of the actor type in the cluster.
     pub actor_type: &'static str,
     /// The method.
     pub method: &'static str,
 }
 
-impl fmt::Display for Handler {
+impl fmt::Display for HandlerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}::{}`", self.actor_type, self.method)
     }
@@ -50,7 +50,7 @@ impl fmt::Display for Source {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Use {
     /// The handler.
-    pub handler: Handler,
+    pub handler: HandlerName,
     /// The kind of function.
     pub source: Source,
     /// The source location, for example `src/shop.rs:17`, if debug information is available.
@@ -68,7 +68,7 @@ impl fmt::Display for Use {
 /// location allocates memory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Noted {
-    pub(crate) handler: Handler,
+    pub(crate) handler: HandlerName,
     pub(crate) source: Source,
     pub(crate) frames: [*mut c_void; FRAMES_MAX],
 }

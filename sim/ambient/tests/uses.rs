@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use gritmesh_sim_ambient::{Handler, Source, Use, prepare, take_uses, within};
+use gritmesh_sim_ambient::{HandlerName, Source, Use, prepare, take_uses, within};
 
-const HANDLER: Handler = Handler { actor_type: "shop", method: "buy" };
+const HANDLER: HandlerName = HandlerName { actor_type: "shop", method: "buy" };
 
 /// Runs code as a handler in its own thread, and returns the recorded uses.
 fn uses_of(code: impl FnOnce() + Send + 'static) -> Vec<Use> {

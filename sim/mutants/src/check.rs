@@ -96,7 +96,7 @@ impl Check {
         Ok(Self { subject: subject.clone(), reached, took: begun.elapsed() })
     }
 
-    /// Runs the subject with a bug.
+    /// Runs the seed or unit test with the given bug switched on. Returns how it failed, or `None` if it passed.
     pub(crate) fn find(&self, copy: &SourceCopy, bug: usize) -> Result<Option<Found>> {
         let output = self.subject.run(copy, bug, SLOWDOWN_MAX * self.took + SLOWDOWN_MORE)?;
         let passes = output.as_ref().is_some_and(|output| output.success);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use gritmesh_runtime::FailureCode;
 
 use super::found::Found;
-use crate::history::{Call, Fate, History};
+use crate::history::{Fate, History, RecordedCall};
 
 const CODE: &str = "acknowledged_kept";
 
@@ -65,7 +65,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
 
 /// Checks that all calls with the same idempotency key get the same answer.
 fn one_answer_per_key(history: &History, found: Found<'_>) {
-    let mut answers: BTreeMap<u64, (Result<u64, FailureCode>, &Call)> = BTreeMap::new();
+    let mut answers: BTreeMap<u64, (Result<u64, FailureCode>, &RecordedCall)> = BTreeMap::new();
     for call in history.calls.iter().filter(|call| !call.one_way) {
         let Some(number) = call.operation.filter(|number| history.operations[*number as usize].keyed) else {
             continue;

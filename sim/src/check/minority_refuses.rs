@@ -9,7 +9,7 @@ use std::time::Duration;
 use gritmesh_runtime::FailureCode;
 
 use super::found::Found;
-use crate::history::{Call, Cut, End, History, Operation};
+use crate::history::{Cut, End, History, Operation, RecordedCall};
 
 const CODE: &str = "minority_refuses";
 
@@ -25,7 +25,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
             if let Some(cut) = history.cuts.iter().find(|cut| is_within(cut, call, end, operation))
                 && is_wrong(cut, call, end, operation)
             {
-                let Call { through, actor, .. } = call;
+                let RecordedCall { through, actor, .. } = call;
                 let detail = format!(
                     "call {number} of {actor}, {:?}, through {through} was answered {:?}, although its side has had no \
                      majority of shard {} since {}",
@@ -39,13 +39,13 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
 
 /// Whether a call was made and ended on one side of a partition, while that side had no majority of the
 /// replicas of the actor's shard.
-fn is_within(cut: &Cut, call: &Call, end: &End, operation: &Operation) -> bool {
+fn is_within(cut: &Cut, call: &RecordedCall, end: &End, operation: &Operation) -> bool {
     let lasts = cut.until.is_none_or(|until| end.at < until);
     let concerns = cut.side.contains(&call.through) && cut.shards.contains(&operation.shard);
     concerns && lasts && call.at >= cut.from && !call.one_way
 }
 
-fn is_wrong(cut: &Cut, call: &Call, end: &End, operation: &Operation) -> bool {
+fn is_wrong(cut: &Cut, call: &RecordedCall, end: &End, operation: &Operation) -> bool {
     let is_answer = matches!(end.outcome, Ok(_) | Err(FailureCode::ActorError));
     let made_a_step = !operation.keyed && end.outcome.is_ok() && operation.leaves_a_trace(end.value);
     is_answer && (made_a_step || call.at >= cut.from + DETECTION)

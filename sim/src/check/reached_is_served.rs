@@ -8,7 +8,7 @@ use std::time::Duration;
 use gritmesh_runtime::FailureCode;
 
 use super::found::Found;
-use crate::history::{Call, End, History, PairCut};
+use crate::history::{End, History, PairCut, RecordedCall};
 
 const CODE: &str = "reached_is_served";
 
@@ -21,7 +21,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
             if let Some(code) = refusal(end, history)
                 && let Some(cut) = history.pair_cuts.iter().find(|cut| is_within(cut, call, end))
             {
-                let Call { through, actor, .. } = call;
+                let RecordedCall { through, actor, .. } = call;
                 let [one, other] = cut.nodes;
                 let detail = format!(
                     "call {number} of {actor} through {through} ended as {}, although only {one} and {other} are cut off \
@@ -44,7 +44,7 @@ pub(super) fn refusal(end: &End, history: &History) -> Option<FailureCode> {
     code.filter(|code| !(history.limits_are_small && *code == Overloaded))
 }
 
-fn is_within(cut: &PairCut, call: &Call, end: &End) -> bool {
+fn is_within(cut: &PairCut, call: &RecordedCall, end: &End) -> bool {
     let lasts = cut.until.is_none_or(|until| end.at <= until);
     cut.nodes.contains(&call.through) && lasts && call.at >= cut.from + DETECTION && !call.one_way
 }

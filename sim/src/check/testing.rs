@@ -5,7 +5,7 @@ use std::time::Duration;
 use gritmesh_runtime::{FailureCode, Instant};
 
 use super::found::Found;
-use crate::history::{Action, ActorFinalState, Call, End, FinalState, History, Operation};
+use crate::history::{Action, ActorFinalState, End, FinalState, History, Operation, RecordedCall};
 use crate::world::NodeIndex;
 
 /// A history under construction.
@@ -50,7 +50,7 @@ impl Story {
             value: outcome.unwrap_or(0),
         };
         let actor = self.history.operations[operation as usize].actor.clone();
-        self.history.calls.push(Call {
+        self.history.calls.push(RecordedCall {
             at: at(begin),
             through: NodeIndex(through),
             actor,

@@ -8,7 +8,7 @@ use crate::world::NodeIndex;
 
 /// One call or message from a client.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct RecordedCall {
     /// When the client made the call. Like all instants here, this is the time of the simulator, not of a
     /// node's clock.
     pub at: Instant,

@@ -3,7 +3,7 @@
 use gritmesh_actor::MisfirePolicy;
 use gritmesh_runtime::{FailureCode, Instant};
 
-use super::call::Call;
+use super::call::RecordedCall;
 
 /// Something that a client wants an actor to do once, even if the client retries the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ pub enum Fate {
 
 impl Fate {
     /// The fate of an operation with these attempts.
-    pub(super) fn of(attempts: &[&Call]) -> Self {
+    pub(super) fn of(attempts: &[&RecordedCall]) -> Self {
         let ends = || attempts.iter().filter(|call| !call.one_way).flat_map(|call| &call.ends);
         let from = attempts.iter().map(|call| call.at).min();
         let done = ends().filter(|end| end.outcome.is_ok()).min_by_key(|end| end.at);
@@ -162,7 +162,7 @@ impl Fate {
         if ends().any(|end| end.outcome == Err(FailureCode::ActorError)) {
             return Self::Refused;
         }
-        let no_effect = |call: &&Call| {
+        let no_effect = |call: &&RecordedCall| {
             let ended = call.ends.first().and_then(|end| end.outcome.err());
             !call.one_way && ended.is_some_and(|code| code.is_not_executed() || code == FailureCode::Panicked)
         };

@@ -14,7 +14,7 @@ use crate::cluster::{ClusterState, Sim};
 use crate::faults::Plan;
 use crate::history::{BuildMark, History};
 use crate::trace::Line;
-use crate::world::{Finding, PANIC, SPIN};
+use crate::world::{PANIC, RunFinding, SPIN};
 
 /// The result of a run, and the events that led to it.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub struct Report {
     /// The node limits that differ from production.
     pub limits: Vec<ChosenLimit>,
     /// All violations, in order of time.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<RunFinding>,
     /// The hash over all events.
     pub trace_hash: blake3::Hash,
     /// The number of events in the trace.
@@ -143,7 +143,7 @@ impl Report {
 
     /// The kind of the worst finding.
     pub fn verdict(&self) -> Verdict {
-        let of = |finding: &Finding| match finding.code {
+        let of = |finding: &RunFinding| match finding.code {
             PANIC | SPIN => Verdict::Crash,
             code if check::is_liveness(code) => Verdict::Liveness,
             _ => Verdict::Safety,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use gritmesh_actor::HandlerWatch;
 use gritmesh_runtime::ActorAddress;
-use gritmesh_sim_ambient::{Handler, within};
+use gritmesh_sim_ambient::{HandlerName, within};
 use parking_lot::Mutex;
 
 use crate::world::TraceWriter;
@@ -22,7 +22,7 @@ const TEST_CHECKS_MAX: u32 = 120;
 #[derive(Debug, Default)]
 pub(super) struct Handlers {
     /// The innermost handler whose poll has not returned.
-    polled: Mutex<Option<Handler>>,
+    polled: Mutex<Option<HandlerName>>,
     /// Increases with every poll, and while virtual time passes.
     progress: AtomicU64,
 }
@@ -60,7 +60,7 @@ impl HandlerWatch for NodeHandlers {
     }
 
     fn polls(&self, actor_type: &'static str, method: &'static str, poll: &mut dyn FnMut()) {
-        let handler = Handler { actor_type, method };
+        let handler = HandlerName { actor_type, method };
         self.handlers.note_progress();
         let outer = self.handlers.polled.lock().replace(handler);
         within(handler, poll);

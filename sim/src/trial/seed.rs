@@ -16,7 +16,7 @@ use crate::options::TraceOptions;
 use crate::run::{RunOptions, limits_with, parse_seed, plan};
 use crate::space_time::Subject;
 use crate::trace::{Kind, Line, digest};
-use crate::world::Finding;
+use crate::world::RunFinding;
 
 /// Maximum number of rows in the diagram of the events before the failure.
 const ROWS_MAX: usize = 30;
@@ -135,7 +135,7 @@ fn describe(
         verdict: "failed",
         report: report.clone(),
         nodes: options.nodes,
-        findings: &[Finding { at: until, node: None, code: FAILURE, detail: message }],
+        findings: &[RunFinding { at: until, node: None, code: FAILURE, detail: message }],
         plan: &plan,
         faults_begin: begun,
     };

@@ -13,7 +13,7 @@ pub const SPIN: &str = "spin";
 
 /// Something that must never happen, but did.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct RunFinding {
     /// The virtual time of the violation.
     pub at: Instant,
     /// The node, if the finding concerns only one.
@@ -24,7 +24,7 @@ pub struct Finding {
     pub detail: String,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for RunFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.at)?;
         if let Some(node) = self.node {

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::clock::HostClock;
 use super::disk::state::HostDisk;
 use super::executor::{ExecutorState, HostTasks, TaskKey, Woken};
-use super::finding::Finding;
+use super::finding::RunFinding;
 use super::node::{NodeIndex, Process};
 use super::queue::{Event, Queue};
 use crate::network::endpoint::Endpoint;
@@ -96,7 +96,7 @@ pub(crate) struct State {
     pub(crate) clock_rng: Rng,
     pub(crate) lies_rng: Rng,
     pub(crate) trace: Trace,
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<RunFinding>,
     pub(crate) findings_left_out: u64,
     pub(crate) options: WorldOptions,
     /// The time at which the next aimed fault is due. The world stops at this instant, even if its caller
@@ -193,7 +193,7 @@ impl State {
     ) {
         self.trace.note(self.now, node, &format!("finding {code}: {detail}"));
         if self.findings.len() < FINDINGS_MAX {
-            self.findings.push(Finding { at, node, code, detail });
+            self.findings.push(RunFinding { at, node, code, detail });
         } else {
             self.findings_left_out += 1;
         }

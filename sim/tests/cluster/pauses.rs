@@ -132,6 +132,7 @@ fn a_paused_type_answers_no_call_and_resumes_with_all_its_methods() {
     assert_eq!((mills.pause(Some("grind")), mills.pause(None)), (Ok(()), Ok(())));
     assert_eq!(mills.paused().len(), 2);
     assert!(Mills::ids().all(|id| is_paused(&mills.sacks(&id))));
+    assert!(mills.resume(Some("grind")).is_err(), "the pause of the type would still block the method");
     assert_eq!(mills.resume(None), Ok(true));
     assert!(Mills::ids().all(|id| mills.grind(&id) == Ok(2)));
     assert!(mills.pause(Some("burn")).is_err(), "there is no such method");

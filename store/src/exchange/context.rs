@@ -4,7 +4,7 @@ use gritmesh_runtime::{Instant, NodeId};
 
 use super::event::Effect;
 use super::limits::ExchangeLimits;
-use super::operation::Outcome;
+use super::operation::PieceOutcome;
 use super::question::Question;
 
 /// The time, the limits and the list of effects that an operation needs to handle an event.
@@ -20,7 +20,7 @@ impl Context<'_> {
         self.out.push(Effect::Ask { to, number: self.number, question: question.clone() });
     }
 
-    pub(super) fn done(&mut self, outcome: Outcome) {
+    pub(super) fn done(&mut self, outcome: PieceOutcome) {
         self.out.push(Effect::Done { number: self.number, outcome });
     }
 }

@@ -2,7 +2,7 @@
 
 use gritmesh_runtime::NodeId;
 
-use super::operation::{Operation, Outcome};
+use super::operation::{PieceOperation, PieceOutcome};
 use super::question::{Answer, Question};
 
 /// Events of an [`Exchange`](super::Exchange).
@@ -13,7 +13,7 @@ pub enum Event {
         /// The number by which later events and effects name the operation.
         number: u64,
         /// The operation, with the nodes that it may ask.
-        operation: Operation,
+        operation: PieceOperation,
     },
     /// A node has answered a request of an operation.
     Answered {
@@ -47,6 +47,6 @@ pub enum Effect {
         /// The number of the operation.
         number: u64,
         /// How the operation has ended. The caller that began it needs this outcome.
-        outcome: Outcome,
+        outcome: PieceOutcome,
     },
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gritmesh_runtime::{Instant, NodeId};
 
 use super::context::{Context, Progress};
-use super::operation::Outcome;
+use super::operation::PieceOutcome;
 use super::piece::Claim;
 use super::question::{Answer, Holding, Question};
 
@@ -65,7 +65,7 @@ impl Offer {
         if !self.waits_for.is_empty() {
             return Progress::Runs;
         }
-        context.done(Outcome::Offered(std::mem::take(&mut self.answers)));
+        context.done(PieceOutcome::Offered(std::mem::take(&mut self.answers)));
         Progress::Ended
     }
 }

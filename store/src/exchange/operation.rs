@@ -10,7 +10,7 @@ use super::question::Holding;
 
 /// An operation on pieces, with the nodes that it asks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum PieceOperation {
     /// Store a piece on several nodes.
     Write {
         /// The piece, and the upload that it belongs to.
@@ -38,9 +38,9 @@ pub enum Operation {
     },
 }
 
-/// The result of an [`Operation`].
+/// The result of a [`PieceOperation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum PieceOutcome {
     /// Enough nodes have the piece on disk.
     Written,
     /// The canonical encoding of the piece.
@@ -51,7 +51,7 @@ pub enum Outcome {
     Failed(ExchangeError),
 }
 
-/// Why an [`Operation`] failed.
+/// Why a [`PieceOperation`] failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExchangeError {
     /// Too few holders can be reached.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use gritmesh_runtime::{Instant, NodeId};
 
 use super::context::{Context, Progress};
-use super::operation::{ExchangeError, Outcome};
+use super::operation::{ExchangeError, PieceOutcome};
 use super::piece::Piece;
 use super::question::{Answer, Question};
 
@@ -29,7 +29,7 @@ impl Read {
     pub(super) fn ask_next(&mut self, context: &mut Context<'_>) -> Progress {
         let Some(node) = self.next.pop_front() else {
             let error = if self.is_missing { ExchangeError::Missing } else { ExchangeError::Unavailable };
-            context.done(Outcome::Failed(error));
+            context.done(PieceOutcome::Failed(error));
             return Progress::Ended;
         };
         self.asked = Some((node, context.now + context.limits.read_time));
@@ -46,7 +46,7 @@ impl Read {
         match answer {
             // A late answer is accepted, too, because the content of a piece never changes.
             Answer::Found { id, bytes } if id == self.piece.id => {
-                context.done(Outcome::Found(bytes));
+                context.done(PieceOutcome::Found(bytes));
                 Progress::Ended
             }
             answer if self.asked.is_some_and(|(asked, _)| asked == from) => {

@@ -24,7 +24,7 @@ use std::panic::catch_unwind;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed, Timers, panic_message};
 
-use super::{Answer, Effect, Event, Exchange, ExchangeLimits, Operation, Outcome};
+use super::{Answer, Effect, Event, Exchange, ExchangeLimits, PieceOperation, PieceOutcome};
 use contract::Contract;
 use holders::{Holders, milliseconds};
 
@@ -63,7 +63,7 @@ struct World {
     /// The number of operations that have begun.
     begun: u64,
     /// The operations of the calm phase that have no outcome yet.
-    calm: BTreeMap<u64, Operation>,
+    calm: BTreeMap<u64, PieceOperation>,
 }
 
 impl World {
@@ -188,7 +188,7 @@ impl World {
         Ok(())
     }
 
-    fn check_calm(&mut self, number: u64, outcome: &Outcome) -> Result<(), String> {
+    fn check_calm(&mut self, number: u64, outcome: &PieceOutcome) -> Result<(), String> {
         match self.calm.remove(&number) {
             Some(operation) if !self.holders.agree_with(&operation, outcome) => {
                 Err(format!("the disks contradict {outcome:?} of {operation:?}, although no fault occurred"))

@@ -28,12 +28,12 @@ impl Scenario {
         let (claim, bytes) = (claim(number as u8), Blob::of_data(vec![number as u8]).encode());
         self.handle(Event::Begin {
             number,
-            operation: Operation::Write { claim, bytes, to: to.into(), quorum },
+            operation: PieceOperation::Write { claim, bytes, to: to.into(), quorum },
         });
     }
 
     fn read(&mut self, number: u64, from: &[NodeId]) {
-        let operation = Operation::Read { piece: claim(1).piece, from: from.into() };
+        let operation = PieceOperation::Read { piece: claim(1).piece, from: from.into() };
         self.handle(Event::Begin { number, operation });
     }
 
@@ -59,7 +59,7 @@ impl Scenario {
     }
 
     /// The outcomes since the last check.
-    fn done(&mut self) -> Vec<(u64, Outcome)> {
+    fn done(&mut self) -> Vec<(u64, PieceOutcome)> {
         let done = |effect: &Effect| match effect {
             Effect::Done { number, outcome } => Some((*number, outcome.clone())),
             Effect::Ask { .. } => None,
@@ -90,12 +90,15 @@ fn a_write_ends_when_a_majority_has_the_piece_and_frees_its_place_after_the_last
     scenario.answer(A, 1, Answer::Stored);
     assert_eq!(scenario.done(), [], "one holder counts once");
     scenario.answer(C, 1, Answer::Stored);
-    assert_eq!(scenario.done(), [(1, Outcome::Written)]);
+    assert_eq!(scenario.done(), [(1, PieceOutcome::Written)]);
     assert_eq!(scenario.asked(), [], "the slowest holder still takes the first piece");
     scenario.answer(B, 1, Answer::Stored);
     assert_eq!(scenario.asked(), [(A, 2)]);
     scenario.answer(A, 2, Answer::Stored);
-    assert_eq!((scenario.done(), scenario.exchange.next_deadline()), (vec![(2, Outcome::Written)], None));
+    assert_eq!(
+        (scenario.done(), scenario.exchange.next_deadline()),
+        (vec![(2, PieceOutcome::Written)], None)
+    );
 }
 
 #[test]
@@ -113,19 +116,19 @@ fn a_busy_or_lost_holder_gets_the_piece_again() {
     scenario.wait();
     assert_eq!(scenario.asked(), [(B, 1)]);
     scenario.answer(B, 1, Answer::Stored);
-    assert_eq!(scenario.done(), [(1, Outcome::Written)]);
+    assert_eq!(scenario.done(), [(1, PieceOutcome::Written)]);
 }
 
 #[test]
 fn a_write_without_a_majority_fails() {
     let mut scenario = Scenario::new(ExchangeLimits::PRODUCTION);
     scenario.write(1, &[A], 2);
-    assert_eq!(scenario.done(), [(1, Outcome::Failed(ExchangeError::NoQuorum))]);
+    assert_eq!(scenario.done(), [(1, PieceOutcome::Failed(ExchangeError::NoQuorum))]);
     scenario.write(2, &[A, B, C], 2);
     scenario.answer(A, 2, Answer::Full);
     assert_eq!(scenario.done(), [], "two disks may have room");
     scenario.answer(B, 2, Answer::Full);
-    assert_eq!(scenario.done(), [(2, Outcome::Failed(ExchangeError::Full))]);
+    assert_eq!(scenario.done(), [(2, PieceOutcome::Failed(ExchangeError::Full))]);
     scenario.write(3, &[A, B], 2);
     scenario.answer(A, 3, Answer::Stored);
     let begun = scenario.now;
@@ -135,7 +138,7 @@ fn a_write_without_a_majority_fails() {
             break done;
         }
     };
-    assert_eq!(outcome, (3, Outcome::Failed(ExchangeError::NoQuorum)));
+    assert_eq!(outcome, (3, PieceOutcome::Failed(ExchangeError::NoQuorum)));
     assert_eq!(scenario.now - begun, ExchangeLimits::PRODUCTION.write_time);
     assert_eq!(scenario.exchange.next_deadline(), None);
 }
@@ -149,7 +152,7 @@ fn a_full_holder_counts_as_full_while_it_is_asked_again() {
     scenario.wait();
     assert_eq!(scenario.asked(), [(A, 1)]);
     scenario.answer(B, 1, Answer::Full);
-    assert_eq!(scenario.done(), [(1, Outcome::Failed(ExchangeError::Full))]);
+    assert_eq!(scenario.done(), [(1, PieceOutcome::Failed(ExchangeError::Full))]);
 }
 
 #[test]
@@ -173,7 +176,7 @@ fn a_read_asks_one_node_after_the_other() {
     assert_eq!(scenario.asked(), [], "only the last node that was asked leads to the next one");
     scenario.answer(B, 1, found());
     let bytes = Blob::of_data(vec![1]).encode();
-    assert_eq!(scenario.done(), [(1, Outcome::Found(bytes))], "a late answer counts");
+    assert_eq!(scenario.done(), [(1, PieceOutcome::Found(bytes))], "a late answer counts");
     scenario.answer(C, 1, found());
     assert_eq!(scenario.done(), []);
 }
@@ -184,24 +187,24 @@ fn a_missing_piece_differs_from_one_whose_holders_do_not_answer() {
     scenario.read(1, &[A, B]);
     scenario.answer(A, 1, Answer::Missing);
     scenario.answer(B, 1, Answer::Missing);
-    assert_eq!(scenario.done(), [(1, Outcome::Failed(ExchangeError::Missing))]);
+    assert_eq!(scenario.done(), [(1, PieceOutcome::Failed(ExchangeError::Missing))]);
     scenario.read(2, &[A, B]);
     scenario.handle(Event::Lost(A));
     scenario.answer(B, 2, Answer::Missing);
-    assert_eq!(scenario.done(), [(2, Outcome::Failed(ExchangeError::Unavailable))]);
+    assert_eq!(scenario.done(), [(2, PieceOutcome::Failed(ExchangeError::Unavailable))]);
     scenario.read(3, &[A]);
     let (id, bytes) = (claim(2).piece.id, Blob::of_data(vec![2]).encode());
     scenario.answer(A, 3, Answer::Found { id, bytes });
-    assert_eq!(scenario.done(), [(3, Outcome::Failed(ExchangeError::Unavailable))], "other bytes");
+    assert_eq!(scenario.done(), [(3, PieceOutcome::Failed(ExchangeError::Unavailable))], "other bytes");
     scenario.read(4, &[]);
-    assert_eq!(scenario.done(), [(4, Outcome::Failed(ExchangeError::Unavailable))]);
+    assert_eq!(scenario.done(), [(4, PieceOutcome::Failed(ExchangeError::Unavailable))]);
 }
 
 #[test]
 fn an_offer_collects_the_answers_of_those_that_answer() {
     let mut scenario = Scenario::new(ExchangeLimits::PRODUCTION);
     let claims: Arc<[Claim]> = [claim(1), claim(2)].into();
-    let operation = Operation::Offer { claims, to: vec![A, B, C] };
+    let operation = PieceOperation::Offer { claims, to: vec![A, B, C] };
     scenario.handle(Event::Begin { number: 1, operation });
     assert_eq!(scenario.asked(), [(A, 1), (B, 1), (C, 1)]);
     let holdings = vec![Holding::Has, Holding::Lacks];
@@ -210,5 +213,9 @@ fn an_offer_collects_the_answers_of_those_that_answer() {
     assert_eq!(scenario.done(), []);
     scenario.wait();
     let answers = BTreeMap::from([(A, holdings)]);
-    assert_eq!(scenario.done(), [(1, Outcome::Offered(answers))], "an answer of another length is ignored");
+    assert_eq!(
+        scenario.done(),
+        [(1, PieceOutcome::Offered(answers))],
+        "an answer of another length is ignored"
+    );
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gritmesh_runtime::{Instant, NodeId};
 
 use super::context::{Context, Progress};
-use super::operation::{ExchangeError, Outcome};
+use super::operation::{ExchangeError, PieceOutcome};
 use super::question::{Answer, Question};
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Write {
 
     pub(super) fn begin(&mut self, context: &mut Context<'_>) -> Progress {
         if self.holders.len() < self.quorum {
-            context.done(Outcome::Failed(ExchangeError::NoQuorum));
+            context.done(PieceOutcome::Failed(ExchangeError::NoQuorum));
             return Progress::Ended;
         }
         self.until = context.now + context.limits.write_time;
@@ -92,7 +92,7 @@ impl Write {
     pub(super) fn handle_tick(&mut self, context: &mut Context<'_>) -> Progress {
         if self.until <= context.now {
             if !self.is_answered {
-                context.done(Outcome::Failed(ExchangeError::NoQuorum));
+                context.done(PieceOutcome::Failed(ExchangeError::NoQuorum));
             }
             return Progress::Ended;
         }
@@ -136,9 +136,9 @@ impl Write {
         if !self.is_answered {
             if stored >= self.quorum {
                 self.is_answered = true;
-                context.done(Outcome::Written);
+                context.done(PieceOutcome::Written);
             } else if all - full < self.quorum {
-                context.done(Outcome::Failed(ExchangeError::Full));
+                context.done(PieceOutcome::Failed(ExchangeError::Full));
                 return Progress::Ended;
             }
         }

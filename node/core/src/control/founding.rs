@@ -34,7 +34,7 @@ impl Control {
 
     /// Counts an engine that has created all of its shards. After the last engine, records on disk that the
     /// founding is complete.
-    pub(super) fn founded(&mut self, out: &mut Effects) {
+    pub(super) fn handle_founded(&mut self, out: &mut Effects) {
         self.founding = self.founding.saturating_sub(1);
         if self.founding == 0 {
             let changes = vec![records::founding(false)];

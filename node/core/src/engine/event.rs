@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gritmesh_actor::Envelope;
 use gritmesh_runtime::{DiskError, Failure, NodeId, ShardId, UnixTime};
-use gritmesh_shard::{PendingReminder, StateError};
+use gritmesh_shard::{PendingReminder, ShardStateError};
 use gritmesh_sharding::{self as sharding, Version};
 
 use super::effect::StreamId;
@@ -52,7 +52,7 @@ pub(crate) enum Event {
     /// A chunk of a shard's snapshot.
     Chunk { from: NodeId, stream_id: StreamId, number: u32, chunk: Vec<u8> },
     /// The result of [`BulkTask::Check`](super::BulkTask::Check).
-    Checked { shard: ShardId, pull: u64, result: Box<Result<Checked, StateError>> },
+    Checked { shard: ShardId, pull: u64, result: Box<Result<Checked, ShardStateError>> },
     /// A peer no longer keeps the requested snapshot.
     SnapshotGone { from: NodeId, shard: ShardId, index: u64 },
     /// A reminder did not fire, because it is not due yet according to the wall clock `unix`.

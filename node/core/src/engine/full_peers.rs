@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gritmesh_runtime::{Instant, NodeId};
-use gritmesh_sharding::{Config, Member};
+use gritmesh_sharding::{Config, ShardMember};
 
 /// Peers that have reported a full disk, and how long each report is valid.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl FullPeers {
     }
 
     /// Whether at least half of these voters have full disks.
-    fn fill_half<'a>(&self, now: Instant, among: impl Iterator<Item = &'a Member>) -> bool {
+    fn fill_half<'a>(&self, now: Instant, among: impl Iterator<Item = &'a ShardMember>) -> bool {
         let (mut voters, mut full) = (0, 0);
         for voter in among {
             voters += 1;
@@ -64,7 +64,7 @@ mod tests {
     fn a_joint_configuration_needs_room_in_both_majorities() {
         use MemberRole::{Entering, Leaving, Voter};
         let roles = [(1, Voter), (2, Leaving), (3, Leaving), (4, Entering), (5, Entering)];
-        let member = |(id, role)| Member { node: NodeId([id; 32]), replica: ReplicaId(id.into()), role };
+        let member = |(id, role)| ShardMember { node: NodeId([id; 32]), replica: ReplicaId(id.into()), role };
         let config = Config { epoch: Epoch(2), members: roles.map(member).into(), joint: true };
         let lacks = |full: &[u8]| {
             let mut peers = FullPeers::new(Duration::from_secs(5));

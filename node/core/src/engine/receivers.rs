@@ -27,7 +27,7 @@ mod receiver;
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{DiskError, Instant, NodeId, ShardId};
-use gritmesh_shard::{FIRST_LEVEL, SnapshotAssembly, StateError, TransferRequest};
+use gritmesh_shard::{FIRST_LEVEL, ShardStateError, SnapshotAssembly, TransferRequest};
 
 use super::context::Context;
 use super::effect::{Effect, Metric, Report, StreamId};
@@ -94,9 +94,9 @@ impl SnapshotReceivers {
         &mut self,
         shard: ShardId,
         pull: u64,
-        result: Result<Checked, StateError>,
+        result: Result<Checked, ShardStateError>,
         context: &mut Context<'_>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let receiver = self.shards.get_mut(&shard).filter(|receiver| receiver.is_of(pull));
         let Some(receiver) = receiver else { return Ok(()) };
         let Checked { assembly, rows, request } = match result {
@@ -108,7 +108,7 @@ impl SnapshotReceivers {
                 context.out.push(Effect::Count(Metric::BadTransfer));
                 // If the leader's data is damaged, this node's replica is still intact, so this is not an
                 // error.
-                let is_own_damage = matches!(&error, StateError::Disk(error) if error.is_damage());
+                let is_own_damage = matches!(&error, ShardStateError::Disk(error) if error.is_damage());
                 return if is_own_damage || error.needs_newer_release() { Err(error) } else { Ok(()) };
             }
         };

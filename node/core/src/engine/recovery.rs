@@ -4,16 +4,16 @@
 //! **Problem.** There may be a million rows on the disk, and reading them blocks the engine. Neither the actors of
 //! this shard nor those of other shards should wait for that.
 //!
-//! **Design.** The shard is served at once. The engine reads the rows in pages, in turns of a few
-//! milliseconds. The next turn starts a moment later, and the engine does all other work in between. Pages
+//! **Design.** The shard is served at once. The engine reads the rows in pages, in slices of a few
+//! milliseconds. The next slice starts a moment later, and the engine does all other work in between. Pages
 //! contain no bodies of messages. Delivery requests the bodies when it needs them ([`OutboxRead`]), and they
-//! are read in the same turns, as far as the [`BacklogWindow`] has room for them.
+//! are read in the same slices, as far as the [`BacklogWindow`] has room for them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use gritmesh_runtime::{Failure, FailureCode, Instant, ShardId};
-use gritmesh_shard::{ActorKey, PairName, PendingMessage, StateError, pending_of_pair};
+use gritmesh_shard::{ActorKey, PairName, PendingMessage, ShardStateError, pending_of_pair};
 
 use super::backlog_window::BacklogWindow;
 use super::options::Options;
@@ -25,7 +25,7 @@ const READ: usize = 8;
 /// The number of bytes that take as long to read as a small row.
 const ROW_BYTES: usize = 4096;
 
-/// The cost of a row with arguments of this size, as a number of small rows. If all rows cost the same, a turn
+/// The cost of a row with arguments of this size, as a number of small rows. If all rows cost the same, a slice
 /// could read hundreds of megabytes, and the engine would miss its heartbeats.
 pub(crate) const fn rows_worth(argument_bytes: usize) -> usize {
     1 + argument_bytes / ROW_BYTES
@@ -43,7 +43,7 @@ pub(crate) struct RecoveryTurns {
     window: BacklogWindow,
     /// Whether the last read was one that delivery requested.
     last_was_requested: bool,
-    /// The remaining budget of this turn, in rows.
+    /// The remaining budget of this slice, in rows.
     left: usize,
     /// When the next reads can start, with a new budget.
     turn_at: Instant,
@@ -62,7 +62,7 @@ pub(crate) struct OutboxRead {
 }
 
 impl OutboxRead {
-    pub(super) fn run(&self, options: &Options) -> Result<Vec<PendingMessage>, StateError> {
+    pub(super) fn run(&self, options: &Options) -> Result<Vec<PendingMessage>, ShardStateError> {
         let (sender, receiver) = (ActorKey::of(&self.pair.sender), ActorKey::of(&self.pair.receiver));
         let limits = &options.limits.shard.read;
         pending_of_pair(&sender, &receiver, self.from_sequence, self.limit, &*options.disk, limits)

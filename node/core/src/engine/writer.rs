@@ -198,7 +198,8 @@ impl Writer {
         self.next.durable.promises.push((shard, replica));
     }
 
-    /// Records that the next batch contains the last shards of a new cluster.
+    /// Records that this engine has created all its shards of a new cluster. They are all on disk once the next
+    /// batch is written, and the engine then reports that.
     pub(super) const fn mark_founding(&mut self) {
         self.founding = true;
     }

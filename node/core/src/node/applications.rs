@@ -261,7 +261,8 @@ impl Node {
     /// paused.
     ///
     /// # Errors
-    /// If a shard has not confirmed the change. Then repeat the call.
+    /// If a shard has not confirmed the change. Then repeat the call. Also if `method` is given while the whole type
+    /// is paused.
     pub async fn resume_type(&self, actor_type: &str, method: Option<&str>) -> Result<bool, Failure> {
         pausing::change(self, actor_type, method, None).await
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{NodeId, Reads, ShardId, Token, TrafficClass};
 use gritmesh_shard::{
-    Chunk, Cursor, Proposer, SnapshotAssembly, StateError, TransferRequest, intact_pack, next_chunk, repair,
-    stored_level,
+    Chunk, Cursor, Proposer, ShardStateError, SnapshotAssembly, TransferRequest, intact_pack, next_chunk,
+    repair, stored_level,
 };
 use gritmesh_store::ObjectId;
 
@@ -28,7 +28,7 @@ pub(crate) fn check(
     mut assembly: SnapshotAssembly,
     chunk: Option<Vec<u8>>,
     disk: &dyn Reads,
-) -> Result<Checked, StateError> {
+) -> Result<Checked, ShardStateError> {
     let (mut rows, is_first) = (Vec::new(), chunk.is_none());
     if let Some(chunk) = chunk {
         rows = assembly.take(Chunk::decode(chunk.into())?, disk)?;

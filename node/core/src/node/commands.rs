@@ -9,8 +9,8 @@ use crate::requests::{NodeAnswer, NodeRefusal};
 /// Executes the command to drain. `from` is the node that forwarded it.
 pub(super) fn drain(node: &Node, from: Option<NodeId>, forced: bool) -> Result<NodeAnswer, NodeRefusal> {
     let format_level = node.machines.peek_control(Control::format_level);
-    let heirs = node.cluster.live_takeover_candidates(format_level);
-    if !forced && !node.lifecycle.is_draining() && heirs == 0 {
+    let takeover_candidates = node.cluster.live_takeover_candidates(format_level);
+    if !forced && !node.lifecycle.is_draining() && takeover_candidates == 0 {
         return refuse(node, from, "drain", NodeRefusal::LastNode);
     }
     leaving::begin_drain(node, forced);

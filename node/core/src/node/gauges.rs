@@ -1,7 +1,7 @@
 //! The node's metrics that are computed when they are read.
 
 use gritmesh_runtime::{Reads, Token};
-use gritmesh_shard::{StateError, all_dead_letters, paused_actors};
+use gritmesh_shard::{ShardStateError, all_dead_letters, paused_actors};
 
 use super::disk_usage::tenants::measure_tenants;
 use super::paused_types::is_marker;
@@ -67,7 +67,7 @@ pub(super) fn text(node: &Node) -> String {
 fn rows_of<T>(
     node: &Node,
     tokens: &[(Token, Token)],
-    read: impl Fn(&dyn Reads, (Token, Token), usize) -> Result<Vec<T>, StateError>,
+    read: impl Fn(&dyn Reads, (Token, Token), usize) -> Result<Vec<T>, ShardStateError>,
 ) -> i64 {
     let mut counted = 0;
     for tokens in tokens {

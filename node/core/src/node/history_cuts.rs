@@ -26,7 +26,7 @@ use futures::future::join_all;
 use gritmesh_actor::KeptHistory;
 use gritmesh_runtime::{ActorAddress, Instant, Reads, ShardId};
 use gritmesh_shard::{
-    ActorKey, CutLimits, CutPlanner, HeadRow, PlannedCut, Proposer, StateError, cut_due_unix_ms,
+    ActorKey, CutLimits, CutPlanner, HeadRow, PlannedCut, Proposer, ShardStateError, cut_due_unix_ms,
     excess_history, head,
 };
 
@@ -134,7 +134,7 @@ impl Round {
         node: &Node,
         actor: &ActorKey,
         address: &ActorAddress,
-    ) -> Result<Option<DueCut>, StateError> {
+    ) -> Result<Option<DueCut>, ShardStateError> {
         let mut kept = kept_history(node, address);
         // A dry run reports its counts after each round, so each round must count everything.
         let look_every = node.options.limits.cut.look_every;
@@ -228,7 +228,12 @@ async fn request_is_refused(weak: &Weak<Node>, cut: &DueCut) -> bool {
 }
 
 /// If steps of the actor's history should be cut now by the wall clock, returns the time since which the cut is due.
-fn due(node: &Node, actor: &ActorKey, head: &HeadRow, kept: &KeptHistory) -> Result<Option<u64>, StateError> {
+fn due(
+    node: &Node,
+    actor: &ActorKey,
+    head: &HeadRow,
+    kept: &KeptHistory,
+) -> Result<Option<u64>, ShardStateError> {
     Ok(cut_due_unix_ms(&*node.environment.disk, actor, head, kept)?.filter(|due| *due <= node.now_unix_ms()))
 }
 
@@ -237,7 +242,7 @@ pub(super) fn excess(
     node: &Node,
     actor: &ActorKey,
     address: &ActorAddress,
-) -> Result<(u64, u64), StateError> {
+) -> Result<(u64, u64), ShardStateError> {
     let kept = kept_history(node, address);
     match head(&*node.environment.disk, address)? {
         Some(head) if due(node, actor, &head, &kept)?.is_some() => {
@@ -331,7 +336,7 @@ async fn plan(
     kept: &KeptHistory,
     now_unix_ms: u64,
     limits: &CutLimits,
-) -> Result<Option<PlannedCut>, StateError> {
+) -> Result<Option<PlannedCut>, ShardStateError> {
     let Some(mut planner) = CutPlanner::begin(snapshot, actor, kept, now_unix_ms, limits)? else {
         return Ok(None);
     };

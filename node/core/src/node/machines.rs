@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use futures::channel::oneshot;
 use gritmesh_runtime::{DiskError, Instant, NodeId, ShardId, Tag};
-use gritmesh_store::exchange::{Operation, Outcome};
+use gritmesh_store::exchange::{PieceOperation, PieceOutcome};
 
 use super::Node;
 use crate::control::{self, Control};
@@ -117,7 +117,7 @@ impl Machines {
     }
 
     /// Begins an operation of the machine for large objects.
-    pub(super) fn begin_operation(&self, operation: Operation) -> oneshot::Receiver<Outcome> {
+    pub(super) fn begin_operation(&self, operation: PieceOperation) -> oneshot::Receiver<PieceOutcome> {
         let (caller, outcome) = oneshot::channel();
         self.tell_objects(objects::Event::Begin { operation, caller });
         outcome

@@ -118,6 +118,10 @@ impl<'a> MethodNames<'a> {
 }
 
 impl TypePauses {
+    pub(super) const fn has_whole_type(&self) -> bool {
+        self.whole.is_some()
+    }
+
     /// Parses the pauses from the reason field of a marker.
     pub(super) fn read(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()

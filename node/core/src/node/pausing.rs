@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use gritmesh_actor::{ActorType, Persistence};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
-use gritmesh_shard::{StateError, paused};
+use gritmesh_shard::{ShardStateError, paused};
 
 use super::cluster_view::shards;
 use super::newest_rows::NewestRows;
@@ -33,7 +33,7 @@ pub(super) fn open(
         true => paused(&NewestRows::of(node, disk_tables::PAUSED), &marker),
         false => paused(&*node.environment.disk, &marker),
     };
-    let Some(row) = row.map_err(StateError::into_failure)? else { return open() };
+    let Some(row) = row.map_err(ShardStateError::into_failure)? else { return open() };
     let hosted = node.hosting.type_of(actor);
     TypePauses::read(&row.reason).restrict(actor_type, methods_of(hosted.as_deref()), open)
 }
@@ -81,6 +81,10 @@ pub(super) async fn change(
     };
     let stored: Option<PausedStatus> = node.ask_about(first, ActorQuery::Paused, None).await?;
     let mut pauses = stored.map(|status| TypePauses::read(&status.reason)).unwrap_or_default();
+    if reason.is_none() && method.is_some() && pauses.has_whole_type() {
+        let detail = format!("the whole type `{actor_type}` is paused: resume it without naming a method");
+        return Err(Failure::new(FailureCode::BadArguments, detail));
+    }
     let hosted = node.hosting.actor_type(actor_type);
     let method = method.map(|name| {
         let known = methods_of(hosted.as_deref()).find(|method| method.contains(name));

@@ -14,7 +14,7 @@ use gritmesh_actor::codec;
 use gritmesh_runtime::{ActorAddress, ShardId};
 use gritmesh_shard::{
     ActorKey, Command, Fence, HeadRow, PURGE_LEVEL, PairName, PlannedPurge, Proposer, PurgeCommand,
-    StateError, is_purgeable, plan_purge, stored_level,
+    ShardStateError, is_purgeable, plan_purge, stored_level,
 };
 use parking_lot::Mutex;
 
@@ -34,7 +34,7 @@ impl Purges {
         node: &Node,
         (actor, address): (&ActorKey, &ActorAddress),
         head: &HeadRow,
-    ) -> Result<bool, StateError> {
+    ) -> Result<bool, ShardStateError> {
         let Some(shard) = node.cluster.shard_of(actor.token()) else { return Ok(false) };
         let disk = &*node.environment.disk;
         let is_due = self.0.lock().len() < node.options.limits.cut.purges
@@ -91,7 +91,7 @@ async fn purge(
 
 fn plan(node: &Node, shard: ShardId, actor: &ActorKey) -> Option<PlannedPurge> {
     let tokens = node.cluster.tokens_of(shard)?;
-    let snapshot = node.environment.disk.snapshot().map_err(StateError::from);
+    let snapshot = node.environment.disk.snapshot().map_err(ShardStateError::from);
     snapshot.and_then(|snapshot| plan_purge(&*snapshot, actor, tokens)).unwrap_or_else(|error| {
         tracing::warn!(token = %actor.token(), %error, "the last step of a deleted actor cannot be read");
         error.damage().into_iter().for_each(|damage| node.damaged(damage));

@@ -77,7 +77,7 @@ pub(super) fn own(node: &Node) -> NodeReport {
         readiness: readiness::check(node),
         draining: node.lifecycle.is_draining(),
         drained: node.lifecycle.has_drained() && is_empty(),
-        heirs: node.cluster.live_takeover_candidates(format_level) as u32,
+        takeover_candidates: node.cluster.live_takeover_candidates(format_level) as u32,
         shards_led,
         replicas,
         actors: node.hosting.directory().len() as u64,

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Batch, DiskError, Instant, ShardId, Table, Token};
 use gritmesh_shard::keys::token_range;
-use gritmesh_shard::{Damage, Proposer, StateError, check_page, intact_pack};
+use gritmesh_shard::{Damage, Proposer, ShardStateError, check_page, intact_pack};
 use gritmesh_store::LEAF_BYTES;
 use gritmesh_store::exchange::Piece;
 
@@ -200,7 +200,7 @@ impl Scrubber {
 
     /// Reports damage like a reader that finds it. Ignores damage in a shard that has no running replica here:
     /// the rows belong to a removed replica, or to one that waits for a newer release.
-    fn report(&mut self, node: &Node, shard: ShardId, error: StateError) {
+    fn report(&mut self, node: &Node, shard: ShardId, error: ShardStateError) {
         if !node.machines.shards_here().contains_key(&shard) {
             return;
         }
@@ -260,7 +260,7 @@ impl Scrubber {
         let next = self.rechecked.len();
         let (is_repaired, bytes) = if let Some(Damage { token, id }) = self.progress.found.iter().nth(next) {
             let pack = intact_pack(&*node.environment.disk, *token, id);
-            let is_damaged = matches!(pack, Err(StateError::Damaged { missing: false, .. }));
+            let is_damaged = matches!(pack, Err(ShardStateError::Damaged { missing: false, .. }));
             (!is_damaged, pack.ok().map(|pack| pack.len()))
         } else {
             let piece = self.damaged_pieces.iter().nth(next - self.progress.found.len())?;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use gritmesh_runtime::ActorAddress;
-use gritmesh_shard::{ActorKey, StateError, newest_state};
+use gritmesh_shard::{ActorKey, ShardStateError, newest_state};
 
 use super::Node;
 use super::stored::{FIXED_BYTES, Heads, SCANNED_MAX, fits, join};
@@ -75,7 +75,7 @@ fn evaluate(
     let state = match newest_state(&*node.environment.disk, key) {
         Ok(state) => state,
         // The shard has just moved to another node.
-        Err(StateError::NotFound) => return None,
+        Err(ShardStateError::NotFound) => return None,
         Err(error) => return Some((None, Some(format!("its state cannot be read: {error}")))),
     };
     let version = state.as_deref().map(gritmesh_actor::stored_version);

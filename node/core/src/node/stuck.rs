@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, NodeId, Reads, Table, Token};
 use gritmesh_shard::{
-    ActorKey, PausedRow, RefusedReminder, RowPage, StateError, StoredDeadLetter, WaitingMessage,
+    ActorKey, PausedRow, RefusedReminder, RowPage, ShardStateError, StoredDeadLetter, WaitingMessage,
     dead_letters_page, paused_page, pending_of_pair,
 };
 
@@ -210,7 +210,7 @@ fn unreadable_of_led(node: &Node) -> Vec<Found> {
 }
 
 /// Reads a page of rows, starting at a key.
-type ReadPage<T> = fn(&dyn Reads, (Token, Token), Option<&[u8]>) -> Result<RowPage<T>, StateError>;
+type ReadPage<T> = fn(&dyn Reads, (Token, Token), Option<&[u8]>) -> Result<RowPage<T>, ShardStateError>;
 
 /// Reads all rows of one table, of all shards that a node leads. Other tasks can run between two pages. Returns
 /// false if the time was too short, or if rows could not be read.

@@ -126,11 +126,11 @@ fn a_piece_counts_as_stored_when_it_is_on_disk() {
 fn an_operation_that_this_node_takes_part_in_ends_with_its_own_write() {
     let mut scenario = Scenario::new(ObjectLimits::PRODUCTION);
     let (caller, mut outcome) = oneshot::channel();
-    let operation = Operation::Write { claim: claim(1, 1), bytes: [1].into(), to: vec![ME], quorum: 1 };
+    let operation = PieceOperation::Write { claim: claim(1, 1), bytes: [1].into(), to: vec![ME], quorum: 1 };
     scenario.handle(Event::Begin { operation, caller });
     assert_eq!(outcome.try_recv(), Ok(None));
     scenario.persist();
-    assert_eq!(outcome.try_recv(), Ok(Some(Outcome::Written)));
+    assert_eq!(outcome.try_recv(), Ok(Some(PieceOutcome::Written)));
     assert!(scenario.has(&claim(1, 1)));
 }
 

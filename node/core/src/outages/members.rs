@@ -20,8 +20,9 @@ const DOWN_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(super) struct Members {
     down: BTreeSet<NodeId>,
-    /// The start of the current window, and its number of lines.
+    /// When the current period of length [`WINDOW`] began, and how many log lines were written in it.
     window: Option<(Instant, usize)>,
+    /// The number of changes that were not logged, because the period already had [`LINES_MAX`] lines.
     suppressed: usize,
 }
 

@@ -1,5 +1,5 @@
-//! The work of a shard at the end of a batch: it proposes queued commands, applies committed entries, and takes
-//! the next step towards its target placement.
+//! The work of a shard at the end of a batch: it proposes queued commands, applies committed entries, and moves
+//! towards its target placement.
 //!
 //! Commands that arrive during a disk write are proposed after that write. So the slower the disk is, the
 //! more commands share a sync, a frame and a log entry.
@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Instant, NodeId};
-use gritmesh_shard::{Command, Commands, Outcome, PURGE_LEVEL, StateError};
+use gritmesh_shard::{Command, Commands, Outcome, PURGE_LEVEL, ShardStateError};
 use gritmesh_sharding::{Committed, Descriptor, Progress, Role, SnapshotMeta, Version};
 
 use super::commits::{Commit, Proposed, Proposing, notify, result_of};
 use super::outputs::Outputs;
-use super::placement::{Step, TargetPlacement, marks_of, remove_lost};
+use super::placement::{TargetPlacement, marks_of};
+use super::rebalance::rebalance;
 use super::serving::ActivationCheck;
 use super::snapshots::take_snapshot;
 use super::{Shard, ShardError, outcome};
@@ -41,7 +42,7 @@ impl Shard {
             return Ok(());
         }
         self.release_observers(context);
-        self.rebalance(context);
+        rebalance(self, context);
         self.transfer_when_settled(context);
         // Proposals and applied entries may have produced messages and log entries.
         if self.advance_log(frames, receivers, context)? {
@@ -124,7 +125,7 @@ impl Shard {
         Ok(())
     }
 
-    fn apply(&mut self, committed: Committed, context: &mut Context<'_>) -> Result<(), StateError> {
+    fn apply(&mut self, committed: Committed, context: &mut Context<'_>) -> Result<(), ShardStateError> {
         let Committed { index, term, command, own } = committed;
         let known = self.commits.take_commands((index, term));
         let applied = self.tables.apply(index, &command, known, &*context.shared.options.disk)?;
@@ -338,29 +339,11 @@ impl Shard {
     /// Sets the target placement, if this node leads the shard.
     pub(crate) fn set_target(&mut self, voters: Vec<NodeId>, leader: NodeId, context: &mut Context<'_>) {
         if self.serving.leads() {
-            self.rebalancer.set(context.now, TargetPlacement::new(voters, leader, context));
+            let target =
+                TargetPlacement::new(voters, leader, context.shared.options.me, context.shared.is_draining);
+            self.rebalancer.set(context.now, target);
             context.shared.agenda.advance(self.id);
-            self.rebalance(context);
-        }
-    }
-
-    /// Takes the next step towards the target placement.
-    pub(super) fn rebalance(&mut self, context: &mut Context<'_>) {
-        if !self.serving.leads() || self.serving.is_handing_over() {
-            return;
-        }
-        let Self { replica, config, rebalancer, .. } = self;
-        let (now, me) = (context.now, context.shared.options.me);
-        let keeps_lost = context.shared.options.sabotage.keeps_lost_replicas();
-        let step = match replica.has_quarantined_members() && !keeps_lost {
-            true => remove_lost(now, replica, config),
-            false => rebalancer.next_step(now, me, replica, config),
-        };
-        match step {
-            Step::None | Step::Arrived => {}
-            Step::Proposed => context.shared.agenda.advance(self.id),
-            Step::AskForTarget => context.out.push(Effect::Report(Report::HasLearner(self.id))),
-            Step::HandOver(successor) => self.hand_over(successor, context),
+            rebalance(self, context);
         }
     }
 

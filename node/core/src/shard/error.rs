@@ -1,7 +1,7 @@
 //! The errors after which a replica cannot continue.
 
 use gritmesh_runtime::ShardId;
-use gritmesh_shard::StateError;
+use gritmesh_shard::ShardStateError;
 use gritmesh_sharding::RestoreError;
 
 /// The reason why a replica cannot continue on this node.
@@ -30,7 +30,7 @@ impl From<RestoreError> for ShardError {
 
 impl ShardError {
     /// Classifies a read error: records of a newer release, damaged records or a failed disk.
-    pub(crate) fn unreadable(shard: ShardId, what: &str, error: &StateError) -> Self {
+    pub(crate) fn unreadable(shard: ShardId, what: &str, error: &ShardStateError) -> Self {
         if error.needs_newer_release() {
             return Self::NeedsNewerRelease(error.to_string());
         }

@@ -1,7 +1,7 @@
 //! Scans the rows of a shard for expired ones, a few at a time.
 
 use gritmesh_runtime::{Instant, ShardId};
-use gritmesh_shard::StateError;
+use gritmesh_shard::ShardStateError;
 
 /// The progress of a leader's scan for expired rows of one kind.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl ExpiryScan {
         &mut self,
         shard: ShardId,
         next_round_at: Instant,
-        read: impl FnOnce(Option<&[u8]>) -> Result<(Vec<T>, Option<Vec<u8>>), StateError>,
+        read: impl FnOnce(Option<&[u8]>) -> Result<(Vec<T>, Option<Vec<u8>>), ShardStateError>,
     ) -> Vec<T> {
         let from = self.from.take();
         let (expired, next) = read(from.as_deref()).unwrap_or_else(|error| {

@@ -1,7 +1,7 @@
 //! What the leader of a shard does after a command is committed.
 
 use gritmesh_runtime::ShardId;
-use gritmesh_shard::{Outcome, PairName, StateError};
+use gritmesh_shard::{Outcome, PairName, ShardStateError};
 
 use super::outputs::Outputs;
 use crate::engine::context::Context;
@@ -15,7 +15,7 @@ pub(super) fn perform(
     outputs: Option<&mut Outputs>,
     (outcome, own): (&Outcome, bool),
     context: &mut Context<'_>,
-) -> Result<(), StateError> {
+) -> Result<(), ShardStateError> {
     match outcome {
         Outcome::Stepped(step) => {
             if step.number.is_multiple_of(context.shared.options.limits.cut.look_after_steps) {

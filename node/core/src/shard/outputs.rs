@@ -7,7 +7,7 @@ mod cuts;
 use gritmesh_runtime::{ActorAddress, Failure, Instant, ShardId};
 use gritmesh_shard::{
     ActorKey, Command, Delivery, OutboxLimits, PairName, PendingMessage, PendingReminder, RefusedReminder,
-    ReminderEntry, ReminderName, Reminders, StateError, StepCommand, StoredDeadLetter, WaitingMessage,
+    ReminderEntry, ReminderName, Reminders, ShardStateError, StepCommand, StoredDeadLetter, WaitingMessage,
     WallClock,
 };
 
@@ -86,7 +86,7 @@ impl Outputs {
         step: &StepCommand,
         own: bool,
         context: &mut Context<'_>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         self.cuts.handle_committed(step);
         for sent in &step.outbox {
             let message = sent.pending(&step.actor, own)?;
@@ -105,7 +105,7 @@ impl Outputs {
         actor: &ActorKey,
         changed: &ReminderEntry,
         context: &mut Context<'_>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let out = &mut context.shared.reminders;
         match changed.pending(actor)? {
             Some(reminder) => self.reminders.set(context.now, reminder, out),
@@ -124,7 +124,7 @@ impl Outputs {
         pair: &PairName,
         sequence: u64,
         context: &mut Context<'_>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let Some(unread) = self.unread.as_ref().filter(|unread| unread.has_pairs()) else { return Ok(()) };
         if self.delivery.contains(pair) {
             return Ok(());
@@ -149,7 +149,7 @@ impl Outputs {
         &mut self,
         shard: ShardId,
         context: &mut Context<'_>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let (now, shared) = (context.now, &mut *context.shared);
         let (Some(unread), Some(tokens)) = (&mut self.unread, shared.tokens(shard)) else {
             self.unread = None;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gritmesh_runtime::{Disk, Instant, NodeId, ShardId, Snapshot, Table, Token};
-use gritmesh_shard::{Cursor, StateError, TransferRequest};
+use gritmesh_shard::{Cursor, ShardStateError, TransferRequest};
 use gritmesh_sharding::{FollowerStatus, RestoreError, SnapshotMeta};
 
 use crate::disk_tables;
@@ -270,11 +270,11 @@ impl Follower {
 pub(super) fn take_snapshot(
     disk: &dyn Disk,
     shard: ShardId,
-) -> Result<(Snapshot, Option<SnapshotMeta>), StateError> {
+) -> Result<(Snapshot, Option<SnapshotMeta>), ShardStateError> {
     let snapshot = disk.snapshot()?;
     let meta = SnapshotMeta::read(&*snapshot, shard).map_err(|error| match error {
-        RestoreError::Disk(error) => StateError::Disk(error),
-        _ => StateError::Malformed { what: "the configuration of a shard" },
+        RestoreError::Disk(error) => ShardStateError::Disk(error),
+        _ => ShardStateError::Malformed { what: "the configuration of a shard" },
     })?;
     Ok((snapshot, meta))
 }

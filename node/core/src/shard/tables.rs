@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, ShardId};
 use gritmesh_shard::{
-    Applied, Command, Commands, FIRST_LEVEL, ShardStateMachine, SnapshotAssembly, StateError, check_level,
-    put_level, stored_level,
+    Applied, Command, Commands, FIRST_LEVEL, ShardStateError, ShardStateMachine, SnapshotAssembly,
+    check_level, put_level, stored_level,
 };
 
 use super::error::ShardError;
@@ -65,7 +65,7 @@ impl Tables {
         entry: &Bytes,
         known: Option<Vec<Command>>,
         disk: &dyn Reads,
-    ) -> Result<Applied, StateError> {
+    ) -> Result<Applied, ShardStateError> {
         let commands = known.map_or_else(|| Commands::decode(entry), Ok)?;
         let levels = commands.iter().filter_map(|command| match command {
             Command::SetLevel { level } => Some(*level),

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Reads, Token};
 use gritmesh_shard::{
-    ActorKey, Backlog, PairName, PendingReminder, ReadLimits, StateError, first_pending, pending_pairs,
+    ActorKey, Backlog, PairName, PendingReminder, ReadLimits, ShardStateError, first_pending, pending_pairs,
     pending_reminders,
 };
 
@@ -44,7 +44,7 @@ impl Unread {
         tokens: (Token, Token),
         limit: usize,
         limits: &ReadLimits,
-    ) -> Result<Page, StateError> {
+    ) -> Result<Page, ShardStateError> {
         if !self.outbox_is_read {
             let (pairs, next) = pending_pairs(disk, tokens, self.outbox.as_deref(), limit, limits)?;
             self.outbox_is_read = next.is_none();
@@ -63,7 +63,7 @@ impl Unread {
         disk: &dyn Reads,
         pair: &PairName,
         sequence: u64,
-    ) -> Result<Option<Backlog>, StateError> {
+    ) -> Result<Option<Backlog>, ShardStateError> {
         let (sender, receiver) = (ActorKey::of(&pair.sender), ActorKey::of(&pair.receiver));
         let first = first_pending(&sender, &receiver, disk)?.unwrap_or(sequence);
         Ok((first < sequence)

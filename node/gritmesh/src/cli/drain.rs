@@ -144,7 +144,7 @@ impl DrainWait<'_> {
             progress.show(&report);
             // The only node that could take over may be slow and seem unreachable for a moment. So the count
             // restarts whenever a report shows a node that can take over.
-            alone = if report.heirs == 0 { alone + 1 } else { 0 };
+            alone = if report.takeover_candidates == 0 { alone + 1 } else { 0 };
             let is_over = timeout.is_some_and(|timeout| begun.elapsed() >= timeout);
             // With `--force` and a timeout, the command waits until the timeout for another node to join.
             let is_forced = self.forced && timeout.is_some();
@@ -166,7 +166,7 @@ fn result_of(
     let (name, has) = (&report.name, has(report));
     let api_error = if report.drained {
         return Some(Ok(()));
-    } else if !is_forced && (is_alone || (!report.draining && report.heirs == 0)) {
+    } else if !is_forced && (is_alone || (!report.draining && report.takeover_candidates == 0)) {
         let goes_on = if report.draining { "waits for one" } else { "accepts shards again" };
         let detail = format!("no other node can take over from {name}, which {has}: it {goes_on}");
         ApiError::new("last_node", detail)
@@ -192,7 +192,7 @@ fn has(report: &NodeReport) -> String {
 /// Describes the remaining shards, and what the drain waits for.
 fn progress(report: &NodeReport) -> String {
     let waits_for = match report {
-        NodeReport { heirs: 0, .. } => "there is a node that can take over",
+        NodeReport { takeover_candidates: 0, .. } => "there is a node that can take over",
         NodeReport { shards_led: 0, replicas: 0, .. } => "other nodes have its pieces of large objects",
         NodeReport { shards_led: 0, .. } => "other nodes hold replicas in their place",
         _ => "other nodes lead those shards, and hold replicas in place of its own",
@@ -244,7 +244,7 @@ impl Drop for Progress<'_> {
 mod tests {
     use super::*;
 
-    fn report(draining: bool, drained: bool, heirs: u32) -> NodeReport {
+    fn report(draining: bool, drained: bool, takeover_candidates: u32) -> NodeReport {
         let (node_id, name) = ("3f9a".to_owned(), "node-1".to_owned());
         let readiness = gritmesh_core::Readiness::default();
         NodeReport {
@@ -253,7 +253,7 @@ mod tests {
             readiness,
             draining,
             drained,
-            heirs,
+            takeover_candidates,
             shards_led: 2,
             replicas: 5,
             actors: 0,
@@ -325,7 +325,7 @@ mod tests {
         (report.shards_led, report.replicas) = (0, 1);
         let expected = "node-1 still leads 0 shards and holds 1 replica: waits until other nodes hold replicas in their place";
         assert_eq!(progress(&report), expected);
-        report.heirs = 0;
+        report.takeover_candidates = 0;
         assert!(progress(&report).ends_with("waits until there is a node that can take over"));
     }
 

@@ -10,7 +10,7 @@ use super::units;
 /// limit.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct History {
+pub struct HistorySettings {
     /// The maximum number of steps to keep. `None`: no limit.
     #[serde(deserialize_with = "units::number_or_off")]
     pub steps: Option<u64>,
@@ -22,7 +22,7 @@ pub struct History {
     pub dry_run: bool,
 }
 
-impl Default for History {
+impl Default for HistorySettings {
     fn default() -> Self {
         Self { steps: Some(10_000), age: Some(Duration::from_secs(30 * 24 * 60 * 60)), dry_run: false }
     }

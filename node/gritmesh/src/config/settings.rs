@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::copy_limit::CopyLimit;
 use super::filter::LogFilter;
-use super::history::History;
+use super::history::HistorySettings;
 use super::hosts::{self, HostPattern};
 use super::log_format::LogFormat;
 use super::memory_limit::MemoryLimit;
@@ -85,7 +85,7 @@ pub struct Settings {
     /// Limits.
     pub limits: Limits,
     /// How much of their histories actors keep.
-    pub history: History,
+    pub history: HistorySettings,
 }
 
 /// Timeouts and other durations of a node.
@@ -179,7 +179,7 @@ impl Default for Settings {
             log_format: LogFormat::Pretty,
             timeouts: Timeouts::default(),
             limits: Limits::default(),
-            history: History::default(),
+            history: HistorySettings::default(),
         }
     }
 }

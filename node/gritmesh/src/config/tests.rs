@@ -177,7 +177,7 @@ fn printed_settings_can_be_read_back() {
             guest_memory: Size(3 << 20),
             ..Limits::default()
         },
-        history: History { steps: None, age: Some(Duration::from_secs(7200)), dry_run: true },
+        history: HistorySettings { steps: None, age: Some(Duration::from_secs(7200)), dry_run: true },
         ..Settings::default()
     };
     assert_eq!(read(&other), other);

@@ -40,7 +40,7 @@ fn an_entry_round_trips_with_and_without_its_packs() {
     };
     assert_eq!(bare, commands.iter().map(without_pack).collect::<Vec<_>>());
     let tables = MemoryDisk::default();
-    assert!(matches!(attach_packs(&stub, 1, &tables), Err(StateError::Damaged { missing: true, .. })));
+    assert!(matches!(attach_packs(&stub, 1, &tables), Err(ShardStateError::Damaged { missing: true, .. })));
     tables.apply(&changes);
     assert_eq!(attach_packs(&stub, 1, &tables).unwrap(), entry);
     assert_eq!(attach_packs(&entry, 1, &tables).unwrap(), entry, "an entry with its packs is unchanged");

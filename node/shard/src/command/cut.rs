@@ -5,7 +5,7 @@ use gritmesh_runtime::Change;
 use gritmesh_store::ObjectId;
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::horizon::{CutReason, Horizon};
 use crate::keys::{self, ActorKey};
@@ -162,7 +162,7 @@ impl CutCommand {
         }
     }
 
-    pub(super) fn read(body: &mut Reader) -> Result<Self, StateError> {
+    pub(super) fn read(body: &mut Reader) -> Result<Self, ShardStateError> {
         let (actor, from, oldest) = (body.actor()?, body.u64()?, body.id()?);
         let (newest, time_unix_ms) = (body.u64()?, body.u64()?);
         let reason = CutReason::from_number(body.u8()?).ok_or_else(|| body.malformed())?;

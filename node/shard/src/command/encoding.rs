@@ -8,7 +8,7 @@ use super::{
     COMMANDS_BYTES_MAX, COMMANDS_MAX, Command, Commands, CutCommand, DeadLetterEntry, EXPIRED_RECORDS_MAX,
     LOCATED_MAX, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
 };
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey, PLAIN_IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::level::{FIRST_LEVEL, PURGE_LEVEL, check_level};
@@ -46,7 +46,7 @@ impl Commands {
     ///
     /// # Errors
     /// If the entry is malformed or exceeds a limit.
-    pub fn decode(entry: &Bytes) -> Result<Vec<Command>, StateError> {
+    pub fn decode(entry: &Bytes) -> Result<Vec<Command>, ShardStateError> {
         let mut commands = Vec::new();
         for body in bodies(entry)? {
             let (tag, body) = body?;
@@ -59,7 +59,7 @@ impl Commands {
     }
 }
 
-const MALFORMED: StateError = StateError::Malformed { what: "an entry of the log" };
+const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "an entry of the log" };
 
 impl Commands {
     /// Checks that a release which supports levels up to `supported` can read an entry's commands. After an
@@ -67,13 +67,13 @@ impl Commands {
     ///
     /// # Errors
     /// If the entry needs a newer release, or is malformed.
-    pub fn check_level(entry: &Bytes, supported: u8) -> Result<(), StateError> {
+    pub fn check_level(entry: &Bytes, supported: u8) -> Result<(), ShardStateError> {
         for body in bodies(entry)? {
             match body? {
                 (SET_LEVEL, body) => check_level(Reader::new(body, "a command").u8()?, supported)?,
                 (STEP..=CUT_HISTORY, _) => {}
                 (PURGE, _) => check_level(PURGE_LEVEL, supported)?,
-                (tag, _) => return Err(StateError::UnknownCommand { tag }),
+                (tag, _) => return Err(ShardStateError::UnknownCommand { tag }),
             }
         }
         Ok(())
@@ -83,10 +83,10 @@ impl Commands {
 /// The tags and bodies of an entry's commands.
 pub(crate) fn bodies(
     entry: &Bytes,
-) -> Result<impl Iterator<Item = Result<(u8, Bytes), StateError>> + use<>, StateError> {
+) -> Result<impl Iterator<Item = Result<(u8, Bytes), ShardStateError>> + use<>, ShardStateError> {
     if entry.len() > COMMANDS_BYTES_MAX {
         let (what, bytes) = ("an entry of the log", entry.len());
-        return Err(StateError::TooLarge { what, bytes, limit: COMMANDS_BYTES_MAX });
+        return Err(ShardStateError::TooLarge { what, bytes, limit: COMMANDS_BYTES_MAX });
     }
     let mut reader = Reader::new(entry.clone(), "an entry of the log");
     if !reader.is_empty() {
@@ -179,7 +179,7 @@ impl Command {
         entry[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
     }
 
-    fn read(tag: u8, body: Bytes) -> Result<Self, StateError> {
+    fn read(tag: u8, body: Bytes) -> Result<Self, ShardStateError> {
         let mut body = Reader::new(body, "a command");
         let command = match tag {
             STEP => Self::Step(Box::new(StepCommand::read(&mut body)?)),
@@ -205,7 +205,7 @@ impl Command {
             PURGE => Self::Purge(Box::new(PurgeCommand::read(&mut body)?)),
             // The log's records have checksums, so the tag is not damaged: a newer release has written the
             // command.
-            _ => return Err(StateError::UnknownCommand { tag }),
+            _ => return Err(ShardStateError::UnknownCommand { tag }),
         };
         body.end()?;
         Ok(command)
@@ -263,7 +263,7 @@ impl StepCommand {
         body.extend_from_slice(&self.pack);
     }
 
-    fn read(body: &mut Reader) -> Result<Self, StateError> {
+    fn read(body: &mut Reader) -> Result<Self, ShardStateError> {
         let pack_bytes = body.u32()?;
         let head = body.id()?;
         let actor = body.actor()?;
@@ -316,33 +316,33 @@ fn row_len(row: &Option<Bytes>) -> usize {
 
 /// Decodes the parts of a body. Rows are decoded as a check, so that every row that reaches a table is readable.
 impl Reader {
-    pub(crate) fn actor(&mut self) -> Result<ActorKey, StateError> {
+    pub(crate) fn actor(&mut self) -> Result<ActorKey, ShardStateError> {
         let key = self.short()?;
         if key.len() > ACTOR_KEY_BYTES_MAX { Err(self.malformed()) } else { ActorKey::read(key) }
     }
 
-    pub(crate) fn id(&mut self) -> Result<ObjectId, StateError> {
+    pub(crate) fn id(&mut self) -> Result<ObjectId, ShardStateError> {
         self.array().map(ObjectId::from_bytes)
     }
 
     /// Whether a step has an expected head, and whether it deletes the actor.
-    pub(crate) fn step_flags(&mut self) -> Result<(bool, bool), StateError> {
+    pub(crate) fn step_flags(&mut self) -> Result<(bool, bool), ShardStateError> {
         let flags = self.u8()?;
         if flags > 3 { Err(self.malformed()) } else { Ok((flags & 1 == 1, flags & 2 == 2)) }
     }
 
-    fn count(&mut self, limit: usize) -> Result<usize, StateError> {
+    fn count(&mut self, limit: usize) -> Result<usize, ShardStateError> {
         let count = usize::from(self.u16()?);
         if count > limit { Err(self.malformed()) } else { Ok(count) }
     }
 
-    fn outbox(&mut self) -> Result<OutboxEntry, StateError> {
+    fn outbox(&mut self) -> Result<OutboxEntry, ShardStateError> {
         let entry = OutboxEntry { receiver: self.actor()?, sequence: self.u64()?, row: self.long()? };
         OutboxRow::decode(entry.row.clone())?;
         Ok(entry)
     }
 
-    fn reminder(&mut self) -> Result<ReminderEntry, StateError> {
+    fn reminder(&mut self) -> Result<ReminderEntry, ShardStateError> {
         let (name, row) = (self.short()?, self.long()?);
         if name.is_empty() || std::str::from_utf8(&name).is_err() {
             return Err(self.malformed());
@@ -353,7 +353,7 @@ impl Reader {
         Ok(ReminderEntry { name, row: (!row.is_empty()).then_some(row) })
     }
 
-    fn answer(&mut self) -> Result<(Bytes, Bytes), StateError> {
+    fn answer(&mut self) -> Result<(Bytes, Bytes), ShardStateError> {
         let (key, row) = (self.short()?, self.long()?);
         IdempotencyRow::decode(row.clone())?;
         if key.is_empty() || key.len() > PLAIN_IDEMPOTENCY_KEY_BYTES_MAX + 1 {
@@ -362,7 +362,7 @@ impl Reader {
         Ok((key, row))
     }
 
-    fn letter(&mut self) -> Result<DeadLetterEntry, StateError> {
+    fn letter(&mut self) -> Result<DeadLetterEntry, ShardStateError> {
         let (sender, sequence, row) = (self.actor()?, self.u64()?, self.long()?);
         if !row.is_empty() {
             DeadLetterRow::decode(row.clone())?;

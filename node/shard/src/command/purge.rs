@@ -4,7 +4,7 @@ use gritmesh_runtime::{Change, Token};
 use gritmesh_store::ObjectId;
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey};
 
@@ -71,7 +71,7 @@ impl PurgeCommand {
         self.fences.iter().for_each(|fence| fence.write(body));
     }
 
-    pub(crate) fn read(body: &mut Reader) -> Result<Self, StateError> {
+    pub(crate) fn read(body: &mut Reader) -> Result<Self, ShardStateError> {
         let (actor, head) = (body.actor()?, body.id()?);
         let located = (0..body.u16()?).map(|_| body.id()).collect::<Result<_, _>>()?;
         let (has_loose, tokens, sequence) = (body.flag()?, read_tokens(body)?, body.u64()?);
@@ -91,7 +91,7 @@ impl Fence {
     }
 
     /// Reads fences up to the end of the bytes.
-    pub(crate) fn read_all(bytes: &mut Reader) -> Result<Vec<Self>, StateError> {
+    pub(crate) fn read_all(bytes: &mut Reader) -> Result<Vec<Self>, ShardStateError> {
         let mut fences = Vec::with_capacity(bytes.remaining() / Self::BYTES);
         while !bytes.is_empty() {
             fences.push(Self { tokens: read_tokens(bytes)?, index: bytes.u64()? });
@@ -105,7 +105,7 @@ pub(crate) fn write_tokens((first, last): (Token, Token), bytes: &mut Vec<u8>) {
     bytes.u64(last.0);
 }
 
-pub(crate) fn read_tokens(bytes: &mut Reader) -> Result<(Token, Token), StateError> {
+pub(crate) fn read_tokens(bytes: &mut Reader) -> Result<(Token, Token), ShardStateError> {
     let (first, last) = (Token(bytes.u64()?), Token(bytes.u64()?));
     if first <= last { Ok((first, last)) } else { Err(bytes.malformed()) }
 }

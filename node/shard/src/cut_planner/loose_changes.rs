@@ -19,7 +19,7 @@ use gritmesh_store::{
 
 use super::CutLimits;
 use crate::command::LooseEntry;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::ActorKey;
 use crate::loose_object;
@@ -66,7 +66,7 @@ impl LooseChanges {
         head: Option<&HeadRow>,
         steps: &[IndexedStep],
         (room, limits): (usize, &CutLimits),
-    ) -> Result<Option<Self>, StateError> {
+    ) -> Result<Option<Self>, ShardStateError> {
         let token = actor.token();
         let oldest = steps.last().expect("a history has a step");
         let after = StepObjects::read(reads, actor, &oldest.id)?;
@@ -96,7 +96,7 @@ impl LooseChanges {
             }
             let object = Object::new(*kind, after.read(id).map_err(|error| explain(error.into()))?);
             if object.id() != *id {
-                return Err(StateError::Damaged { token, id: *id, missing: false });
+                return Err(ShardStateError::Damaged { token, id: *id, missing: false });
             }
             let row = loose_object::encode(token, &object);
             let Some(rest) = left.checked_sub(LOOSE_ENTRY_BYTES + row.len()) else { return Ok(None) };
@@ -115,7 +115,7 @@ impl LooseChanges {
     }
 
     /// Searches the next removed parts for unnecessary objects. Returns whether to continue.
-    pub(super) fn search(&mut self, reads: &dyn Reads, limits: &CutLimits) -> Result<bool, StateError> {
+    pub(super) fn search(&mut self, reads: &dyn Reads, limits: &CutLimits) -> Result<bool, ShardStateError> {
         let objects = DiskObjects::new(reads, self.token);
         for _ in 0..limits.searched_objects.max(1) {
             if self.changes.counts.len() >= self.counted_max {
@@ -132,9 +132,9 @@ impl LooseChanges {
     }
 
     /// The entries of the command. The parts that were not searched yet are written to new pages.
-    pub(super) fn finish(mut self, reads: &dyn Reads) -> Result<LooseEntries, StateError> {
-        const MALFORMED: StateError =
-            StateError::Malformed { what: "the number of occurrences of an object" };
+    pub(super) fn finish(mut self, reads: &dyn Reads) -> Result<LooseEntries, ShardStateError> {
+        const MALFORMED: ShardStateError =
+            ShardStateError::Malformed { what: "the number of occurrences of an object" };
         let mut remainder = self.next_page;
         for page in pages(&self.changes.removed, remainder) {
             remainder = Some(page.id());
@@ -188,7 +188,7 @@ fn pages(parts: &[RemovedPart], mut next: Option<ObjectId>) -> Vec<Object> {
 fn read_page(
     objects: &DiskObjects<'_>,
     page: ObjectId,
-) -> Result<(Option<ObjectId>, Vec<RemovedPart>), StateError> {
+) -> Result<(Option<ObjectId>, Vec<RemovedPart>), ShardStateError> {
     let bytes = BlobReader::open(objects, page).and_then(|page| page.read_all());
     let bytes = bytes.map_err(|error| objects.explain(error))?;
     let mut page = Reader::new(bytes.into(), "a list of objects that no step needs");

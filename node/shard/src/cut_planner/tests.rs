@@ -167,7 +167,7 @@ fn a_plan_is_refused_while_the_newest_step_was_not_searched() {
     write(&mut shard, &[1, 2, 1]);
     let (tables, kept) = (&*shard.replica.tables, KeptHistory { steps: Some(1), age: None });
     let planner = CutPlanner::begin(tables, &alice(), &kept, 1_000, &LIMITS).unwrap().unwrap();
-    assert!(matches!(planner.finish(tables), Err(StateError::Malformed { .. })));
+    assert!(matches!(planner.finish(tables), Err(ShardStateError::Malformed { .. })));
 }
 
 #[test]

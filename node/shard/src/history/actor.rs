@@ -19,7 +19,7 @@ use super::proposer::Proposal;
 use super::reminder_changes::{self, ReminderRows};
 use crate::command::Command;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::objects::StepObjects;
 use crate::outside::letters_full;
@@ -71,7 +71,7 @@ pub(super) struct ActorHistory {
 }
 
 impl ActorHistory {
-    pub(super) fn open(address: &ActorAddress, pool: Arc<ObjectPool>) -> Result<Self, StateError> {
+    pub(super) fn open(address: &ActorAddress, pool: Arc<ObjectPool>) -> Result<Self, ShardStateError> {
         let mut history = Self {
             address: address.clone(),
             newest: None,
@@ -119,7 +119,7 @@ impl ActorHistory {
         })
     }
 
-    fn answer(&self, key: &[u8]) -> Result<Option<IdempotencyRow>, StateError> {
+    fn answer(&self, key: &[u8]) -> Result<Option<IdempotencyRow>, ShardStateError> {
         let suffix = keys::idempotency_suffix(key);
         if let Some(answer) = self.answers.get(&suffix) {
             return Ok(Some(answer.clone()));

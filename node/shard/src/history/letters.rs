@@ -20,7 +20,7 @@ use gritmesh_runtime::{ActorAddress, DiskError};
 
 use super::pool::ObjectPool;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::page::{ReadLimits, bytes_of, read_page};
 use crate::replay::{LetterDeletion, ReplayedLetter};
 use crate::state::read_head;
@@ -88,7 +88,7 @@ impl ActorLetters {
         letter: &ReplayedLetter,
         actor: &ActorAddress,
         pool: &ObjectPool,
-    ) -> Result<Option<LetterDeletion>, StateError> {
+    ) -> Result<Option<LetterDeletion>, ShardStateError> {
         let found = letter.deletion(actor, &*pool.reads)?;
         Ok(found.filter(|found| self.deleted.iter().all(|(_, deleted)| deleted != found)))
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::limits::HistoryLimits;
 use super::proposer::Proposer;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::ActorKey;
 use crate::objects::DiskObjects;
 use crate::purge_record::PurgeRecord;
@@ -142,7 +142,7 @@ impl ObjectPool {
     }
 
     /// Reports a damaged object or record, and converts the error for callers.
-    pub(super) fn failed(&self, error: StateError) -> Failure {
+    pub(super) fn failed(&self, error: ShardStateError) -> Failure {
         if self.is_outdated() {
             let detail = "the state of the actor has changed while the query was reading it";
             return Failure::new(FailureCode::NotDelivered, detail);
@@ -154,7 +154,7 @@ impl ObjectPool {
                 return Failure::new(FailureCode::NotDelivered, detail);
             }
             self.proposer.damaged(damage);
-        } else if let StateError::Disk(DiskError::Corrupt { detail }) = &error {
+        } else if let ShardStateError::Disk(DiskError::Corrupt { detail }) = &error {
             self.proposer.found_damage(self.token, detail);
         }
         error.into_failure()

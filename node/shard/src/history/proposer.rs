@@ -5,7 +5,7 @@ use gritmesh_runtime::{ActorAddress, Failure, Token};
 use gritmesh_store::ObjectId;
 
 use crate::command::Command;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::ActorKey;
 
 /// The services that a node provides to histories.
@@ -101,7 +101,7 @@ pub struct Damage {
     pub id: ObjectId,
 }
 
-impl StateError {
+impl ShardStateError {
     /// The damaged object, if a peer's copy can repair it.
     pub const fn damage(&self) -> Option<Damage> {
         match self {

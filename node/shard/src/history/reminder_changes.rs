@@ -9,7 +9,7 @@ use gritmesh_store::ObjectId;
 
 use crate::command::{REMINDER_CHANGES_MAX, ReminderEntry};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::ActorKey;
 use crate::outside::row::MARK;
 use crate::reminders::next_due;
@@ -19,7 +19,7 @@ use crate::rows::ReminderRow;
 pub(super) type ReminderRows = BTreeMap<String, ReminderRow>;
 
 /// Reads an actor's own reminders from disk.
-pub(super) fn load(reads: &dyn Reads, actor: &ActorKey) -> Result<ReminderRows, StateError> {
+pub(super) fn load(reads: &dyn Reads, actor: &ActorKey) -> Result<ReminderRows, ShardStateError> {
     let (mut from, to) = actor.rows();
     let prefix = from.len();
     // Rows of messages from outside sort first. They are not the actor's own reminders, so the read skips
@@ -28,7 +28,7 @@ pub(super) fn load(reads: &dyn Reads, actor: &ActorKey) -> Result<ReminderRows, 
     let rows = reads.scan(disk_tables::REMINDER, &from..&to, REMINDERS_MAX)?;
     let named = |(key, row): (Vec<u8>, Vec<u8>)| {
         let name = String::from_utf8(key[prefix..].to_vec());
-        let name = name.map_err(|_| StateError::Malformed { what: "the name of a reminder" })?;
+        let name = name.map_err(|_| ShardStateError::Malformed { what: "the name of a reminder" })?;
         Ok((name, ReminderRow::decode(row)?))
     };
     rows.into_iter().map(named).collect()

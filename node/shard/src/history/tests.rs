@@ -463,7 +463,7 @@ fn a_large_state_is_readable_after_steps_that_do_not_change_it() {
     assert_eq!((shown.number, shown.state.as_deref(), shown.peers), (2, Some(&state[..]), (0, 1)));
     let newest = |name| crate::newest_state(&*shard.replica.tables, &ActorKey::of(&address(name)));
     assert_eq!(newest(ALICE).unwrap(), Some(state));
-    assert!(matches!(newest(BOB), Err(crate::StateError::NotFound)));
+    assert!(matches!(newest(BOB), Err(crate::ShardStateError::NotFound)));
     let mut history = shard.open(ALICE);
     let (on_commit, result) = on_commit();
     let huge: Vec<u8> = (0..500_000_u32).flat_map(u32::to_le_bytes).collect();
@@ -512,7 +512,7 @@ fn a_history_is_not_verified_if_its_newest_step_lacks_an_object() {
     shard.replica.tables.alter(|rows| {
         rows.retain(|(table, _), row| *table != disk_tables::OBJECT || row.len() != keys::ID_BYTES);
     });
-    assert!(matches!(verify(), Err(crate::StateError::Damaged { missing: true, .. })));
+    assert!(matches!(verify(), Err(crate::ShardStateError::Damaged { missing: true, .. })));
 }
 
 #[test]
@@ -522,9 +522,9 @@ fn an_id_gives_no_access_to_another_tenant() {
     let tables = &*shard.replica.tables;
     let head = crate::head(tables, &address(ALICE)).unwrap().unwrap().id;
     let mallory = address("evil:account/alice");
-    assert!(matches!(crate::show(tables, &mallory, Some(head)), Err(crate::StateError::NotFound)));
-    assert!(matches!(crate::log(tables, &mallory, Some(head), 1), Err(crate::StateError::NotFound)));
-    assert!(matches!(crate::object(tables, &mallory, &head), Err(crate::StateError::NotFound)));
+    assert!(matches!(crate::show(tables, &mallory, Some(head)), Err(crate::ShardStateError::NotFound)));
+    assert!(matches!(crate::log(tables, &mallory, Some(head), 1), Err(crate::ShardStateError::NotFound)));
+    assert!(matches!(crate::object(tables, &mallory, &head), Err(crate::ShardStateError::NotFound)));
     assert_eq!(crate::object(tables, &address(ALICE), &head).unwrap().0, gritmesh_store::ObjectKind::Step);
     // Another actor's step is not found even if both tokens are equal, as in a hash collision.
     let row = keys::object(address(ALICE).token(), &head);
@@ -532,5 +532,5 @@ fn an_id_gives_no_access_to_another_tenant() {
     let there = keys::object(mallory.token(), &head);
     shard.replica.tables.alter(|rows| drop(rows.insert((disk_tables::OBJECT, there), pack)));
     let tables = &*shard.replica.tables;
-    assert!(matches!(crate::show(tables, &mallory, Some(head)), Err(crate::StateError::NotFound)));
+    assert!(matches!(crate::show(tables, &mallory, Some(head)), Err(crate::ShardStateError::NotFound)));
 }

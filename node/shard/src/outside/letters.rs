@@ -29,7 +29,7 @@ use super::row::{MARK, NS_PER_NUMBER, ORDER_DIGITS, key_of, number_of, outside_o
 use crate::command::{Command, ReminderEntry};
 use crate::dead_letter::StoredDeadLetter;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{self, ActorKey};
 use crate::reminders::reminder::PendingReminder;
@@ -53,7 +53,7 @@ pub struct OutsideLetter {
 }
 
 impl OutsideLetter {
-    fn read(address: &ActorAddress, name: Bytes, row: &ReminderRow) -> Result<Self, StateError> {
+    fn read(address: &ActorAddress, name: Bytes, row: &ReminderRow) -> Result<Self, ShardStateError> {
         let mut content = Reader::new(row.arguments.clone(), "a dead letter from outside");
         let sequence = number_of(&name).ok_or_else(|| content.malformed())?;
         let row = DeadLetterRow::decode(content.long()?)?;
@@ -68,7 +68,7 @@ impl OutsideLetter {
     ///
     /// # Errors
     /// If the disk cannot be read.
-    pub fn key_of_replay(&self, reads: &dyn Reads) -> Result<Option<String>, StateError> {
+    pub fn key_of_replay(&self, reads: &dyn Reads) -> Result<Option<String>, ShardStateError> {
         let name = String::from_utf8_lossy(&self.name);
         let key = key_of(&name).unwrap_or_default();
         let suffix = keys::idempotency_suffix(key.as_bytes());
@@ -114,15 +114,15 @@ pub fn letters_full(actor: &ActorAddress) -> Failure {
 /// first letter is returned.
 ///
 /// # Errors
-/// [`StateError::NotFound`] if there is none, or an error of the disk.
+/// [`ShardStateError::NotFound`] if there is none, or an error of the disk.
 pub fn letter_from_outside(
     reads: &dyn Reads,
     address: &ActorAddress,
     number: u64,
-) -> Result<OutsideLetter, StateError> {
+) -> Result<OutsideLetter, ShardStateError> {
     let start = |number: u64| format!("{MARK}{:0ORDER_DIGITS$x}", number.saturating_mul(NS_PER_NUMBER));
     let names = start(number)..start(number.saturating_add(1));
-    read(reads, address, &names, 1, |letter| letter)?.pop().ok_or(StateError::NotFound)
+    read(reads, address, &names, 1, |letter| letter)?.pop().ok_or(ShardStateError::NotFound)
 }
 
 /// An actor's dead letters from outside, at most `limit`, in the order in which their messages arrived.
@@ -130,7 +130,7 @@ pub(crate) fn letters_from_outside(
     reads: &dyn Reads,
     address: &ActorAddress,
     limit: usize,
-) -> Result<Vec<StoredDeadLetter>, StateError> {
+) -> Result<Vec<StoredDeadLetter>, ShardStateError> {
     let names = String::from(MARK)..String::from('\u{1}');
     read(reads, address, &names, limit, |letter| letter.letter)
 }
@@ -143,7 +143,7 @@ fn read<T>(
     names: &Range<String>,
     limit: usize,
     convert: impl Fn(OutsideLetter) -> T,
-) -> Result<Vec<T>, StateError> {
+) -> Result<Vec<T>, ShardStateError> {
     let actor = ActorKey::of(address);
     let (mut from, to) = (actor.with(names.start.as_bytes()), actor.with(names.end.as_bytes()));
     let mut found = Vec::new();
@@ -198,7 +198,7 @@ pub(super) fn row_of(message: &PendingReminder, failure: &Failure, now_unix_ms: 
 }
 
 /// The row as a leader keeps it in memory. For a dead letter, the result omits the arguments of the message.
-pub(crate) fn without_arguments(row: ReminderRow, name: &[u8]) -> Result<ReminderRow, StateError> {
+pub(crate) fn without_arguments(row: ReminderRow, name: &[u8]) -> Result<ReminderRow, ShardStateError> {
     if !row.is_dead_letter(name) {
         return Ok(row);
     }
@@ -259,7 +259,7 @@ mod tests {
         let second = letter_from_outside(&*replica.tables, &alice(), 2).unwrap();
         assert_eq!((&second.letter, &second.arguments[..]), (&letters[1], &[0x91, 5][..]));
         let waiting = letter_from_outside(&*replica.tables, &alice(), 3);
-        assert!(matches!(waiting, Err(StateError::NotFound)), "{waiting:?}");
+        assert!(matches!(waiting, Err(ShardStateError::NotFound)), "{waiting:?}");
         replica.commit(&[second.removal()]);
         assert_eq!(dead_letters(&*replica.tables, &alice()).unwrap(), letters[..1]);
         assert_eq!(

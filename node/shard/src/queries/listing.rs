@@ -6,7 +6,7 @@ use gritmesh_runtime::{ActorAddress, Reads, Token};
 
 use crate::dead_letter::StoredDeadLetter;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::page::{ReadLimits, read_page};
 use crate::rows::{DeadLetterRow, HeadRow, PausedRow};
@@ -27,7 +27,7 @@ pub fn stored_actors(
     tokens: (Token, Token),
     after: Option<&ActorKey>,
     limit: usize,
-) -> Result<Vec<(ActorKey, ActorAddress, u64)>, StateError> {
+) -> Result<Vec<(ActorKey, ActorAddress, u64)>, ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     // No actor's key is a prefix of another, so this key plus a zero byte sorts before the next actor.
     let behind = after.map(|after| after.with(&[0])).filter(|behind| *behind > range.start);
@@ -52,7 +52,7 @@ pub fn paused_actors(
     reads: &dyn Reads,
     tokens: (Token, Token),
     limit: usize,
-) -> Result<Vec<(ActorAddress, PausedRow)>, StateError> {
+) -> Result<Vec<(ActorAddress, PausedRow)>, ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let rows = reads.scan(disk_tables::PAUSED, &range.start..&range.end, limit)?;
     rows.into_iter().map(read_paused).collect()
@@ -61,15 +61,15 @@ pub fn paused_actors(
 /// The dead letter of a message from another actor, with the arguments if the letter has them.
 ///
 /// # Errors
-/// [`StateError::NotFound`] if there is none, or an error of the disk.
+/// [`ShardStateError::NotFound`] if there is none, or an error of the disk.
 pub fn letter_from_actor(
     reads: &dyn Reads,
     receiver: &ActorAddress,
     sender: &ActorAddress,
     sequence: u64,
-) -> Result<StoredDeadLetter, StateError> {
+) -> Result<StoredDeadLetter, ShardStateError> {
     let key = keys::dead_letter(&ActorKey::of(receiver), &ActorKey::of(sender), sequence);
-    let row = reads.get(disk_tables::DEAD_LETTER, &key)?.ok_or(StateError::NotFound)?;
+    let row = reads.get(disk_tables::DEAD_LETTER, &key)?.ok_or(ShardStateError::NotFound)?;
     let (receiver, sender, row) = (receiver.clone(), Some(sender.clone()), DeadLetterRow::decode(row)?);
     Ok(StoredDeadLetter { receiver, sender, sequence, row })
 }
@@ -83,7 +83,7 @@ pub fn all_dead_letters(
     reads: &dyn Reads,
     tokens: (Token, Token),
     limit: usize,
-) -> Result<Vec<StoredDeadLetter>, StateError> {
+) -> Result<Vec<StoredDeadLetter>, ShardStateError> {
     read_dead_letters(reads, keys::token_range(tokens.0, tokens.1), limit)
 }
 
@@ -91,7 +91,7 @@ pub(super) fn read_dead_letters(
     reads: &dyn Reads,
     keys: Range<Vec<u8>>,
     limit: usize,
-) -> Result<Vec<StoredDeadLetter>, StateError> {
+) -> Result<Vec<StoredDeadLetter>, ShardStateError> {
     let Range { start: mut from, end: to } = keys;
     let mut letters = Vec::new();
     loop {
@@ -109,7 +109,7 @@ fn read_letters(
     reads: &dyn Reads,
     keys: Range<&[u8]>,
     limit: usize,
-) -> Result<RowPage<StoredDeadLetter>, StateError> {
+) -> Result<RowPage<StoredDeadLetter>, ShardStateError> {
     let (rows, next) = read_page(reads, disk_tables::DEAD_LETTER, keys, limit, &ReadLimits::PRODUCTION)?;
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let (receiver, sender, sequence) = keys::read_dead_letter(&key.into())?;
@@ -117,7 +117,7 @@ fn read_letters(
         let row = DeadLetterRow { arguments: None, ..DeadLetterRow::decode(row)? };
         Ok(StoredDeadLetter { receiver, sender, sequence, row })
     };
-    Ok((rows.into_iter().map(read).collect::<Result<_, StateError>>()?, next))
+    Ok((rows.into_iter().map(read).collect::<Result<_, ShardStateError>>()?, next))
 }
 
 /// A page of the dead letters that [`all_dead_letters`] lists, starting at a key.
@@ -128,7 +128,7 @@ pub fn dead_letters_page(
     reads: &dyn Reads,
     tokens: (Token, Token),
     from: Option<&[u8]>,
-) -> Result<RowPage<StoredDeadLetter>, StateError> {
+) -> Result<RowPage<StoredDeadLetter>, ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     read_letters(reads, from.unwrap_or(&range.start)..&range.end[..], PAGE_ROWS)
 }
@@ -141,13 +141,13 @@ pub fn paused_page(
     reads: &dyn Reads,
     tokens: (Token, Token),
     from: Option<&[u8]>,
-) -> Result<RowPage<(ActorAddress, PausedRow)>, StateError> {
+) -> Result<RowPage<(ActorAddress, PausedRow)>, ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     let keys = from.unwrap_or(&range.start)..&range.end[..];
     let (rows, next) = read_page(reads, disk_tables::PAUSED, keys, PAGE_ROWS, &ReadLimits::PRODUCTION)?;
     Ok((rows.into_iter().map(read_paused).collect::<Result<_, _>>()?, next))
 }
 
-fn read_paused((key, row): (Vec<u8>, Vec<u8>)) -> Result<(ActorAddress, PausedRow), StateError> {
+fn read_paused((key, row): (Vec<u8>, Vec<u8>)) -> Result<(ActorAddress, PausedRow), ShardStateError> {
     Ok((ActorKey::read(key.into())?.address()?, PausedRow::decode(row)?))
 }

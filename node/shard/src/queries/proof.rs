@@ -5,7 +5,7 @@ use gritmesh_runtime::{ActorAddress, Reads};
 use gritmesh_store::{ObjectId, SortedMap, Value};
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::objects::{StepObjects, check_pack};
 use crate::rows::HeadRow;
@@ -45,10 +45,10 @@ impl Verification {
     /// Starts at the newest step.
     ///
     /// # Errors
-    /// Like [`Self::walk`]; [`StateError::NotFound`] if the actor has no step.
-    pub fn begin(reads: &dyn Reads, address: &ActorAddress) -> Result<Self, StateError> {
+    /// Like [`Self::walk`]; [`ShardStateError::NotFound`] if the actor has no step.
+    pub fn begin(reads: &dyn Reads, address: &ActorAddress) -> Result<Self, ShardStateError> {
         let actor = ActorKey::of(address);
-        let head = read_head(&actor, reads)?.ok_or(StateError::NotFound)?;
+        let head = read_head(&actor, reads)?.ok_or(ShardStateError::NotFound)?;
         check_references(&StepObjects::of_head(reads, &actor, &head)?)?;
         let proof = HistoryProof { head, steps: 0, oldest: head.id, bytes: 0, is_whole: false };
         let next = Some((head.id, head.number, head.epoch));
@@ -58,9 +58,9 @@ impl Verification {
     /// Checks at most `steps` further steps. Returns whether there are more.
     ///
     /// # Errors
-    /// The first inconsistency: a damaged object as [`StateError::Damaged`], intact objects that do not fit
-    /// together as [`StateError::Broken`].
-    pub fn walk(&mut self, reads: &dyn Reads, steps: u64) -> Result<bool, StateError> {
+    /// The first inconsistency: a damaged object as [`ShardStateError::Damaged`], intact objects that do not fit
+    /// together as [`ShardStateError::Broken`].
+    pub fn walk(&mut self, reads: &dyn Reads, steps: u64) -> Result<bool, ShardStateError> {
         for _ in 0..steps {
             let Some(next) = self.next else { return Ok(false) };
             self.step(reads, next)?;
@@ -77,17 +77,17 @@ impl Verification {
         &mut self,
         reads: &dyn Reads,
         (next, number, epoch): (ObjectId, u64, u64),
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let token = self.actor.token();
         let row = reads.get(disk_tables::OBJECT, &keys::object(token, &next))?;
-        let damaged = |missing| StateError::Damaged { token, id: next, missing };
+        let damaged = |missing| ShardStateError::Damaged { token, id: next, missing };
         let row = row.ok_or_else(|| damaged(true))?;
         let (id, pack, _) = check_pack(token, &row).map_err(|_| damaged(false))?;
         if id != next {
             return Err(damaged(false));
         }
         let step = pack.step().expect("the pack was checked");
-        let broken = |what| Err(StateError::Broken { id: next, what });
+        let broken = |what| Err(ShardStateError::Broken { id: next, what });
         if step.actor_key() != self.address.as_key() {
             return broken("it is a step of another actor");
         }
@@ -126,14 +126,14 @@ pub fn verify_actor(
     reads: &dyn Reads,
     address: &ActorAddress,
     limit: u64,
-) -> Result<HistoryProof, StateError> {
+) -> Result<HistoryProof, ShardStateError> {
     let mut verification = Verification::begin(reads, address)?;
     verification.walk(reads, limit)?;
     Ok(verification.proof())
 }
 
 /// Checks that all objects that a step refers to exist: its core, collections and mailboxes.
-fn check_references(objects: &StepObjects<'_>) -> Result<(), StateError> {
+fn check_references(objects: &StepObjects<'_>) -> Result<(), ShardStateError> {
     let explain = |error| objects.explain(error);
     let step = objects.step();
     let core = SortedMap::tree(objects, Some(step.core()));
@@ -152,7 +152,7 @@ fn check_references(objects: &StepObjects<'_>) -> Result<(), StateError> {
     Ok(())
 }
 
-fn check_tree(objects: &StepObjects<'_>, root: ObjectId) -> Result<(), StateError> {
+fn check_tree(objects: &StepObjects<'_>, root: ObjectId) -> Result<(), ShardStateError> {
     let tree = SortedMap::tree(objects, Some(root));
     tree.verify().map_err(|error| objects.explain(error))?;
     for entry in tree.iter() {

@@ -14,7 +14,7 @@ use super::limits::{HEADS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest, is_within};
 use super::row_replacement::RowReplacement;
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, FORMAT_LEVEL, check_level};
 use crate::purge_record::PurgeRecord;
@@ -119,7 +119,7 @@ impl SnapshotAssembly {
     ///
     /// # Errors
     /// If the local disk cannot be read.
-    pub fn request(&mut self, reads: &dyn Reads) -> Result<Option<TransferRequest>, StateError> {
+    pub fn request(&mut self, reads: &dyn Reads) -> Result<Option<TransferRequest>, ShardStateError> {
         let Some(cursor) = &self.cursor else { return Ok(None) };
         let window_heads = self.limits.window_heads.min(WINDOW_HEADS_MAX);
         let range = keys::token_range(self.tokens.0, self.tokens.1);
@@ -137,7 +137,7 @@ impl SnapshotAssembly {
         let known = |(key, row): (Vec<u8>, Vec<u8>)| {
             Ok((ActorKey::read(key.into())?, KnownHistory::of(&HeadRow::decode(row)?)))
         };
-        let heads: Result<BTreeMap<_, _>, StateError> = rows.into_iter().map(known).collect();
+        let heads: Result<BTreeMap<_, _>, ShardStateError> = rows.into_iter().map(known).collect();
         let mut heads = heads?;
         if let Some(from) = from {
             let bounds = (Bound::Included(from), Bound::Unbounded);
@@ -153,7 +153,7 @@ impl SnapshotAssembly {
     }
 
     /// The newest history of an actor for which this replica has all packs.
-    fn known(&self, actor: &ActorKey, reads: &dyn Reads) -> Result<Option<KnownHistory>, StateError> {
+    fn known(&self, actor: &ActorKey, reads: &dyn Reads) -> Result<Option<KnownHistory>, ShardStateError> {
         match self.complete_heads.get(actor.as_bytes()) {
             Some(known) => Ok(Some(*known)),
             None => Ok(read_head(actor, reads)?.map(|row| KnownHistory::of(&row))),
@@ -165,7 +165,7 @@ impl SnapshotAssembly {
     ///
     /// # Errors
     /// If any content of the chunk is invalid. The transfer cannot continue.
-    pub fn take(&mut self, chunk: Chunk, reads: &dyn Reads) -> Result<Vec<Change>, StateError> {
+    pub fn take(&mut self, chunk: Chunk, reads: &dyn Reads) -> Result<Vec<Change>, ShardStateError> {
         let mut written = Vec::new();
         for item in chunk.items {
             match item {
@@ -246,11 +246,11 @@ impl SnapshotAssembly {
         [empty].into_iter().chain(self.heads).chain(leftovers).chain(self.rows.finish()).collect()
     }
 
-    fn purges(&mut self, record: &[u8], reads: &dyn Reads) -> Result<(), StateError> {
+    fn purges(&mut self, record: &[u8], reads: &dyn Reads) -> Result<(), ShardStateError> {
         let record = PurgeRecord::decode(record)?;
         // The record must precede all heads. Otherwise the objects of earlier heads would count as leftovers.
         if record.tokens() != self.tokens || self.last.is_some() {
-            return Err(StateError::Malformed { what: "the place of the record of purged actors" });
+            return Err(ShardStateError::Malformed { what: "the place of the record of purged actors" });
         }
         self.leftovers = Some(Leftovers::new(record, self.is_restarted, reads)?);
         Ok(())
@@ -262,7 +262,7 @@ impl SnapshotAssembly {
         (row, is_new): (Bytes, bool),
         reads: &dyn Reads,
         written: &mut Vec<Change>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         self.end_packs(written)?;
         let head = HeadRow::decode(row.clone())?;
         let known = self.known(&actor, reads)?;
@@ -282,7 +282,7 @@ impl SnapshotAssembly {
     }
 
     /// Completes the current actor after all its packs have arrived.
-    fn end_packs(&mut self, written: &mut Vec<Change>) -> Result<(), StateError> {
+    fn end_packs(&mut self, written: &mut Vec<Change>) -> Result<(), ShardStateError> {
         let Some(current) = self.current.take() else { return Ok(()) };
         let rows = current.end(written)?;
         // Each row has a key and at most a number, so it takes less than 100 bytes.
@@ -291,7 +291,7 @@ impl SnapshotAssembly {
         Ok(())
     }
 
-    fn row(&mut self, table: Table, key: Bytes, value: Bytes) -> Result<(), StateError> {
+    fn row(&mut self, table: Table, key: Bytes, value: Bytes) -> Result<(), ShardStateError> {
         ActorKey::split(&key)?;
         match table {
             disk_tables::OUTBOX => drop((keys::read_outbox(&key)?, OutboxRow::decode(value.clone())?)),
@@ -304,7 +304,7 @@ impl SnapshotAssembly {
                 drop((keys::read_dead_letter(&key)?, DeadLetterRow::decode(value.clone())?))
             }
             disk_tables::PAUSED => drop(PausedRow::decode(value.clone())?),
-            _ => return Err(StateError::Malformed { what: "the table of a row" }),
+            _ => return Err(ShardStateError::Malformed { what: "the table of a row" }),
         }
         let at = ROW_TABLES.iter().position(|other| *other == table).expect("the table was matched");
         self.check_order(at + 1, key.clone())?;
@@ -313,29 +313,30 @@ impl SnapshotAssembly {
     }
 
     /// Checks that a key belongs to the shard and follows the last one. `order` is the position of its table.
-    fn check_order(&mut self, order: usize, key: Bytes) -> Result<(), StateError> {
+    fn check_order(&mut self, order: usize, key: Bytes) -> Result<(), ShardStateError> {
         let range = keys::token_range(self.tokens.0, self.tokens.1);
         let is_in_range = *range.start <= *key && *key < *range.end;
         let is_next = self.last.as_ref().is_none_or(|(at, last)| (*at, last) < (order, &key));
         if !is_in_range || !is_next {
-            return Err(StateError::Malformed { what: "the order of a shard's rows" });
+            return Err(ShardStateError::Malformed { what: "the order of a shard's rows" });
         }
         self.last = Some((order, key));
         Ok(())
     }
 
-    fn add_bytes(&mut self, bytes: usize) -> Result<(), StateError> {
+    fn add_bytes(&mut self, bytes: usize) -> Result<(), ShardStateError> {
         self.heads_bytes += bytes;
         if self.heads_bytes > HEADS_BYTES_MAX {
             let (what, bytes) = ("a shard's heads", self.heads_bytes);
-            return Err(StateError::TooLarge { what, bytes, limit: HEADS_BYTES_MAX });
+            return Err(ShardStateError::TooLarge { what, bytes, limit: HEADS_BYTES_MAX });
         }
         Ok(())
     }
 
     /// Checks that the transfer makes progress and stays within the request.
-    fn check_cursor(&self, next: Option<&Cursor>) -> Result<(), StateError> {
-        const BAD_POSITION: StateError = StateError::Malformed { what: "the next position of a transfer" };
+    fn check_cursor(&self, next: Option<&Cursor>) -> Result<(), ShardStateError> {
+        const BAD_POSITION: ShardStateError =
+            ShardStateError::Malformed { what: "the next position of a transfer" };
         let (Some(here), Some(next)) = (&self.cursor, next) else { return Ok(()) };
         if let Cursor::Packs { actor, head, next } = next {
             let current = self.current.as_ref();

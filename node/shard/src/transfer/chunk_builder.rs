@@ -10,7 +10,7 @@ use super::chunk::{Chunk, Item, ROW_TABLES};
 use super::limits::TransferLimits;
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
 use crate::objects::{DiskObjects, check_pack};
@@ -36,7 +36,7 @@ pub fn next_chunk(
     cursor: &Cursor,
     verify: bool,
     limits: &TransferLimits,
-) -> Result<Chunk, StateError> {
+) -> Result<Chunk, ShardStateError> {
     let purges = PurgeRecord::read(reads, request.tokens.0)?;
     let mut builder = ChunkBuilder {
         has_purged: purges.is_some(),
@@ -118,7 +118,7 @@ impl ReadAhead {
         table: Table,
         (from, end, last): (&[u8], &[u8], &[u8]),
         limit: impl FnOnce(&Self) -> usize,
-    ) -> Result<Option<KeyValue>, StateError> {
+    ) -> Result<Option<KeyValue>, ShardStateError> {
         if from < self.from.as_slice() {
             self.rows.clear();
             self.to.clear();
@@ -148,7 +148,7 @@ impl ReadAhead {
 
 impl ChunkBuilder<'_> {
     /// Adds heads, up to the first one whose packs the replica lacks.
-    fn heads(&mut self, mut from: Vec<u8>) -> Result<Continue, StateError> {
+    fn heads(&mut self, mut from: Vec<u8>) -> Result<Continue, ShardStateError> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
         let end = self.request.end.as_ref().unwrap_or(&range.end);
         while let Some((key, row)) =
@@ -176,14 +176,14 @@ impl ChunkBuilder<'_> {
     }
 
     /// The part of an actor's history that the replica has. `None` if its steps are those of a purged actor.
-    fn known(&self, actor: &ActorKey, head: &HeadRow) -> Result<Option<KnownHistory>, StateError> {
+    fn known(&self, actor: &ActorKey, head: &HeadRow) -> Result<Option<KnownHistory>, ShardStateError> {
         let listed = self.listed(actor, head);
         let Some(known) = listed.filter(|known| self.has_purged && known.head != head.id) else {
             return Ok(listed);
         };
         let number = match DiskObjects::new(self.reads, actor.token()).pack(&known.head) {
             Ok(pack) => pack.step().expect("the pack's step was checked when it was read").number(),
-            Err(StateError::Damaged { missing: true, .. }) => return Ok(None),
+            Err(ShardStateError::Damaged { missing: true, .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
         let is_own = number < head.number && is_indexed(self.reads, actor.token(), number, &known.head)?;
@@ -207,10 +207,10 @@ impl ChunkBuilder<'_> {
         }
     }
 
-    fn packs(&mut self, actor: ActorKey, id: ObjectId, next: NextPack) -> Result<Continue, StateError> {
+    fn packs(&mut self, actor: ActorKey, id: ObjectId, next: NextPack) -> Result<Continue, ShardStateError> {
         let head = match self.head.take().filter(|head| head.id == id) {
             Some(head) => head,
-            None => read_head(&actor, self.reads)?.ok_or(StateError::NotFound)?,
+            None => read_head(&actor, self.reads)?.ok_or(ShardStateError::NotFound)?,
         };
         let known = self.known(&actor, &head)?.map(|known| known.head);
         let left = match next {
@@ -237,7 +237,7 @@ impl ChunkBuilder<'_> {
         head: &HeadRow,
         known: Option<ObjectId>,
         step: ObjectId,
-    ) -> Result<Option<ObjectId>, StateError> {
+    ) -> Result<Option<ObjectId>, ShardStateError> {
         let objects = DiskObjects::new(self.reads, actor.token());
         let end = known.or_else(|| head.horizon.map(|horizon| horizon.previous));
         let mut next = Some(step);
@@ -253,7 +253,7 @@ impl ChunkBuilder<'_> {
     }
 
     /// Adds all packs of an actor, starting at an id. Returns the first one that did not fit.
-    fn scan(&mut self, actor: &ActorKey, from: ObjectId) -> Result<Option<ObjectId>, StateError> {
+    fn scan(&mut self, actor: &ActorKey, from: ObjectId) -> Result<Option<ObjectId>, ShardStateError> {
         let address = actor.address()?;
         let (mut from, end) = (keys::object(actor.token(), &from), keys::indexed_step(actor.token(), 0));
         loop {
@@ -264,7 +264,7 @@ impl ChunkBuilder<'_> {
                 continue;
             }
             let id = last_id(&key)?;
-            let damaged = StateError::Damaged { token: actor.token(), id, missing: false };
+            let damaged = ShardStateError::Damaged { token: actor.token(), id, missing: false };
             let step = Pack::peek(&row).map_err(|_| damaged)?;
             // A damaged pack may name another actor, so the pack is checked before its actor is compared.
             self.verify_pack(actor, &id, &row)?;
@@ -276,13 +276,13 @@ impl ChunkBuilder<'_> {
     }
 
     /// Adds the loose objects of an actor, starting at an id. Returns the first one that did not fit.
-    fn loose(&mut self, actor: &ActorKey, from: ObjectId) -> Result<Option<ObjectId>, StateError> {
+    fn loose(&mut self, actor: &ActorKey, from: ObjectId) -> Result<Option<ObjectId>, ShardStateError> {
         let token = actor.token();
         let (mut from, end) = (keys::loose_object(token, &from), keys::objects_end(token));
         while let Some((key, row)) = self.next_object(&from, &end)? {
             let id = last_id(&key)?;
             if self.verify && loose_object::decode(token, &id, &row).is_none() {
-                return Err(StateError::Damaged { token, id, missing: false });
+                return Err(ShardStateError::Damaged { token, id, missing: false });
             }
             // The row with the number of occurrences follows, if there is one.
             let (key, next) = (keys::occurrences(token, &id), [&key[..], &[1]].concat());
@@ -299,7 +299,7 @@ impl ChunkBuilder<'_> {
     }
 
     /// The next row of the table Object.
-    fn next_object(&mut self, from: &[u8], end: &[u8]) -> Result<Option<KeyValue>, StateError> {
+    fn next_object(&mut self, from: &[u8], end: &[u8]) -> Result<Option<KeyValue>, ShardStateError> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
         // A replica without any heads lacks the objects of the next actors too, so one read may extend to them.
         let last = if self.request.heads.is_empty() { end.max(&range.end) } else { end };
@@ -312,16 +312,16 @@ impl ChunkBuilder<'_> {
     }
 
     /// With `verify`, checks that a pack is intact.
-    fn verify_pack(&self, actor: &ActorKey, id: &ObjectId, pack: &[u8]) -> Result<(), StateError> {
+    fn verify_pack(&self, actor: &ActorKey, id: &ObjectId, pack: &[u8]) -> Result<(), ShardStateError> {
         let is_sound = || matches!(check_pack(actor.token(), pack), Ok((step, ..)) if step == *id);
         match self.verify && !is_sound() {
-            true => Err(StateError::Damaged { token: actor.token(), id: *id, missing: false }),
+            true => Err(ShardStateError::Damaged { token: actor.token(), id: *id, missing: false }),
             false => Ok(()),
         }
     }
 
     /// Adds the rows of a table, starting at a key.
-    fn rows(&mut self, table: Table, mut from: Vec<u8>) -> Result<Continue, StateError> {
+    fn rows(&mut self, table: Table, mut from: Vec<u8>) -> Result<Continue, ShardStateError> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
         while from < range.end {
             let rows = self.reads.scan(table, &from..&range.end, self.limits.scan_rows)?;
@@ -351,9 +351,9 @@ impl ChunkBuilder<'_> {
 }
 
 /// The id at the end of a key of the table Object.
-fn last_id(key: &[u8]) -> Result<ObjectId, StateError> {
+fn last_id(key: &[u8]) -> Result<ObjectId, ShardStateError> {
     let id = key.last_chunk::<ID_BYTES>().filter(|_| key.len() >= TOKEN_BYTES + ID_BYTES);
-    id.copied().map(ObjectId::from_bytes).ok_or(StateError::Malformed { what: "the key of an object" })
+    id.copied().map(ObjectId::from_bytes).ok_or(ShardStateError::Malformed { what: "the key of an object" })
 }
 
 /// The smallest key after this one.

@@ -10,7 +10,7 @@ use super::chunk_builder::key_after;
 use super::limits::TransferLimits;
 use super::request::{KnownHistory, NextPack};
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::horizon::Horizon;
 use crate::keys::{self, ActorKey};
 use crate::loose_object;
@@ -19,7 +19,8 @@ use crate::rows::HeadRow;
 use crate::step_index::{IndexedStep, indexed_steps, is_alone};
 
 /// The error for a pack or a loose object that the replica does not need.
-pub(super) const UNREQUESTED: StateError = StateError::Malformed { what: "a pack that was not requested" };
+pub(super) const UNREQUESTED: ShardStateError =
+    ShardStateError::Malformed { what: "a pack that was not requested" };
 /// Number of rows of the index in one read.
 const STEPS_PER_READ: usize = 1_000;
 
@@ -62,7 +63,7 @@ impl IncomingActor {
         (usable, may_have_stale): (Option<KnownHistory>, bool),
         reads: &dyn Reads,
         limits: &TransferLimits,
-    ) -> Result<Self, StateError> {
+    ) -> Result<Self, ShardStateError> {
         let end = usable.map(|known| known.head).or_else(|| head.horizon.map(|horizon| horizon.previous));
         let expected = match usable {
             Some(known) if known.head == head.id => ExpectedPacks::Nothing,
@@ -90,7 +91,7 @@ impl IncomingActor {
         bytes: &[u8],
         limits: &TransferLimits,
         written: &mut Vec<Change>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let token = self.actor.token();
         let (id, pack, located) = check_pack(token, bytes)?;
         let step = pack.step().expect("the pack was checked");
@@ -104,7 +105,7 @@ impl IncomingActor {
             ExpectedPacks::Nothing => return Err(UNREQUESTED),
             ExpectedPacks::Chain { end, next, number } => {
                 if *next != Some(id) || *next == *end || step.number() != *number {
-                    return Err(StateError::Broken { id, what: "it is not the expected step" });
+                    return Err(ShardStateError::Broken { id, what: "it is not the expected step" });
                 }
                 // Only the first step, number 1, has no predecessor. So the number does not become negative.
                 (*next, *number) = (step.previous(), *number - 1);
@@ -128,13 +129,13 @@ impl IncomingActor {
         occurrences: u64,
         row: &Bytes,
         written: &mut Vec<Change>,
-    ) -> Result<(), StateError> {
+    ) -> Result<(), ShardStateError> {
         let token = self.actor.token();
         if !self.is_whole || self.head.horizon.is_none() {
             return Err(UNREQUESTED);
         }
         if loose_object::decode(token, id, row).is_none() {
-            return Err(StateError::Malformed { what: "a loose object" });
+            return Err(ShardStateError::Malformed { what: "a loose object" });
         }
         self.write(Change::put(disk_tables::OBJECT, keys::loose_object(token, id), row.as_ref()), written);
         if occurrences > 1 {
@@ -157,14 +158,14 @@ impl IncomingActor {
 
     /// Checks that all packs have been received, and adds the rows that need all of them. Returns the changes that
     /// belong to the end of the transfer. Among them is the deletion of local rows that the leader does not have.
-    pub(super) fn end(mut self, written: &mut Vec<Change>) -> Result<Vec<Change>, StateError> {
+    pub(super) fn end(mut self, written: &mut Vec<Change>) -> Result<Vec<Change>, ShardStateError> {
         let is_complete = match std::mem::replace(&mut self.expected, ExpectedPacks::Nothing) {
             ExpectedPacks::Nothing => true,
             ExpectedPacks::Chain { end, next, .. } => next.is_none() || next == end,
             ExpectedPacks::All { steps } => self.index_chain(&steps, written),
         };
         if !is_complete {
-            return Err(StateError::Broken { id: self.head.id, what: "steps before it are missing" });
+            return Err(ShardStateError::Broken { id: self.head.id, what: "steps before it are missing" });
         }
         let stale = self.stale.into_iter().map(|key| Change::delete(disk_tables::OBJECT, key));
         Ok(stale.chain(self.last_changes).collect())
@@ -209,9 +210,11 @@ impl IncomingActor {
 /// Converts the error for a damaged index on this disk to an error of the disk, so that the replica is
 /// replaced. Otherwise the error would look like an invalid chunk of the leader, and the transfer would be
 /// repeated forever.
-fn on_this_disk(error: StateError) -> StateError {
+fn on_this_disk(error: ShardStateError) -> ShardStateError {
     match error {
-        StateError::Malformed { what } => DiskError::Corrupt { detail: format!("{what} is damaged") }.into(),
+        ShardStateError::Malformed { what } => {
+            DiskError::Corrupt { detail: format!("{what} is damaged") }.into()
+        }
         other => other,
     }
 }
@@ -224,7 +227,11 @@ struct LocalRows {
     steps: BTreeMap<u64, ObjectId>,
 }
 
-fn local_rows(reads: &dyn Reads, token: Token, limits: &TransferLimits) -> Result<LocalRows, StateError> {
+fn local_rows(
+    reads: &dyn Reads,
+    token: Token,
+    limits: &TransferLimits,
+) -> Result<LocalRows, ShardStateError> {
     let mut rows = LocalRows::default();
     // The rows of two actors with the same token cannot be distinguished. Then all of them stay.
     if !is_alone(reads, token)? {

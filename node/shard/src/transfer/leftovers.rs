@@ -6,7 +6,7 @@
 use gritmesh_runtime::{Change, Reads, Token};
 
 use crate::disk_tables;
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::keys::token_range;
 use crate::purge_record::PurgeRecord;
 
@@ -27,7 +27,7 @@ impl Leftovers {
         record: PurgeRecord,
         is_restarted: bool,
         reads: &dyn Reads,
-    ) -> Result<Self, StateError> {
+    ) -> Result<Self, ShardStateError> {
         let (first, last) = record.tokens();
         let may_exist = is_restarted || has_objects(first, last, reads)?;
         Ok(Self { record, may_exist, next: Some(first), deletions: Vec::new() })
@@ -39,7 +39,7 @@ impl Leftovers {
     }
 
     /// Searches the tokens before that of a received head.
-    pub(super) fn handle_head(&mut self, token: Token, reads: &dyn Reads) -> Result<(), StateError> {
+    pub(super) fn handle_head(&mut self, token: Token, reads: &dyn Reads) -> Result<(), ShardStateError> {
         if let Some(before) = token.0.checked_sub(1) {
             self.search_up_to(Token(before), reads)?;
         }
@@ -48,11 +48,11 @@ impl Leftovers {
     }
 
     /// Searches the tokens after the last head.
-    pub(super) fn handle_end(&mut self, reads: &dyn Reads) -> Result<(), StateError> {
+    pub(super) fn handle_end(&mut self, reads: &dyn Reads) -> Result<(), ShardStateError> {
         self.search_up_to(self.record.tokens().1, reads)
     }
 
-    fn search_up_to(&mut self, last: Token, reads: &dyn Reads) -> Result<(), StateError> {
+    fn search_up_to(&mut self, last: Token, reads: &dyn Reads) -> Result<(), ShardStateError> {
         let Some(first) = self.next.filter(|first| self.may_exist && *first <= last) else { return Ok(()) };
         // A range deletion slows down later reads, so ranges without objects are skipped.
         if has_objects(first, last, reads)? {
@@ -73,7 +73,7 @@ impl Leftovers {
     }
 }
 
-fn has_objects(first: Token, last: Token, reads: &dyn Reads) -> Result<bool, StateError> {
+fn has_objects(first: Token, last: Token, reads: &dyn Reads) -> Result<bool, ShardStateError> {
     let range = token_range(first, last);
     Ok(!reads.scan(disk_tables::OBJECT, &range.start..&range.end, 1)?.is_empty())
 }

@@ -13,7 +13,7 @@ use super::chunk::Item;
 use super::*;
 use crate::disk_tables;
 use crate::scenario::{ALL, Replica, Shard};
-use crate::{ActorKey, CutLimits, StateError};
+use crate::{ActorKey, CutLimits, ShardStateError};
 
 const LIMITS: TransferLimits = TransferLimits::PRODUCTION;
 /// A replica of these tests writes its rows when they have this size: a few rows, often of two tables.
@@ -24,12 +24,12 @@ fn chunk_of(
     request: &TransferRequest,
     cursor: &Cursor,
     chunk_bytes: usize,
-) -> Result<Chunk, StateError> {
+) -> Result<Chunk, ShardStateError> {
     next_chunk(from, request, cursor, false, &TransferLimits { chunk_bytes, ..LIMITS })
 }
 
 /// Brings one set of tables to the state of another. Returns the keys of the objects that were written.
-fn transfer(from: &MemoryDisk, to: &MemoryDisk, chunk_bytes: usize) -> Result<Vec<Vec<u8>>, StateError> {
+fn transfer(from: &MemoryDisk, to: &MemoryDisk, chunk_bytes: usize) -> Result<Vec<Vec<u8>>, ShardStateError> {
     let mut assembly = SnapshotAssembly::new(ALL, LIMITS);
     let mut written = Vec::new();
     while let Some(request) = assembly.request(to)? {
@@ -58,7 +58,7 @@ fn stream(
     mut assembly: SnapshotAssembly,
     chunk_bytes: usize,
     mut limit: usize,
-) -> Result<(SnapshotAssembly, usize), StateError> {
+) -> Result<(SnapshotAssembly, usize), ShardStateError> {
     let mut packs = 0;
     while let Some(request) = assembly.request(to)? {
         let mut cursor = Some(request.cursor.clone());
@@ -290,7 +290,7 @@ fn a_damaged_index_is_not_blamed_on_the_leader() {
     before.alter(|rows| rows.get_mut(&(disk_tables::OBJECT, index)).unwrap()[1] ^= 1);
     shard.cut(1, &CutLimits::PRODUCTION);
     let error = transfer(&shard.replica.tables, &before, LIMITS.chunk_bytes).unwrap_err();
-    assert!(matches!(&error, StateError::Disk(error) if error.is_damage()), "{error}");
+    assert!(matches!(&error, ShardStateError::Disk(error) if error.is_damage()), "{error}");
 }
 
 #[test]

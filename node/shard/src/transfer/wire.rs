@@ -7,7 +7,7 @@ use gritmesh_store::ObjectId;
 use super::chunk::{Chunk, Item, ROW_TABLES};
 use super::limits::{CHUNK_BYTES_LIMIT, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest};
-use crate::error::StateError;
+use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::level::{FORMAT_LEVEL, check_level};
@@ -51,7 +51,7 @@ impl TransferRequest {
     ///
     /// # Errors
     /// If the bytes are malformed.
-    pub fn decode(bytes: Bytes) -> Result<Self, StateError> {
+    pub fn decode(bytes: Bytes) -> Result<Self, ShardStateError> {
         let mut bytes = Reader::new(bytes, "a request for a shard's state");
         bytes.version(VERSION)?;
         let tokens = (Token(bytes.u64()?), Token(bytes.u64()?));
@@ -130,10 +130,10 @@ impl Chunk {
     ///
     /// # Errors
     /// If the bytes are malformed.
-    pub fn decode(bytes: Bytes) -> Result<Self, StateError> {
+    pub fn decode(bytes: Bytes) -> Result<Self, ShardStateError> {
         if bytes.len() > CHUNK_BYTES_LIMIT {
             let (what, bytes) = ("a chunk of a shard's state", bytes.len());
-            return Err(StateError::TooLarge { what, bytes, limit: CHUNK_BYTES_LIMIT });
+            return Err(ShardStateError::TooLarge { what, bytes, limit: CHUNK_BYTES_LIMIT });
         }
         let mut bytes = Reader::new(bytes, "a chunk of a shard's state");
         bytes.version(VERSION)?;
@@ -153,7 +153,7 @@ impl Chunk {
 }
 
 impl Item {
-    fn read(bytes: &mut Reader) -> Result<Self, StateError> {
+    fn read(bytes: &mut Reader) -> Result<Self, ShardStateError> {
         Ok(match bytes.u8()? {
             tag @ (HEAD | NEW_HEAD) => Self::Head {
                 actor: ActorKey::read(bytes.short()?)?,
@@ -199,7 +199,7 @@ impl Cursor {
         }
     }
 
-    fn read(bytes: &mut Reader) -> Result<Self, StateError> {
+    fn read(bytes: &mut Reader) -> Result<Self, ShardStateError> {
         let tag = bytes.u8()?;
         match tag {
             0 => Ok(Self::Heads { from: key(bytes)?.to_vec() }),
@@ -220,12 +220,12 @@ impl Cursor {
     }
 }
 
-fn table(bytes: &mut Reader) -> Result<Table, StateError> {
+fn table(bytes: &mut Reader) -> Result<Table, ShardStateError> {
     let number = bytes.u8()?;
     ROW_TABLES.into_iter().find(|table| table.number() == number).ok_or_else(|| bytes.malformed())
 }
 
-fn key(bytes: &mut Reader) -> Result<Bytes, StateError> {
+fn key(bytes: &mut Reader) -> Result<Bytes, ShardStateError> {
     let key = bytes.short()?;
     if key.len() > KEY_BYTES_MAX { Err(bytes.malformed()) } else { Ok(key) }
 }

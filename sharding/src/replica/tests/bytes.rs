@@ -11,8 +11,8 @@ use super::super::message::{Body, HeartbeatRound, LogEntry, Message};
 use super::super::record::{Field, put_field};
 use super::super::world::{SHARD, flip_bit, node};
 use super::super::{
-    Config, Member, MemberRole, MessageError, MessageHeader, Replica, ReplicaId, ReplicaLimits,
-    ReplicaOptions, ReplicaSetup, RestoreError, Stored, Tombstone, WholeCommands,
+    Config, MemberRole, MessageError, MessageHeader, Replica, ReplicaId, ReplicaLimits, ReplicaOptions,
+    ReplicaSetup, RestoreError, ShardMember, Stored, Tombstone, WholeCommands,
 };
 use crate::disk_tables;
 
@@ -71,7 +71,7 @@ fn configs() -> impl Strategy<Value = Config> {
         Just(MemberRole::Entering),
         Just(MemberRole::Leaving)
     ];
-    let member = (0usize..9, 1u64..12, role).prop_map(|(at, replica, role)| Member {
+    let member = (0usize..9, 1u64..12, role).prop_map(|(at, replica, role)| ShardMember {
         node: node(at),
         replica: ReplicaId(replica),
         role,

@@ -10,8 +10,8 @@ use super::super::member::{Reconfiguration, ReconfigureStep};
 use super::super::message::{Body, LogEntry, Message};
 use super::super::world::{SHARD, node};
 use super::super::{
-    COMMAND_BYTES_MAX, Config, Member, MemberRole, MessageError, ProposeError, ReconfigureError, Replica,
-    ReplicaId, ReplicaLimits, ReplicaSetup, SnapshotMeta, Stored, Tombstone,
+    COMMAND_BYTES_MAX, Config, MemberRole, MessageError, ProposeError, ReconfigureError, Replica, ReplicaId,
+    ReplicaLimits, ReplicaSetup, ShardMember, SnapshotMeta, Stored, Tombstone,
 };
 use super::bytes::{at, setup};
 use crate::disk_tables;
@@ -47,7 +47,7 @@ fn append() -> Body {
 impl Fixture {
     /// A follower in term 1, which has applied and truncated its log up to the entry 5.
     fn following(limits: ReplicaLimits) -> Self {
-        let voter = |number| Member { node: node(number), replica: id(number), role: MemberRole::Voter };
+        let voter = |number| ShardMember { node: node(number), replica: id(number), role: MemberRole::Voter };
         let config = Config { epoch: Epoch(1), members: (0..3).map(voter).collect(), joint: false };
         let hard = HardState { term: 1, vote: 0, commit: 5 };
         let stored = Stored { replica: id(0), hard, base: (5, 1), applied: (5, 1), config, entries: vec![] };

@@ -8,7 +8,8 @@ use super::{SHARD, State, World, node, number_of};
 use crate::replica::member::{Reconfiguration, ReconfigureStep};
 use crate::replica::message::{Body, HeartbeatRound, Message};
 use crate::replica::{
-    Committed, Config, Member, MemberRole, Replica, ReplicaId, ReplicaStatus, Role, Stored, WholeCommands,
+    Committed, Config, MemberRole, Replica, ReplicaId, ReplicaStatus, Role, ShardMember, Stored,
+    WholeCommands,
 };
 
 impl World {
@@ -99,18 +100,18 @@ impl World {
         let Some(replica) = &self.nodes[holder].replica else { return };
         let Some(end) = replica.lease().map(|end| self.world_time(holder, end)) else { return };
         let config = replica.consensus.config();
-        let has_vote = |member: &&Member| match member.role {
+        let has_vote = |member: &&ShardMember| match member.role {
             MemberRole::Voter => true,
             // A voter that is being removed still votes for replicas that do not know of the removal yet.
             MemberRole::Leaving => config.joint,
             MemberRole::Learner | MemberRole::Entering => false,
         };
-        let is_free = |member: &&Member| {
+        let is_free = |member: &&ShardMember| {
             let at = number_of(member.node);
             let replica = self.nodes[at].replica.as_ref().filter(|it| it.id() == member.replica);
             at != holder && replica.is_some_and(|it| self.world_time(at, it.lease.promised_until()) < end)
         };
-        let voters: Vec<&Member> = config.members.iter().filter(has_vote).collect();
+        let voters: Vec<&ShardMember> = config.members.iter().filter(has_vote).collect();
         let (free, of) = (voters.iter().copied().filter(is_free).count(), voters.len());
         self.timeline.demand(2 * free <= of, || {
             format!("{free} of {of} voters may elect a leader before the lease of {holder} ends")

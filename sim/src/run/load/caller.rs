@@ -7,7 +7,7 @@ use gritmesh_core::Node;
 use gritmesh_runtime::{BoxFuture, Clock, Environment, FailureCode, Instant};
 use parking_lot::Mutex;
 
-use crate::history::{Call, End, History};
+use crate::history::{End, History, RecordedCall};
 use crate::world::{NodeIndex, TraceWriter};
 
 /// Shortest and longest timeout of a client, in milliseconds.
@@ -48,7 +48,7 @@ impl CallerNode<'_> {
         let at = self.notes.note(&format!("call {number} of {actor}, {what}, within {timeout:?}"));
         let mut history = self.history.lock();
         let stopped_before = history.stopped[usize::from(self.through.0)];
-        history.calls.push(Call {
+        history.calls.push(RecordedCall {
             at,
             through: self.through,
             actor: actor.to_owned(),

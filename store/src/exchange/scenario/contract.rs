@@ -11,7 +11,7 @@ use gritmesh_runtime::Instant;
 
 use super::promise::{OfferPromise, Owed, Promise, ReadPromise};
 use super::write_promise::WritePromise;
-use crate::exchange::{Effect, Event, ExchangeLimits, Operation, Question};
+use crate::exchange::{Effect, Event, ExchangeLimits, PieceOperation, Question};
 
 pub(super) struct Contract {
     limits: ExchangeLimits,
@@ -93,14 +93,14 @@ impl Contract {
         }
         if let Event::Begin { number, operation } = event {
             match operation.clone() {
-                Operation::Write { claim, bytes, to, quorum } => {
+                PieceOperation::Write { claim, bytes, to, quorum } => {
                     let promise = WritePromise::new(Question::Store { claim, bytes }, to, quorum);
                     self.waiting.push_back((*number, promise));
                 }
-                Operation::Read { piece, from } => {
+                PieceOperation::Read { piece, from } => {
                     begin(&mut self.others, *number, ReadPromise::new(piece, from), owed);
                 }
-                Operation::Offer { claims, to } => {
+                PieceOperation::Offer { claims, to } => {
                     begin(&mut self.others, *number, OfferPromise::new(claims, to), owed);
                 }
             }

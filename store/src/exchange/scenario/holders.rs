@@ -8,7 +8,8 @@ use gritmesh_runtime::{NodeId, Rng, UnixTime};
 
 use crate::blob::Blob;
 use crate::exchange::{
-    Answer, Claim, ExchangeError, ExchangeLimits, Holding, Operation, Outcome, Piece, Question, UploadId,
+    Answer, Claim, ExchangeError, ExchangeLimits, Holding, Piece, PieceOperation, PieceOutcome, Question,
+    UploadId,
 };
 use crate::id::ObjectId;
 
@@ -54,18 +55,19 @@ impl Holders {
     }
 
     /// An operation with any number of nodes, including none and too few.
-    pub(super) fn any_operation(&mut self) -> Operation {
+    pub(super) fn any_operation(&mut self) -> PieceOperation {
         let mut to: Vec<NodeId> = (0..NODES).map(|byte| NodeId([byte; 32])).collect();
         self.rng.shuffle(&mut to);
         to.truncate(self.rng.below(NODES.into()) as usize);
         let (claim, bytes) = self.any_piece();
         match self.rng.below(8) {
-            0..=2 => Operation::Write { claim, bytes, quorum: to.len() / 2 + 1, to },
-            3 => Operation::Write { claim, bytes, quorum: 1 + self.rng.below(4) as usize, to },
-            4..=6 => Operation::Read { piece: claim.piece, from: to },
-            _ => {
-                Operation::Offer { claims: (0..self.rng.below(4)).map(|_| self.any_piece().0).collect(), to }
-            }
+            0..=2 => PieceOperation::Write { claim, bytes, quorum: to.len() / 2 + 1, to },
+            3 => PieceOperation::Write { claim, bytes, quorum: 1 + self.rng.below(4) as usize, to },
+            4..=6 => PieceOperation::Read { piece: claim.piece, from: to },
+            _ => PieceOperation::Offer {
+                claims: (0..self.rng.below(4)).map(|_| self.any_piece().0).collect(),
+                to,
+            },
         }
     }
 
@@ -158,24 +160,28 @@ impl Holders {
     }
 
     /// Whether the outcome of an operation without faults is consistent with the content of the disks.
-    pub(super) fn agree_with(&self, operation: &Operation, outcome: &Outcome) -> bool {
+    pub(super) fn agree_with(&self, operation: &PieceOperation, outcome: &PieceOutcome) -> bool {
         match (operation, outcome) {
-            (Operation::Write { claim, to, quorum, .. }, Outcome::Written) => {
+            (PieceOperation::Write { claim, to, quorum, .. }, PieceOutcome::Written) => {
                 to.iter().filter(|node| self.has(**node, &claim.piece)).count() >= *quorum
             }
-            (Operation::Write { to, quorum, .. }, Outcome::Failed(ExchangeError::Full)) => {
+            (PieceOperation::Write { to, quorum, .. }, PieceOutcome::Failed(ExchangeError::Full)) => {
                 to.iter().filter(|node| !self.full.contains(node)).count() < *quorum
             }
-            (Operation::Write { to, quorum, .. }, Outcome::Failed(ExchangeError::NoQuorum)) => {
+            (PieceOperation::Write { to, quorum, .. }, PieceOutcome::Failed(ExchangeError::NoQuorum)) => {
                 to.len() < *quorum
             }
-            (Operation::Read { piece, from }, Outcome::Found(bytes)) => {
+            (PieceOperation::Read { piece, from }, PieceOutcome::Found(bytes)) => {
                 self.bytes_of(piece) == Some(bytes) && from.iter().any(|node| self.has(*node, piece))
             }
             // A concurrent write may store the piece after a node has answered, so the disks prove nothing here.
-            (Operation::Read { from, .. }, Outcome::Failed(ExchangeError::Missing)) => !from.is_empty(),
-            (Operation::Read { from, .. }, Outcome::Failed(ExchangeError::Unavailable)) => from.is_empty(),
-            (Operation::Offer { to, .. }, Outcome::Offered(answers)) => answers.len() == to.len(),
+            (PieceOperation::Read { from, .. }, PieceOutcome::Failed(ExchangeError::Missing)) => {
+                !from.is_empty()
+            }
+            (PieceOperation::Read { from, .. }, PieceOutcome::Failed(ExchangeError::Unavailable)) => {
+                from.is_empty()
+            }
+            (PieceOperation::Offer { to, .. }, PieceOutcome::Offered(answers)) => answers.len() == to.len(),
             _ => false,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{Instant, NodeId};
 
-use crate::exchange::{Answer, Claim, Effect, ExchangeError, ExchangeLimits, Outcome, Piece, Question};
+use crate::exchange::{Answer, Claim, Effect, ExchangeError, ExchangeLimits, Piece, PieceOutcome, Question};
 
 /// The effects that one event must have, each with the rule that demands it.
 pub(super) struct Owed {
@@ -21,7 +21,7 @@ impl Owed {
         self.effects.push((Effect::Ask { to, number: self.number, question }, rule));
     }
 
-    pub(super) fn done(&mut self, outcome: Outcome, rule: &'static str) {
+    pub(super) fn done(&mut self, outcome: PieceOutcome, rule: &'static str) {
         self.effects.push((Effect::Done { number: self.number, outcome }, rule));
     }
 }
@@ -61,9 +61,12 @@ impl ReadPromise {
             self.until = owed.now + owed.limits.read_time;
             owed.ask(node, Question::Read { piece: self.piece.clone() }, "a read asks its nodes in order");
         } else if !self.turns.is_empty() && self.turns.iter().all(|turn| *turn == Some(Answer::Missing)) {
-            owed.done(Outcome::Failed(ExchangeError::Missing), "a piece that all nodes lack is missing");
+            owed.done(PieceOutcome::Failed(ExchangeError::Missing), "a piece that all nodes lack is missing");
         } else {
-            owed.done(Outcome::Failed(ExchangeError::Unavailable), "a piece that may exist is unavailable");
+            owed.done(
+                PieceOutcome::Failed(ExchangeError::Unavailable),
+                "a piece that may exist is unavailable",
+            );
         }
     }
 
@@ -83,7 +86,7 @@ impl Promise for ReadPromise {
             && *id == self.piece.id
         {
             self.is_found = true;
-            owed.done(Outcome::Found(Arc::clone(bytes)), "an intact copy ends a read, even a late one");
+            owed.done(PieceOutcome::Found(Arc::clone(bytes)), "an intact copy ends a read, even a late one");
         } else if self.current() == Some(from) {
             self.end_turn(Some(answer.clone()), owed);
         }
@@ -135,7 +138,10 @@ impl OfferPromise {
             _ => None,
         });
         if self.has_ended() {
-            owed.done(Outcome::Offered(valid.collect()), "an offer ends with all first answers that fit it");
+            owed.done(
+                PieceOutcome::Offered(valid.collect()),
+                "an offer ends with all first answers that fit it",
+            );
         }
     }
 }

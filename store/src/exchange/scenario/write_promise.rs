@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gritmesh_runtime::{Instant, NodeId};
 
 use super::promise::{Owed, Promise};
-use crate::exchange::{Answer, ExchangeError, Outcome, Question};
+use crate::exchange::{Answer, ExchangeError, PieceOutcome, Question};
 
 pub(super) struct WritePromise {
     question: Question,
@@ -46,7 +46,7 @@ impl WritePromise {
 
     fn fail(&mut self, error: ExchangeError, owed: &mut Owed, rule: &'static str) {
         self.has_ended = true;
-        owed.done(Outcome::Failed(error), rule);
+        owed.done(PieceOutcome::Failed(error), rule);
     }
 
     /// Records that an answer will not come. The write may give up on a holder only when a quorum has the piece.
@@ -97,7 +97,7 @@ impl Promise for WritePromise {
         if *answer == Answer::Stored {
             self.stored.insert(from);
             if self.stored.len() == self.quorum {
-                owed.done(Outcome::Written, "a write succeeds as soon as a quorum has the piece");
+                owed.done(PieceOutcome::Written, "a write succeeds as soon as a quorum has the piece");
             }
         } else {
             self.open.insert(from, (Next::Question, owed.now + owed.limits.again));

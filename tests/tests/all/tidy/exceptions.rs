@@ -41,9 +41,6 @@ const OF_EACH_PACKAGE: &str = "several packages have a type for this purpose; a 
 const TWO_LEVELS: &str =
     "one concept at two levels: the type that applications use, and the type that the node stores or runs";
 
-const OF_A_RUN: &str =
-    "the simulator's record of a run uses the word for what it observes, and no node sees that type";
-
 const fn public_types(name: &'static str, reason: &'static str) -> Exception {
     Exception { check: "public_types", place: name, reason }
 }
@@ -80,24 +77,10 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
     methods("sim/src/world/state.rs", WORLD),
     methods("wasm/guest/src/api/context.rs", HANDLERS_VIEW),
     public_types("Blob", TWO_LEVELS),
-    public_types("Call", OF_A_RUN),
     public_types("Effect", OF_EACH_PACKAGE),
     public_types("Event", OF_EACH_PACKAGE),
-    public_types("Finding", "what a check has found: a comparison of two builds, or a run of the simulator"),
-    public_types("Handler", OF_A_RUN),
-    public_types("History", OF_A_RUN),
-    public_types("Member", "a member of the cluster, or a member of a shard's configuration, as in Raft"),
     public_types("Message", TWO_LEVELS),
     public_types("Node", TWO_LEVELS),
-    public_types("Operation", OF_A_RUN),
     public_types("Options", OF_EACH_PACKAGE),
-    public_types(
-        "Outcome",
-        "the end of a command in a shard's log, or of an operation on a piece of a large object",
-    ),
-    public_types(
-        "StateError",
-        "an error in the state of an actor, or of a shard; applications see only the first one",
-    ),
     public_types("Value", TWO_LEVELS),
 ];

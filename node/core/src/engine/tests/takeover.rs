@@ -20,7 +20,7 @@ const FEWER_PAIRS: usize = 3_000;
 const REMINDERS: usize = 5_000;
 /// The sequence number of the messages in the backlog. It distinguishes them from other messages.
 const NUMBER: u64 = 9;
-/// The maximum number of rows that the engine may read in ten milliseconds, which is the time of two turns.
+/// The maximum number of rows that the engine may read in ten milliseconds, which is the time of two slices.
 const ROWS_IN_A_STEP: usize = 3_000;
 
 fn address(id: &str) -> ActorAddress {
@@ -244,6 +244,6 @@ fn large_reminders_are_read_in_many_turns() {
     while world.leader().is_none() {
         world.advance_ms(10);
     }
-    assert!(is_reading(&world), "20 MB take more than two turns");
+    assert!(is_reading(&world), "20 MB take more than two slices");
     read_all(&mut world);
 }

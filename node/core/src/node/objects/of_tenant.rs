@@ -8,7 +8,7 @@ use futures::future::join_all;
 use gritmesh_actor::{Actor, ActorRef, CallError, Chain};
 use gritmesh_runtime::{ActorAddress, AddressError, Failure, UnixTime};
 use gritmesh_store::ObjectId;
-use gritmesh_store::exchange::{Claim, Holding, Operation, Outcome, Piece, UploadId};
+use gritmesh_store::exchange::{Claim, Holding, Piece, PieceOperation, PieceOutcome, UploadId};
 
 use super::piece_read::PieceRead;
 use super::places::{Places, places};
@@ -60,8 +60,8 @@ impl LargeObjects {
     }
 
     async fn missing_of(&self, places: &Places, claims: &[Claim]) -> Vec<ObjectId> {
-        let operation = Operation::Offer { claims: claims.into(), to: places.holders.clone() };
-        let Ok(Outcome::Offered(answers)) = self.node.machines.begin_operation(operation).await else {
+        let operation = PieceOperation::Offer { claims: claims.into(), to: places.holders.clone() };
+        let Ok(PieceOutcome::Offered(answers)) = self.node.machines.begin_operation(operation).await else {
             return claims.iter().map(|claim| claim.piece.id).collect();
         };
         let copies =

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use gritmesh_store::exchange::{ExchangeError, Operation, Outcome, Piece};
+use gritmesh_store::exchange::{ExchangeError, Piece, PieceOperation, PieceOutcome};
 
 use super::places::{Places, other_nodes, places};
 use crate::node::{Node, counts};
@@ -20,7 +20,7 @@ pub(super) struct PieceRead {
 
 enum Reading {
     Cached(Arc<[u8]>),
-    Asked(oneshot::Receiver<Outcome>),
+    Asked(oneshot::Receiver<PieceOutcome>),
 }
 
 /// A piece that none of its holders has sent.
@@ -39,7 +39,9 @@ impl PieceRead {
             Some(bytes) => Reading::Cached(bytes),
             None => {
                 let from = places(&node, &piece).nearest_first(&node, &piece);
-                Reading::Asked(node.machines.begin_operation(Operation::Read { piece: piece.clone(), from }))
+                Reading::Asked(
+                    node.machines.begin_operation(PieceOperation::Read { piece: piece.clone(), from }),
+                )
             }
         };
         Self { node, piece, outcome }
@@ -60,7 +62,7 @@ impl PieceRead {
             Reading::Cached(bytes) => return Ok(bytes),
             Reading::Asked(outcome) => outcome.await,
         };
-        if let Ok(Outcome::Found(bytes)) = outcome {
+        if let Ok(PieceOutcome::Found(bytes)) = outcome {
             keep(&node, piece, &bytes);
             return Ok(bytes);
         }
@@ -68,7 +70,7 @@ impl PieceRead {
         // because a stored piece may be only on a majority of its holders.
         let Places { holders, all, quorum } = places(&node, &piece);
         let is_missing =
-            outcome == Ok(Outcome::Failed(ExchangeError::Missing)) && holders.len() + quorum > all;
+            outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing)) && holders.len() + quorum > all;
         Err(NotHeld { node, piece, is_missing })
     }
 }
@@ -80,16 +82,16 @@ impl NotHeld {
         let Self { node, piece, is_missing } = self;
         let others = other_nodes(&node, &piece);
         let reads = others.chunks(node.options.limits.objects.others.max(1)).map(|from| {
-            node.machines.begin_operation(Operation::Read { piece: piece.clone(), from: from.to_vec() })
+            node.machines.begin_operation(PieceOperation::Read { piece: piece.clone(), from: from.to_vec() })
         });
         let mut lack_it = true;
         for outcome in join_all(reads).await {
-            if let Ok(Outcome::Found(bytes)) = outcome {
+            if let Ok(PieceOutcome::Found(bytes)) = outcome {
                 counts::reach_object(&node, ObjectMark::FetchesMovedPiece);
                 keep(&node, piece, &bytes);
                 return Ok(bytes);
             }
-            lack_it &= outcome == Ok(Outcome::Failed(ExchangeError::Missing));
+            lack_it &= outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing));
         }
         match is_missing && lack_it {
             true => Err(LargeObjectError::Missing { id: piece.id.to_string() }),

@@ -21,7 +21,7 @@ use futures::channel::oneshot;
 use futures::{StreamExt, stream};
 use gritmesh_actor::Actor;
 use gritmesh_runtime::{DiskError, NodeId, Token};
-use gritmesh_store::exchange::{Answer, Claim, Holding, Operation, Outcome};
+use gritmesh_store::exchange::{Answer, Claim, Holding, PieceOperation, PieceOutcome};
 
 use super::expiry::UploadExpiry;
 use super::places::{Places, can_hold, places};
@@ -237,8 +237,8 @@ async fn run_page(
 async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: bool) -> bool {
     let me = node.info.node_id;
     let others: Vec<NodeId> = places.holders.iter().copied().filter(|holder| *holder != me).collect();
-    let offer = Operation::Offer { claims: Arc::clone(&claims), to: others.clone() };
-    let Ok(Outcome::Offered(answers)) = node.machines.begin_operation(offer).await else { return false };
+    let offer = PieceOperation::Offer { claims: Arc::clone(&claims), to: others.clone() };
+    let Ok(PieceOutcome::Offered(answers)) = node.machines.begin_operation(offer).await else { return false };
     // For each claim, the number of other holders that have the piece.
     let mut copies = vec![0; claims.len()];
     let mut lacking: Vec<(usize, NodeId)> = Vec::new();
@@ -280,8 +280,8 @@ async fn send(node: &Node, claim: &Claim, to: NodeId) -> bool {
     let Answer::Found { bytes, .. } = read(node, &claim.piece) else { return false };
     let size = bytes.len();
     copies::wait_to_send(node, size, copies::Urgency::Low).await;
-    let write = Operation::Write { claim: claim.clone(), bytes, to: vec![to], quorum: 1 };
-    let is_sent = node.machines.begin_operation(write).await == Ok(Outcome::Written);
+    let write = PieceOperation::Write { claim: claim.clone(), bytes, to: vec![to], quorum: 1 };
+    let is_sent = node.machines.begin_operation(write).await == Ok(PieceOutcome::Written);
     if is_sent {
         node.metrics.copied_pieces.inc();
         node.transfers.copies.round.lock().sent(size);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gritmesh_runtime::{DiskError, NodeId, Reads, TrafficClass};
-use gritmesh_store::exchange::{Answer, Claim, Operation, Outcome, Piece, Question};
+use gritmesh_store::exchange::{Answer, Claim, Piece, PieceOperation, PieceOutcome, Question};
 use gritmesh_store::{ObjectId, ObjectKind};
 
 use super::places::{other_nodes, places};
@@ -130,13 +130,13 @@ async fn repair(node: &Node, piece: &Piece) {
     let mut from = places(node, piece).holders;
     from.extend(other_nodes(node, piece));
     from.retain(|holder| *holder != me);
-    let read = node.machines.begin_operation(Operation::Read { piece: piece.clone(), from }).await;
-    let Ok(Outcome::Found(bytes)) = read else {
+    let read = node.machines.begin_operation(PieceOperation::Read { piece: piece.clone(), from }).await;
+    let Ok(PieceOutcome::Found(bytes)) = read else {
         let Piece { id, tenant } = piece;
         return tracing::warn!(object = %id, %tenant, "no node has sent an intact copy of a piece");
     };
-    let write = Operation::Write { claim, bytes, to: vec![me], quorum: 1 };
-    if node.machines.begin_operation(write).await == Ok(Outcome::Written) {
+    let write = PieceOperation::Write { claim, bytes, to: vec![me], quorum: 1 };
+    if node.machines.begin_operation(write).await == Ok(PieceOutcome::Written) {
         node.metrics.repaired.inc();
         counts::reach_object(node, ObjectMark::RepairsPiece);
         tracing::info!(object = %piece.id, "a piece of a large object was repaired");

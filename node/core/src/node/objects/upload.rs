@@ -5,7 +5,7 @@ use std::fmt;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use gritmesh_store::exchange::{Claim, ExchangeError, Operation, Outcome, UploadId};
+use gritmesh_store::exchange::{Claim, ExchangeError, PieceOperation, PieceOutcome, UploadId};
 use gritmesh_store::{BlobRange, BlobWriter, GritError, Object, ObjectId, ObjectKind, RangePart};
 
 use super::of_tenant::{LargeObjects, StoredObject};
@@ -90,7 +90,7 @@ pub struct PieceUpload {
     objects: LargeObjects,
     upload: UploadId,
     /// The pieces that are being written, oldest first.
-    running: VecDeque<(ObjectId, oneshot::Receiver<Outcome>)>,
+    running: VecDeque<(ObjectId, oneshot::Receiver<PieceOutcome>)>,
     /// The size of the pieces that count as unfinished.
     counted_bytes: u64,
     /// Whether a piece may be lost, so that the upload must not succeed.
@@ -142,7 +142,7 @@ impl PieceUpload {
         let places = places(&self.objects.node, &claim.piece);
         let (to, quorum, bytes) = (places.holders, places.quorum, object.bytes().clone());
         let written =
-            self.objects.node.machines.begin_operation(Operation::Write { claim, bytes, to, quorum });
+            self.objects.node.machines.begin_operation(PieceOperation::Write { claim, bytes, to, quorum });
         self.running.push_back((object.id(), written));
         Ok(())
     }
@@ -167,10 +167,10 @@ impl PieceUpload {
         let Some((id, written)) = self.running.front_mut() else { return Ok(()) };
         let (id, outcome) = (*id, written.await);
         self.running.pop_front();
-        self.is_broken |= outcome != Ok(Outcome::Written);
+        self.is_broken |= outcome != Ok(PieceOutcome::Written);
         match outcome {
-            Ok(Outcome::Written) => Ok(()),
-            Ok(Outcome::Failed(error)) => {
+            Ok(PieceOutcome::Written) => Ok(()),
+            Ok(PieceOutcome::Failed(error)) => {
                 let error = LargeObjectError::of_piece(error, id);
                 // Attempts on full disks do not count. Otherwise they would lock the tenant out after there
                 // is room again.

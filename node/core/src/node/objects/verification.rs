@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use futures::future::join_all;
-use gritmesh_store::exchange::{Claim, ExchangeError, Operation, Outcome, UploadId};
+use gritmesh_store::exchange::{Claim, ExchangeError, PieceOperation, PieceOutcome, UploadId};
 use gritmesh_store::{BlobRange, ObjectId, RangePart};
 
 use super::of_tenant::LargeObjects;
@@ -67,11 +67,11 @@ async fn verify_piece(
     let (node, piece) = (&objects.node, objects.piece(id));
     let places = places(node, &piece);
     let copies = places.holders.iter().map(|holder| {
-        node.machines.begin_operation(Operation::Read { piece: piece.clone(), from: vec![*holder] })
+        node.machines.begin_operation(PieceOperation::Read { piece: piece.clone(), from: vec![*holder] })
     });
     let copies = join_all(copies).await;
     let intact = copies.iter().find_map(|copy| match copy {
-        Ok(Outcome::Found(bytes)) => Some(Arc::clone(bytes)),
+        Ok(PieceOutcome::Found(bytes)) => Some(Arc::clone(bytes)),
         _ => None,
     });
     let bytes = match intact {
@@ -82,12 +82,12 @@ async fn verify_piece(
     let mut counts = VerifiedObject { pieces: 1, unverified, ..VerifiedObject::default() };
     for (holder, copy) in places.holders.iter().zip(copies) {
         match copy {
-            Ok(Outcome::Found(_)) => counts.copies += 1,
-            Ok(Outcome::Failed(ExchangeError::Missing)) => {
+            Ok(PieceOutcome::Found(_)) => counts.copies += 1,
+            Ok(PieceOutcome::Failed(ExchangeError::Missing)) => {
                 let claim = Claim { piece: piece.clone(), upload };
                 let bytes = Arc::clone(&bytes);
-                let write = Operation::Write { claim, bytes, to: vec![*holder], quorum: 1 };
-                let is_written = node.machines.begin_operation(write).await == Ok(Outcome::Written);
+                let write = PieceOperation::Write { claim, bytes, to: vec![*holder], quorum: 1 };
+                let is_written = node.machines.begin_operation(write).await == Ok(PieceOutcome::Written);
                 counts.repaired += u64::from(is_written);
                 counts.copies += u64::from(is_written);
                 counts.unverified += u64::from(!is_written);

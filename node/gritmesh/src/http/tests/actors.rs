@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::{Answer, Started, start, start_on, start_ready};
 use crate::cli::App;
-use crate::config::{History, Settings};
+use crate::config::{HistorySettings, Settings};
 use crate::http_client::percent_encode;
 use crate::{Context, StateError, StoredState, actor, handlers, samples};
 
@@ -459,7 +459,7 @@ async fn the_disk_shows_whose_data_it_has() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_shows_how_many_steps_it_would_cut() {
     let node = start(|builder| {
-        let history = History { steps: Some(2), age: None, dry_run: true };
+        let history = HistorySettings { steps: Some(2), age: None, dry_run: true };
         let settings = Settings { history, ..builder.current().clone() };
         builder.settings(settings)
     })
