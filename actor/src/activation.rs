@@ -242,9 +242,8 @@ impl<S> Activation<S> {
         self.leave_stack();
         drop(mailbox);
         host.deactivated(address);
-        // `commits` holds the release guards, which report that the activation has left memory. They must be
-        // dropped before the caller reroutes the queued calls. If commits are pending, the last of them drops
-        // the guards.
+        // `commits` holds the `ReleaseGuard`s, whose drop reports that the activation has left memory. Drop them before
+        // the queued calls are rerouted. If commits are pending, the guards live until the last one is decided.
         drop(commits);
         jobs
     }

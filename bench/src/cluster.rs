@@ -187,7 +187,7 @@ impl Cluster {
             .args(["--http", &format!("127.0.0.1:{}", self.http[node]), "--seeds", &self.peers.join(",")])
             .arg("--data")
             .arg(self.directory.path().join(node.to_string()))
-            // A stopping node would wait for the connections of `agent`, which stay open.
+            // A stopping node would wait for the connections of the HTTP client `agent`, which stay open.
             .env("GRITMESH_TIMEOUTS__LAME_DUCK", "100ms")
             .stdout(Stdio::null())
             .stderr(File::options().create(true).append(true).open(log)?);

@@ -130,8 +130,8 @@ async fn collect(figures: &mut Figures, data: &Path, garbage: usize) -> Result<(
         let mut those: Vec<u64> = those.map(|(_, took)| *took).collect();
         [99, 100].map(|percent| percentile_us(&mut those, percent) / 1000.0)
     };
-    // The ids of pieces are hashes, so the first and the last piece of garbage are at the two ends of the
-    // store. The time between their deletions is that of the whole round.
+    // The ids of pieces are hashes, so the garbage is spread evenly over the store. The time from the first deletion to
+    // the last is therefore the duration of the whole round.
     figures.add("collect_round", "s", (ended - begun).as_secs_f64());
     let ([p99, longest], [p99_after, longest_after]) =
         (latencies(begun, ended), latencies(ended, Instant::now()));

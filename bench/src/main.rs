@@ -347,7 +347,7 @@ fn everything_else(
         let started = Instant::now();
         let figures = match part() {
             Ok(figures) => figures,
-            // The figures of the other parts took long to measure.
+            // Continue, so that the figures of the other parts are not lost. They take long to measure.
             Err(error) => {
                 eprintln!("{name} failed, and its figures are missing: {error:#}");
                 continue;

@@ -97,7 +97,7 @@ async fn under_load(
     tokio::time::sleep(BEFORE).await;
     let lost = Instant::now();
     let copied = stored.lose_copies(cluster, binary).await?;
-    // Calls also get slower without a repair, because the databases grow. So an equally long time follows for comparison.
+    // Calls also slow down as the databases grow. For comparison, measure an equally long period after the repair.
     let repaired = Instant::now() + QUIET;
     let end = repaired + (copied.ended - copied.begun);
     tokio::time::sleep_until(end.into()).await;
@@ -154,7 +154,7 @@ impl Stored {
             upload.push(block).await?;
         }
         let stored = upload.finish(None).await?;
-        // An upload ends when two copies are on disk. This writes the third one.
+        // An upload ends when two copies are on disk. `verify` writes the third one.
         let verified = objects.verify(stored.id).await?;
         ensure!(verified.unverified == 0, "a node did not answer: {verified:?}");
         Ok(Self { objects, id: stored.id, bytes: stored.bytes, pieces: verified.pieces })

@@ -69,7 +69,8 @@ fn timed<T>(work: impl FnOnce() -> T) -> Result<(T, f64)> {
     Ok((done, cpu_seconds(this_process)? - before_s))
 }
 
-/// Performs whole runs as a sweep does, with load, faults and all checkers. Returns the virtual time that passed.
+/// Runs a complete simulation for each of `CHAOS_RUNS` seeds, with load, faults and all checkers. Returns the virtual
+/// time that passed.
 fn chaos(first_seed: u64) -> Duration {
     let seeds = first_seed..first_seed + CHAOS_RUNS;
     let options = |seed: u64| {

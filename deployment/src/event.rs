@@ -63,7 +63,7 @@ pub enum DeploymentRequest {
     },
 }
 
-/// Facts for a decision that only the nodes know. The table of builds does not contain them.
+/// Facts that a deployment decision needs, but that only the nodes know. The table of builds does not contain them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeploymentSurvey {

@@ -224,7 +224,7 @@ impl BuildTable {
         } else {
             match percent {
                 0 => self.set(at, BuildState::Inactive, String::new()),
-                // A ramp needs other code that runs the remaining actors. Without such code, the build gets all.
+                // A ramp leaves the other actors to the code that it replaces. If there is none, this build gets all.
                 1..=99 if replaces_code => {
                     self.end_ramp(at);
                     self.assign(at, BuildState::Ramping, String::new());

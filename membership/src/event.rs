@@ -87,7 +87,7 @@ pub enum Event<'a> {
 /// ones with the same key and a lower version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broadcast<'a> {
-    /// Identifies the subject of the broadcast.
+    /// Identifies what the broadcast is about, such as a shard.
     pub key: u64,
     /// The version. Among broadcasts with the same key, the highest version wins.
     pub version: u64,
@@ -133,7 +133,7 @@ pub enum Effect {
     Notify(ClusterEvent),
     /// A member sent a broadcast that is new to this node.
     Broadcast {
-        /// Identifies the subject of the broadcast.
+        /// Identifies what the broadcast is about, such as a shard.
         key: u64,
         /// The version. Among broadcasts with the same key, the highest version wins.
         version: u64,

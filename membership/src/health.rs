@@ -14,7 +14,8 @@ use gritmesh_runtime::{Instant, NodeId};
 /// How long a failed probe of a member is remembered.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// The maximum factor for suspicion times. Lifeguard, HashiCorp's extension of SWIM, uses the same value.
+/// The maximum factor by which a suspected member gets more time before it is declared down. Lifeguard, HashiCorp's
+/// extension of SWIM, uses the same value.
 const STRETCH_MAX: u32 = 8;
 
 #[derive(Debug, Default)]
@@ -28,8 +29,8 @@ impl Health {
         self.failed.insert(node, now);
     }
 
-    /// The factor for suspicion times. It is greater than 1 only if the probes of at least two members failed,
-    /// and these are most of the recently probed members.
+    /// The factor by which a suspected member gets more time before it is declared down. It is greater than 1 only if
+    /// the probes of at least two members failed, and these are most of the recently probed members.
     pub(crate) fn stretch(&self, now: Instant, others: usize, probe_period: Duration) -> u32 {
         let failed = self.failed.values().filter(|at| now - **at <= WINDOW).count();
         let probes = WINDOW.as_nanos() / probe_period.as_nanos().max(1);

@@ -92,8 +92,8 @@ impl Identity {
         self.body.renewals
     }
 
-    /// A newer identity than the one that a peer reported for this process. `claimed` is the number of
-    /// renewals of the reported identity. `None` if the number of renewals cannot grow further.
+    /// Returns an identity for this process that is newer than the one that a peer has reported. `claimed` is the
+    /// `renewals` counter of the reported identity. `None` if the counter would overflow.
     pub(crate) fn exceeding(&self, claimed: u32) -> Option<Self> {
         let renewals = self.body.renewals.max(claimed).checked_add(1)?;
         Some(Self::from_parts(self.body.info.clone(), renewals, false))

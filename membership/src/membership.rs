@@ -334,8 +334,8 @@ impl Membership {
         };
         let node = member_id.node_id();
         if let Some(message) = self.suspicions.handle_failed_probe(node, context) {
-            // All members must count the suspicion from the same time, so all get this message, even if the
-            // limit `told` allows fewer.
+            // All members must count the suspicion from the same time. So this message goes to all of them, even if
+            // they are more than `limits.told`.
             for to in self.members.other_active(usize::MAX, context) {
                 if to != node {
                     context.send(to, &message);

@@ -321,7 +321,7 @@ impl Life {
     }
 
     /// All deaths in the nodes' event logs: the node that reported the death, the dead node, and the time.
-    /// Deaths of earlier processes are left out, because they are true.
+    /// Omits the deaths of a node's earlier incarnations, because those processes have really ended.
     fn deaths(&self) -> impl Iterator<Item = (u16, u16, Instant)> {
         let logs =
             self.world.nodes.values().flat_map(|node| node.log.iter().map(|entry| (node.number, entry)));

@@ -37,7 +37,7 @@ impl Seed {
 
 impl fmt::Debug for Seed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Nonces are also derived from a production seed, so the seed must not appear in a log.
+        // In production, a node also derives its nonces from the seed, so the seed must never be logged.
         f.write_str("Seed(..)")
     }
 }

@@ -308,8 +308,8 @@ impl Placement {
     fn led_shard(&self, shard: &Shard) -> Option<LedShard> {
         let target = self.targets.of(shard, true, &self.members)?;
         let alive = || shard.replicas.iter().filter(|voter| self.members.is_alive(voter));
-        // An additional voter is urgent, because calls may wait for its build. So is the replacement of a voter that
-        // drains or stops, because that node may soon be killed.
+        // Adding a voter is urgent, because calls may wait for the build on its node. Replacing a voter that drains or
+        // stops is urgent too, because that node may soon be killed.
         let replaces_voter = target.voters.len() == shard.replicas.len() && target.voters != shard.replicas;
         Some(LedShard {
             id: shard.id,

@@ -371,7 +371,7 @@ impl Replica {
         QuarantinedReplica::of(self.consensus.setup(), self.id(), self.consensus.config())
     }
 
-    /// Whether this replica leads and has announced itself as leader of the current term.
+    /// Whether this replica leads, and a `Progress` has reported this role to the caller in the current term.
     fn is_leader(&self) -> bool {
         let term = self.consensus.raft().term;
         !self.removal.is_removed() && self.consensus.leads() && self.announced == (Role::Leader { term })

@@ -229,8 +229,8 @@ impl ShardTable {
         Ok(merged)
     }
 
-    /// Limits all terms and epochs, as if each entry were the first report about its shard. A node without a
-    /// table applies this to a table that it receives from a peer.
+    /// Caps each term at `TERM_JUMP_MAX` and each epoch at `EPOCH_JUMP_MAX`, as for the first report about a shard. A
+    /// node without a table applies this to a table that it receives from a peer.
     #[must_use]
     pub fn limit_jumps(mut self) -> Self {
         for shard in &mut self.shards {

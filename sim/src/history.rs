@@ -74,8 +74,8 @@ pub struct History {
     pub clusters: Vec<(Instant, NodeIndex, String)>,
     /// Violations that actors of the load or observers of the nodes have reported.
     pub violations: Vec<(Instant, Violation, String)>,
-    /// The time from which calls may fail, because all nodes were killed at once soon after it. `None` if
-    /// that did not happen.
+    /// The start of the phase that kills all nodes at once, as in a power failure. Calls may fail from then on. `None`
+    /// if the run has no such phase.
     pub blackout: Option<Instant>,
     /// Steps of durable actors, found on disks.
     pub steps: Vec<StepSeen>,

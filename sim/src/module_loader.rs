@@ -7,7 +7,8 @@ use gritmesh_wasm_host::{GuestHost, GuestSettings};
 /// The number of compiled modules that a cluster caches, so that loading them again needs no compilation.
 const MODULES_KEPT: usize = 16;
 
-/// Loads bundles that consist of one module. The nodes share the compiled code, and each load has its own instances.
+/// Loads bundles that consist of one module. The nodes share the compiled code, but each loaded bundle has its own
+/// WebAssembly instances.
 pub(crate) struct ModuleLoader(GuestHost);
 
 impl ModuleLoader {

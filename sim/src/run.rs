@@ -13,7 +13,8 @@
 //! 5. *Late repetitions*, in some runs: after minutes, calls are repeated under the same idempotency keys.
 //! 6. *Liveness*: every call must succeed, and all work must complete.
 //! 7. *Repair*, in runs with large objects or rotting data: all copies must be restored.
-//! 8. An upload and the *ageing* of large objects, and *mixed builds*, each in some runs.
+//! 8. Last, each in some runs: an upload must succeed, large objects expire (*ageing*), and only one node gets the
+//!    new build (*mixed builds*).
 
 mod ageing;
 mod aiming;

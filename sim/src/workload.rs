@@ -1,4 +1,4 @@
-//! The actors of the load. They record their actions for the checkers. Volatile actors write to the history.
+//! The actors of the load. They record their actions for the checkers. Volatile actors write to the run's `History`.
 //! Durable actors write to their own state, which the checkers read at the end.
 
 mod alarm;
@@ -52,7 +52,7 @@ use crate::world::{NodeIndex, TraceWriter};
 /// The index of the new build. The old build has the index 0.
 pub(crate) const NEW_BUILD: usize = 1;
 
-/// The actor types of a node's build, with access to the history and to the trace.
+/// The actor types of a node's build, with access to the run's `History` and to the trace.
 pub(crate) fn registry(
     history: &Arc<Mutex<History>>,
     (node, build): (NodeIndex, usize),

@@ -1,5 +1,5 @@
-//! The simulated world: the machines, disks, clocks and network that the nodes use, and the methods that let
-//! time pass.
+//! The simulated world: the computers, disks, clocks and network that the nodes use, and the methods that let time
+//! pass.
 
 mod chaos;
 mod clock;
@@ -40,7 +40,7 @@ use crate::trace::Line;
 /// The port that simulated nodes listen on.
 const PEER_PORT: u16 = 7946;
 
-/// A simulated world: the machines, disks, clocks and network of all nodes.
+/// A simulated world: the computers, disks, clocks and network of all nodes.
 ///
 /// Time advances only in the methods that take virtual time ([`step`](Self::step), [`run_until`](Self::run_until),
 /// [`block_on`](Self::block_on), ...). The seed, the options and the order of the calls determine everything that
@@ -127,7 +127,7 @@ impl World {
         self.shared.lock().hosts.len()
     }
 
-    /// The key of a node.
+    /// The id of a node, which is its public key.
     pub fn node_id(&self, node: NodeIndex) -> NodeId {
         self.shared.lock().host(node).endpoint.node_id
     }

@@ -1,4 +1,4 @@
-//! A blob: headers and bytes, or the index of a large blob's pieces.
+//! A blob: headers and bytes, or an index of the pieces that contain the bytes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Large blobs: leaves of 64 KiB under indices of hashes.
+//! Blobs that do not fit into one object: leaves of 64 KiB under indices of hashes.
 //!
 //! **Problem.** A single hash over a gigabyte can only be checked after the last byte has arrived.
 //!

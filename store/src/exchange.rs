@@ -171,7 +171,7 @@ impl Running {
         match self {
             Self::Write(write) => write.handle_lost(peer, context),
             Self::Read(read) => read.handle_lost(peer, context),
-            // A lost connection counts as an answer that names no piece.
+            // As after `Busy`, the offer stops waiting for this node and leaves it out of the outcome.
             Self::Offer(offer) => offer.handle_answer(peer, Answer::Busy, context),
         }
     }

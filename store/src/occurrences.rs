@@ -175,7 +175,7 @@ impl Comparison<'_> {
             return Ok(true);
         }
         let (old, new) = (SortedMap::tree(self.before, old), SortedMap::tree(self.after, Some(new)));
-        // If the tree has too many new nodes, the whole comparison fails.
+        // If the tree has too many new nodes, this result does not matter: `occurrence_changes` returns `None`.
         let replaced = map::replaced(&old, &new, self.is_new, self.left.unwrap_or(0))?;
         Ok(replaced.is_none_or(|replaced| replaced.moved.is_empty()))
     }

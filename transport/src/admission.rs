@@ -288,8 +288,8 @@ fn enter(shared: &Shared, theirs: &HandshakeStart) -> Result<Arc<Peer>, Rejectio
         .ok_or_else(|| Rejection::Failed("the table of peers is full".into()))
 }
 
-/// Whether the peer is still in the table of peers. While a task waits for the lock of the peer's slot,
-/// another task may remove the peer from the table.
+/// Whether the peer is still in the table of peers. While a task waits for the lock `Peer::slot`, another task may
+/// remove the peer from the table.
 fn is_current(shared: &Shared, peer: &Arc<Peer>) -> bool {
     shared.peers.with(peer.id, |current| Arc::ptr_eq(current, peer)).unwrap_or(false)
 }

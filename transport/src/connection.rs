@@ -1,4 +1,5 @@
-//! The input and output of the driver: commands to open and close connections, and the new connections.
+//! The input and output of the driver, the task that owns libp2p's swarm: commands to open and close connections, and
+//! the new connections.
 
 use std::net::SocketAddr;
 

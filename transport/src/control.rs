@@ -48,7 +48,8 @@ pub(crate) struct HandshakeStart {
 pub(crate) enum Decision {
     /// The node with the higher id agrees to the connection. Now the node with the lower id decides.
     Ready,
-    /// The node with the lower id keeps this connection. Contains the number of this decision.
+    /// The node with the lower id keeps this connection. That node numbers its decisions, so that the other node can
+    /// tell which of two connections is newer. Contains this number.
     Admitted(u64),
     /// The two nodes already have another connection, so this one is closed.
     Redundant,
@@ -137,7 +138,7 @@ fn decode(bytes: &[u8]) -> Result<Option<(ControlMessage, usize)>, ControlError>
     }
 }
 
-/// Checks that the names in a greeting are short and printable, because gossip spreads them and tools print
+/// Checks that the names in a `HandshakeStart` are short and printable, because gossip spreads them and tools print
 /// them. rkyv does not check this.
 fn check(message: &ControlMessage) -> Result<(), ControlError> {
     let ControlMessage::HandshakeStart(greeting) = message else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! The links of one connection: one for each traffic class.
+//! The links of one connection: one for each traffic class. A link is the task that reads and writes one stream.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -17,8 +17,8 @@ pub(crate) const LIVENESS_TIME_MAX: Duration = Duration::from_secs(1);
 /// aborted.
 pub(crate) const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum size of a message on a control stream. The greeting of a node with a thousand actor types has
-/// about half of this size.
+/// Maximum size of a message on a control stream. The `HandshakeStart` of a node with a thousand actor types has about
+/// half of this size.
 pub(crate) const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
 /// Maximum number of inbound connections that are negotiating their encryption. If a quarter of

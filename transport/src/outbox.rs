@@ -1,4 +1,4 @@
-//! The queue of one traffic class to one peer.
+//! The send queue of one traffic class to one peer. It is not the outbox of a durable actor.
 //!
 //! Senders append to one buffer under a short lock while the link, which is the task of the stream, writes
 //! another buffer. So a burst of envelopes becomes one write, and an envelope needs no allocation of its own.

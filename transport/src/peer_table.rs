@@ -63,8 +63,8 @@ impl PeerTable {
         Some(peer)
     }
 
-    /// Removes a peer that is neither known nor connected. The caller must hold the lock of the peer's slot.
-    /// Does nothing if the peer was already removed, even if the table has a new entry with the same id.
+    /// Removes a peer that is neither known nor connected. The caller must hold the lock `Peer::slot`. Does nothing if
+    /// the peer was already removed, even if the table has a new entry with the same id.
     pub(crate) fn remove_if_unknown(&self, peer: &Peer) {
         let _change = self.change.lock();
         let is_current = self.get(peer.id).is_some_and(|current| std::ptr::eq(&*current, peer));

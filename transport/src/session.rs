@@ -298,7 +298,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Ends the links, reports the loss, and frees the slot for another connection.
+    /// Ends the links, reports the loss, and frees `Peer::slot` for another connection.
     async fn finish(mut self, mut reason: LossReason) {
         while let Ok((kind, stream)) = self.streams.arrivals.try_recv() {
             self.links.deliver(kind, stream);

@@ -97,7 +97,7 @@ impl Shared {
     }
 
     /// Reports all queued envelopes for a peer without a connection as unsent. The caller must hold the lock
-    /// of the peer's slot.
+    /// `Peer::slot`.
     pub(crate) fn fail_queued(&self, peer: &Peer, reason: LossReason) {
         let mut unsent = Vec::new();
         peer.drain(&mut unsent);

@@ -39,8 +39,8 @@ fn check(input: &DeriveInput) -> syn::Result<()> {
     Ok(())
 }
 
-/// Checks the names of the stored fields, `history`, `version` and `readable_from`. The version is stored as a
-/// field of the encoded state, so the state must be a struct with named fields.
+/// Checks the names of the stored fields, and the arguments `history`, `version` and `readable_from`. The version is
+/// stored as a field of the encoded state, so a state with a version must be a struct with named fields.
 fn check_stored(arguments: &ActorArguments, input: &DeriveInput) -> syn::Result<()> {
     if arguments.volatile && arguments.history.is_some() {
         return Err(Error::new_spanned(&input.ident, "a volatile actor has no history"));

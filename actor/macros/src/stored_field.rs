@@ -107,8 +107,8 @@ impl SerdeArguments {
 
     fn add(&mut self, meta: &ParseNestedMeta<'_>) -> Result<()> {
         if meta.input.peek(token::Paren) {
-            // In `rename(serialize = "a", deserialize = "b")`, the second name counts: a build must find what
-            // it has stored.
+            // Of `rename(serialize = "a", deserialize = "b")`, only the `deserialize` name is used. A collection is
+            // written and read under this one name, so that a build finds what it has stored.
             return meta.parse_nested_meta(|direction| {
                 let value: LitStr = direction.value()?.parse()?;
                 if direction.path.is_ident("deserialize") {

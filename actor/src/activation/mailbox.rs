@@ -139,7 +139,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         Some(waker.clone())
     }
 
-    /// Removes and returns the next job. Called after a turn, when no alarm is set.
+    /// Removes and returns the next job. Called between turns, when no deadline check is scheduled.
     pub(crate) fn pop(&mut self) -> Option<Box<J>> {
         self.queue.pop_front()
     }
@@ -191,7 +191,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         }
         let late = self.remove_late(now);
         let at = self.queue.iter().map(|job| job.header().deadline).chain(running).min();
-        // Even without a deadline to watch, an alarm is set, so that a job queued later can wake the task.
+        // Store the waker even if there is no deadline, so that a job queued later can wake the task.
         let at = at.unwrap_or(Instant::MAX);
         self.alarm = Some((at, waker.clone()));
         (late, at)

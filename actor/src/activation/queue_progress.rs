@@ -16,10 +16,11 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Number of pauses (`spin_loop` hints) between two checks: a few microseconds.
 const PAUSES_BETWEEN_CHECKS: u32 = 256;
 
-/// Maximum number of checks before a caller queues its call. The other tasks of its thread wait as long.
+/// Maximum number of checks before a caller queues its call. A spinning caller blocks the other tasks of its thread.
 const CHECKS_MAX: u32 = 16;
 
-/// The number of jobs that must leave the queue between two checks. Slower handlers gain little without a queue.
+/// A caller keeps spinning only if at least this many jobs leave the queue between two checks. If the handlers are
+/// slower, avoiding the queue saves little.
 const JOBS_BETWEEN_CHECKS: u32 = 2;
 
 /// The number of queued jobs while a thread runs them one after the other. Zero at all other times.

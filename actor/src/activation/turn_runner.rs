@@ -86,8 +86,8 @@ impl<S: Send + 'static> TurnRunner<S> {
         }
     }
 
-    /// Expires the calls whose deadline has passed, and sets the alarm for the next deadline. Returns whether
-    /// to check again at once.
+    /// Expires the calls whose deadline has passed, and sets a timer for the next deadline. Returns true if that timer
+    /// has already fired, so that the deadlines must be checked again.
     fn watch_deadlines(&mut self, cx: &mut TaskContext<'_>) -> bool {
         let host = &self.activation.info.host;
         let now = host.clock().now();
@@ -125,7 +125,7 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
                     while self.is_task && self.watch_deadlines(cx) {
                         self.alarm = None;
                     }
-                    // The alarm is set before the queries run, so that each query that is queued later wakes this task.
+                    // `watch_deadlines` runs first: it registers the waker, so any query queued later wakes this task.
                     if self.is_task {
                         self.run_queries(cx);
                     }

@@ -286,9 +286,9 @@ impl Attachments {
         Ok(LargeBlobWriter::new(access.upload()?, access, turn))
     }
 
-    /// Checks whether an object with this name can be added. For a large blob, `name` is empty. Then waits until all
-    /// earlier steps of the actor are committed: a new object is visible before the handler's step is committed,
-    /// and its content could reveal uncommitted steps.
+    /// Checks that the handler may add an object with this name, which is empty for a large blob. Then waits until all
+    /// earlier steps of the actor are committed. The wait is needed because a new object is visible before the
+    /// handler's step is committed, so its content could reveal uncommitted steps.
     async fn begin_change(
         &self,
         name: &str,

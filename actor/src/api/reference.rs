@@ -206,8 +206,9 @@ impl<A: Send + 'static> ActorRef<A> {
     /// caller can run the call itself. If the actor is busy, queues the job that `make` returns. `None` if
     /// this process has no activation of the actor.
     ///
-    /// `waits_for_queue` lets the thread spin while a queue becomes empty. Only an awaited call of a volatile actor
-    /// gains from that: all others need a job anyway.
+    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue. This helps
+    /// only an awaited call to a volatile actor, because all other calls and messages need a `Job` even if the actor is
+    /// idle.
     pub(crate) fn enter(
         &self,
         waits_for_queue: bool,

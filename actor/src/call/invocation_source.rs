@@ -40,7 +40,7 @@ pub enum InvocationSource {
     /// A call with an idempotency key. A client gave the key, or it was derived for a call that a durable
     /// handler makes. The answer is recorded.
     Keyed {
-        /// The idempotency key. Calls of other actors may have the same key.
+        /// The idempotency key. It is unique only within the called actor.
         key: Arc<[u8]>,
         /// The method and arguments that the key is bound to, if any.
         request: Option<RequestHash>,
@@ -71,8 +71,8 @@ pub enum InvocationSource {
         /// The sequence number of the oldest message that the sender still holds for this receiver. The receiver has
         /// processed all earlier messages, even if it has no record of them.
         held_from: u64,
-        /// The log index that the sender's shard had applied when it sent this copy of the message. A purged receiver
-        /// has no record of the sender, so its shard compares this index with the fence to detect a late duplicate.
+        /// The log index that the sender's shard had applied at this delivery attempt. A purged receiver has no record
+        /// of the sender. So the receiver's shard compares this index with the fence to detect a late duplicate.
         log_index: u64,
         /// The arguments of the message, which its dead letter needs. `None` until the message reaches its receiver.
         arguments: Option<Arc<[u8]>>,

@@ -12,8 +12,8 @@ use gritmesh_runtime::Failure;
 /// The only byte with which no MessagePack value begins.
 const MARK: u8 = 0xc1;
 
-/// Marks a recorded answer. A failure of a call that did not run, such as a key that belongs to another call,
-/// stays unchanged.
+/// Adds the prefix `MARK` to a recorded answer. A failure gets no prefix if it says that the call did not run, for
+/// example because its idempotency key belongs to another call.
 pub(crate) fn mark_replay(mut answer: Result<Vec<u8>, Failure>) -> Result<Vec<u8>, Failure> {
     match &mut answer {
         Ok(bytes) => bytes.insert(0, MARK),

@@ -1,8 +1,9 @@
 //! The names of reminders that retry one firing of a recurring reminder.
 
-/// One firing of a recurring reminder, which is retried while the recurring reminder continues. The firing is stored
-/// as a separate reminder that fires once. The additional data is encoded in that reminder's name and needs no new
-/// field, so every release can store and run the reminder. Handlers cannot set reminders with such names.
+/// One firing of a recurring reminder, which is retried while the recurring reminder continues. The firing is stored as
+/// a separate reminder that fires once. The fields of this struct are encoded in that reminder's name. So the stored
+/// format needs no new field, and every release can store and run the reminder. Handlers cannot set reminders with such
+/// names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetriedFiring<'a> {
     /// The name of the recurring reminder.

@@ -115,7 +115,7 @@ impl AttachmentList {
         known.append(&mut self.new);
         removed.iter().for_each(|(name, _)| self.stored.remove(name.as_bytes()));
         for (name, key) in added {
-            // A caller may have sent the foreign blob. The turn is refused, so that the message is not retried forever.
+            // A blob without an attachment may come from a caller. Refuse the turn, or a message is retried forever.
             let foreign = || SaveError::Refused(Failure::new(FailureCode::Panicked, FOREIGN_BLOB));
             let attachment = known.get(key).ok_or_else(foreign)?;
             let encoded = codec::encode(attachment).map_err(|error| SaveError::Store(malformed(&error)))?;
@@ -160,8 +160,8 @@ impl AttachmentList {
     }
 }
 
-/// Returns the attachment names of the large blobs in the changed parts of a state, with their keys. Also returns the
-/// name prefixes of these parts, which find the attachments that the parts had before.
+/// Returns a map from attachment name to attachment key, for the large blobs in the changed parts of a state. Also
+/// returns the name prefixes of these parts. The caller uses them to find the attachments from before the change.
 fn names_of(changed: &ChangedBlobs) -> (BTreeMap<String, &str>, Vec<String>) {
     let hash = |bytes: &[u8]| blake3::hash(bytes).to_hex();
     let collection = format!("{OF_BLOBS}{}", &hash(changed.collection.as_bytes())[..16]);

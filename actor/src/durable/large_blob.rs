@@ -157,8 +157,8 @@ impl BlobWatch {
         }
     }
 
-    /// Records that the watched entries replace another collection, whose watch is `replaced`. Returns whether the
-    /// caller must record all entries again.
+    /// Called when this collection's entries replace those of another collection. `replaced` is the `BlobWatch` of that
+    /// other collection. Returns whether the caller must record all entries again.
     pub(crate) fn replace(&mut self, replaced: &Self) -> bool {
         self.watched = self.watched.max(replaced.watched);
         self.clear();

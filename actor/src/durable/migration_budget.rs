@@ -6,12 +6,12 @@
 /// Number of values that one step reads.
 const VALUES: usize = 100;
 
-/// Size of the data that one step writes. It leaves room for the neighbours of the values, because a collection
-/// stores several values in one tree node.
+/// Maximum size of the data that one step migrates. The step itself is larger: a tree node holds several values, so the
+/// step also contains the unchanged values of each changed tree node.
 const BYTES: usize = 128 << 10;
 
-/// The size of the tree nodes above a value. A step counts these bytes once for each collection, with the first
-/// changed value.
+/// The estimated size of the tree nodes between a collection's root and a value. A step counts these bytes once for
+/// each collection, with the first changed value.
 pub(crate) const CHANGED_COLLECTION_BYTES: usize = 16 << 10;
 
 /// The number of values and bytes that one step of a migration already contains.

@@ -1,4 +1,4 @@
-//! The state of an actor and, for a durable actor, its access to the store.
+//! The state of an actor in memory, and how a durable actor loads and saves it.
 
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ impl<A> StateCell<A> {
         Ok(Self { state, durable: Some(Box::new(durable)) })
     }
 
-    /// The state of a snapshot. `None` if it cannot be read.
+    /// Reads the state from the read-only view that `DurableState::snapshot` returns. `None` if it cannot be read.
     pub(crate) fn of_snapshot(codec: &StateCodec<A>, snapshot: DurableState) -> Option<Self> {
         let state = snapshot.restore(codec).ok()?;
         Some(Self { state, durable: Some(Box::new(snapshot)) })
@@ -101,7 +101,7 @@ impl<A> StateCell<A> {
     }
 }
 
-/// A durable actor's access to its stored state, and the data with which a turn finds out what has changed.
+/// Reads and writes the stored state of a durable actor. Also holds the data that a turn needs to detect changes.
 pub(crate) struct DurableState {
     persistence: Box<dyn Persistence>,
     commits: Arc<PendingCommits>,
@@ -128,7 +128,8 @@ pub(crate) struct StateChanges {
 
 /// Why a state cannot be saved.
 pub(crate) enum SaveError {
-    /// The state exceeds a limit or contains a foreign large object. A retry would fail again, so the turn is refused.
+    /// The state exceeds a limit, or contains a large blob that is not attached to this actor. A retry would fail
+    /// again, so the turn is refused.
     Refused(Failure),
     /// The store failed, and the turn is rolled back.
     Store(Failure),
@@ -363,8 +364,8 @@ impl DurableState {
             self.initial = None;
         }
         let known = stored.as_deref().or(self.initial.as_deref());
-        // Even initial plain fields are stored if a collection of a versioned type changes, so that older builds see
-        // the newer version. They are also stored if a collection is emptied, so its defaults do not return.
+        // Plain fields with their initial values are stored in two cases. If a collection of a versioned type changes,
+        // older builds must see the new version. If a collection is emptied, its default entries must not return.
         let needs_fields = stored.is_none()
             && collections.iter().any(|(_, flushed)| codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);

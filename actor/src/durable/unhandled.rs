@@ -42,8 +42,8 @@ pub(crate) fn accept<A: Send + 'static>(
     activation.accept(Envelope { header, payload: UnhandledMessage { payload, reason } }, true);
 }
 
-/// Refuses a call that cannot be decoded. A message or reminder for a durable actor takes a turn, because
-/// another build may already have run it.
+/// Refuses a call that cannot be decoded. A message or reminder for a durable actor is not refused at once. It gets a
+/// turn that checks whether another build has already run it.
 pub(crate) fn refuse<A: Send + 'static>(
     activation: &Arc<Activation<StateCell<A>>>,
     call: Envelope<EncodedCall<'_>>,

@@ -123,7 +123,7 @@ impl Deployer {
             let mut actors = vec![None; NODES];
             for number in 0..CANDIDATES {
                 let actor = format!("{actor_type}/a{number}");
-                // There is no host until all nodes know that the type is deployed.
+                // `host_of` fails until all nodes know that the type is deployed.
                 let host = self.cluster.host_of(&actor).ok();
                 if let Some(place) = host.and_then(|host| actors.get_mut(host)) {
                     *place = Some(actor);

@@ -166,9 +166,9 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// Ends the last activation if its build is still loading or ramping up. Otherwise returns to the earlier
-    /// build. `unreadable` is the number of actors whose state the earlier build cannot read. Returns the index of
-    /// the build that is current afterwards or, if there is none, of the build whose activation has ended.
+    /// Cancels the last deployment of the bundle if its build is still loading or ramping up. Otherwise returns to the
+    /// earlier build. `unreadable` is the number of actors whose state the earlier build cannot read. Returns the index
+    /// of the build that is current afterwards or, if there is none, of the cancelled build.
     fn roll_back(&mut self, name: &str, unreadable: u64) -> Result<usize, DeploymentError> {
         if let Some((earlier, _)) = self.rolled_back(name)?.filter(|_| unreadable > 0) {
             let build_id = earlier.map(|earlier| earlier.build.build_id.clone());
@@ -200,8 +200,8 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// The build of the last activation, if the nodes still load it or ramp it up. A build that a later one has
-    /// overtaken never gets actors, so it does not count.
+    /// The most recently requested build of the bundle that is still loading or ramping up. A loading build does not
+    /// count if a build that was requested later already runs, because the loading build will never get actors.
     pub(super) fn unfinished(&self, name: &str) -> Option<usize> {
         let is_unfinished = |it: &DeployedBuild| {
             let state = it.build.state;

@@ -1,4 +1,4 @@
-//! The timers of the machine.
+//! The timers of the membership machine, which the code calls alarms.
 
 use gritmesh_runtime::{Incarnation, Instant, NodeId};
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Instant, Rng};
 
-/// The longest pause between two lookups of a name while there are no other members. It must be shorter than
-/// the time for which the addresses must stay the same before this node may found a cluster.
+/// The longest pause between two lookups of a host name while there are no other members. It must be shorter than
+/// `Options::found_after`: the name's addresses must stay the same for that time before this node founds a cluster.
 const NAME_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of addresses of one name that are dialled. A large cluster may have more nodes, but a few
@@ -94,8 +94,8 @@ impl Seeds {
     pub(super) fn new(texts: &[String], own: &[String], retry: (Duration, Duration)) -> Self {
         let seed = |text: &String| {
             let kind = text.parse().map_or_else(|_| Kind::Name(Name::default()), Kind::Address);
-            // A host name may resolve to other nodes too. So only an address or `localhost` can belong to
-            // this node alone.
+            // A host name may resolve to other nodes too. So only an IP address or `localhost` can belong to this node
+            // alone.
             let is_single_node = matches!(kind, Kind::Address(_)) || text.starts_with("localhost:");
             Seed {
                 text: text.clone(),

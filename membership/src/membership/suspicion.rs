@@ -76,8 +76,8 @@ impl Suspicions {
         }
     }
 
-    /// Whether this node may send a member this node's record of it. If so, the pause before the next such
-    /// message starts.
+    /// Whether this node may tell a member again what it believes about that member. If so, `NOTIFY_PAUSE` starts
+    /// again.
     pub(super) fn may_notify(&mut self, node: NodeId, now: Instant) -> bool {
         let Some(heard) = self.heard.get_mut(&node) else { return true };
         let may = now - heard.notified >= NOTIFY_PAUSE;
@@ -170,7 +170,7 @@ fn notify_suspect(node: NodeId, context: &mut Context) {
     }
 }
 
-/// Gives a member this much time to refute a suspicion that no probe has started.
+/// Gives a member the time `wait` to refute a suspicion that does not come from a failed probe of this node.
 pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mut Context) {
     let (identity, incarnation) = (member.id().clone(), member.incarnation());
     context.set_alarm(wait / 2, Alarm::RefutationLate { identity: identity.clone(), incarnation });

@@ -98,9 +98,9 @@ impl ListExchange {
                 (false, Some(known)) if known.state() == State::Alive => {
                     accused.push(SwimMember::new(known.id().clone(), known.incarnation(), State::Suspect));
                 }
-                // This node has never met the member and already suspects it, so the peer's report is enough
-                // to declare it down. Otherwise invented members would stay longer in the lists of nodes that
-                // hear of them late.
+                // This node knows the member only from reports, and already suspects it. So the peer's report is enough
+                // to declare it down. Otherwise members that a faulty peer has invented would stay longer in the lists
+                // of nodes that hear of them late.
                 (false, Some(known)) if context.is_unverified(node, known.id().info().incarnation) => {
                     never_met.push(member);
                 }

@@ -12,9 +12,11 @@
 //!
 //! Reports about other members are believed, but these members are *unverified*: this node dials them, and
 //! suspects those that do not answer. The number of unverified members is limited, and they are forgotten
-//! soon after their death. A node never believes reports about itself. If a report contains a newer identity
-//! than its own, the node renews its identity beyond the reported one. That is always possible, because all
-//! nodes reject reports with very many renewals.
+//! soon after their death.
+//!
+//! A node never believes reports about itself. If a report contains a newer identity than its own, the node takes an
+//! even newer one. Each new identity of a process is a *renewal*, and an identity contains the number of renewals so
+//! far. The node can always exceed the reported number, because all nodes reject reports with very many renewals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,9 +69,8 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Handles the incarnation that foca now assumes for a member. If another incarnation is connected, the
-    /// assumed one is unverified. This happens if foca restores a falsely reported identity after a failed
-    /// probe.
+    /// Marks the incarnation that foca has recorded for a member as unverified, if the member is connected with another
+    /// incarnation. This happens if foca restores a falsely reported identity after a failed probe.
     pub(crate) fn note_unverified(&mut self, node: NodeId, believed: Incarnation) {
         if self.contacts.get(&node).is_some_and(|contact| contact.incarnation != believed) {
             self.unverified.insert(node, believed);

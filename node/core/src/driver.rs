@@ -137,8 +137,8 @@ impl<M: Machine> Driver<M> {
         self.drive(performer);
     }
 
-    /// Returns whether this thread has locked the machine to handle a batch. If so, the thread calls
-    /// [`Performer::resume`] after it has unlocked the machine.
+    /// Returns whether this thread is handling a batch of this machine. If so, the thread postpones other machines: it
+    /// runs them with [`Performer::resume`] after it has unlocked this one.
     pub(crate) fn postpone(&self) -> bool {
         self.holder.postpone()
     }

@@ -177,8 +177,8 @@ limits! {
         /// After a change of leader, the maximum number of reminders that an engine gets from one read of the
         /// disk. The same limit applies to pairs of a sender and a receiver with pending messages.
         portion: usize = 256, small ["1", "2"];
-        /// The number of unanswered messages from the disk at which an engine waits before it reads more. It is
-        /// enough to fill the batches of the receivers, and calls wait behind no more than these messages.
+        /// An engine reads no more of a backlog from the disk while this many of the messages that it has read have no
+        /// answer. So calls queue behind about this many. The number is enough to fill the batches of the receivers.
         backlog_window: u64 = 256, small ["4", "20"];
         /// How long an unanswered message counts for `backlog_window`. Busy receivers answer sooner. Slow or
         /// unreachable receivers delay the backlog of others by this time for each window that they fill.
@@ -295,8 +295,8 @@ limits! {
         others: usize = 16, small ["1"];
         /// The maximum number of claims in one offer of pieces to another node. The receiver looks each of them up.
         offered: usize = 256, small ["1", "5"];
-        /// The maximum number of old uploads for which a round caches whether they are still needed. The answers
-        /// take about 15 MB. The round asks about further uploads on each page that has one of their claims.
+        /// The maximum number of old uploads for which a round caches whether they are still needed. A full cache takes
+        /// about 15 MB. For any other upload, the round asks the catalog on each page with one of the upload's claims.
         needed: usize = 500_000, small ["1"];
         /// How often a node checks whether the holders of its pieces have changed.
         check_every: Duration = Duration::from_secs(2), small ["500ms"];

@@ -44,9 +44,9 @@ pub(crate) struct Memory {
 }
 
 impl Sweep {
-    /// Sweeps the next part of the directory. Must be called every second. Passivates the actors in this part
-    /// that have been idle for the idle time of their type, or for `idle_after_max` if that is shorter. Returns
-    /// how many calls the actors in this part have handled on the fast path since the last pass.
+    /// Sweeps the next part of the directory. Must be called every second. Passivates the actors in this part that have
+    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. Returns how many calls
+    /// have found an actor of this part idle since the last pass.
     pub(crate) async fn step(
         &mut self,
         directory: &Directory,

@@ -178,7 +178,7 @@ impl Shard {
         context.shared.agenda.advance(self.id);
     }
 
-    /// Commits a change for which no caller waits. If it is refused, its source requests it again later.
+    /// Commits a change for which no caller waits. If it is refused, the code that made it tries again later.
     pub(crate) fn commit_in_background(&mut self, commit: Commit, context: &mut Context<'_>) {
         // The change needs hardly any space, so it may use the reserve that a full disk keeps.
         if self.refusal(context).is_none() && !context.shared.writer.is_full() {

@@ -85,7 +85,7 @@ pub enum Mark {
 }
 
 impl Mark {
-    /// Every rare event. New ones are added at the end, because faults aim at them by their index.
+    /// Every rare event. New ones are added at the end, because an aimed fault names its event by the index here.
     pub const ALL: [Self; 37] = [
         Self::Votes,
         Self::Leads,
@@ -155,8 +155,8 @@ pub trait Watcher: Send + Sync {
     /// The node has become the leader of the shard in this term, or still is.
     fn leads(&self, shard: ShardId, term: u64);
 
-    /// The compare-and-set has refused steps of these actors. Each actor was loaded too early, or ran on two
-    /// nodes.
+    /// Steps of these actors were refused, because they did not build on the current head (compare-and-set). Each actor
+    /// was loaded too early, or ran on two nodes.
     fn refuses_steps(&self, actors: &[ActorAddress]);
 
     /// The rare event `mark` has happened on the node. `shard` is the shard that it concerns, if there is

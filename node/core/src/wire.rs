@@ -50,7 +50,7 @@ mod archive {
         /// The caller's engine, which assigns the numbers.
         pub(crate) engine: u8,
         pub(crate) token: u64,
-        /// The shard, with the version that the caller knows.
+        /// The shard. `term` and `epoch` are those that the caller knows for it.
         pub(crate) shard: u32,
         pub(crate) term: u64,
         pub(crate) epoch: u64,
@@ -139,8 +139,8 @@ mod archive {
     /// large objects.
     #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
     pub(crate) enum Bulk {
-        /// Requests the snapshot of a log entry as a stream of chunks. The peer may first send `up_to`
-        /// chunks. The requester numbers its streams.
+        /// Requests the snapshot at the log index `index` as a stream of chunks. The peer may send `up_to` chunks
+        /// before it must wait for `More`. The requester numbers its streams.
         Pull { shard: u32, index: u64, stream: u64, up_to: u32, request: Vec<u8> },
         /// Requests more chunks of the stream, up to `up_to` in total.
         More { shard: u32, index: u64, stream: u64, up_to: u32 },
@@ -166,7 +166,7 @@ mod archive {
         Descriptor(Vec<u8>),
         Summary(u64),
         Table(Vec<u8>),
-        /// Tells a node with an older release why it gets no shards.
+        /// The format level of the shards. It tells a node with an older release why it gets no shards.
         FormatLevel(u8),
     }
 }

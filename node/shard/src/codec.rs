@@ -29,7 +29,8 @@ use crate::purge_record::PurgeRecord;
 use crate::state::read_head;
 use crate::step_index::is_indexed;
 
-/// Removes the packs from an entry. Returns the stub for the log, and the packs to write in the same batch.
+/// Removes the packs from an entry. Returns the stub (the entry without its packs), which the log stores, and the packs
+/// to write in the same batch.
 ///
 /// # Errors
 /// If the bytes are not a valid entry.
@@ -155,9 +156,9 @@ impl StepPrefix {
         Ok(head.is_some_and(|head| self.number < head.oldest()))
     }
 
-    /// Whether the step belongs to a purged actor. That actor's head is missing or belongs to a new history.
-    /// So the test is that the log entry `index` precedes a purge, and that the step is not in the history's index. An
-    /// applied step stays in that index as long as its pack exists.
+    /// Whether the step belongs to a purged actor. The head cannot show this, because it is missing or belongs to a new
+    /// history. An applied step stays in the history's step index as long as its pack exists. So the step was purged if
+    /// its log entry `index` precedes the shard's last purge, and the step index lacks the step.
     fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         let is_before = PurgeRecord::read(reads, self.token)?.is_some_and(|purges| index < purges.index());
         Ok(is_before && !is_indexed(reads, self.token, self.number, &self.head)?)

@@ -106,9 +106,9 @@ impl Delivery {
         self.outbox.contains(pair)
     }
 
-    /// If the pair has no work left, returns the index of the last applied log entry. Each earlier message of the
-    /// pair was sent with a lower `log_index`. The shard sends all later messages with at least this `log_index`.
-    /// The caller must have added the whole backlog.
+    /// The log index that a purge of the receiver can use as its fence: the last applied entry. `None` while the pair
+    /// has work left. Each earlier message of the pair was sent with a lower `log_index`. The shard sends all later
+    /// messages with at least this `log_index`. The caller must have added the whole backlog.
     pub fn released_at(&self, pair: &PairName) -> Option<u64> {
         (!self.contains(pair)).then(|| self.outbox.log_index())
     }
@@ -153,8 +153,9 @@ impl Delivery {
         self.outbox.refusal(now, step, caused_by, uncommitted, limits)
     }
 
-    /// Returns a failure if the outbox has no room for messages to these receivers. The check uses the plain
-    /// limit, which applies to new work. A step that handles a message of a durable actor has a higher limit.
+    /// Returns a failure if the outbox has no room for messages to these receivers. The check uses the limit for steps
+    /// that handle a call, a reminder or a message from outside. A step that handles a message of a durable actor has a
+    /// higher limit.
     pub fn why_full(
         &self,
         sender: &ActorAddress,

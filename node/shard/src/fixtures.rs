@@ -41,7 +41,7 @@ impl Replica {
         }
     }
 
-    /// Appends an entry: writes its objects and returns the stub, which is applied later.
+    /// Appends an entry: writes its packs and returns the stub (the entry without its packs), which is applied later.
     pub(crate) fn append(&self, commands: &[Command]) -> Bytes {
         self.append_entry(&Commands::encode(commands).into())
     }

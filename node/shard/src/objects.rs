@@ -249,20 +249,20 @@ pub(crate) fn object_rows(token: Token, step: &ObjectId, pack: &Pack, located: &
     std::iter::once(row).chain(location_rows(token, step, located.iter().copied())).collect()
 }
 
-/// Whether every object's id occurs in another object of the pack. All objects of an intact pack are connected.
-/// Damage changes an object's hash, so nothing refers to a damaged object. The check finds it before it is used.
+/// Whether every object's id occurs in another object of the pack, as it does in an intact pack. Damage changes an
+/// object's hash, so nothing refers to a damaged object. The check therefore finds damage before the object is used.
 fn are_referred_to(pack: &Pack, entries: &[(ObjectKind, ObjectId)]) -> bool {
     let mut wanted: Vec<&[u8; ID_BYTES]> = entries.iter().map(|(_, id)| id.as_bytes()).collect();
     wanted.sort_unstable();
-    // A bitmap of the ids' first two bytes rules out most positions quickly.
+    // The search tries every byte offset. A bitmap of the ids' first two bytes rules out most offsets quickly.
     let mut beginnings = [0_u64; 1024];
     for id in &wanted {
         let beginning = usize::from(u16::from_le_bytes([id[0], id[1]]));
         beginnings[beginning / 64] |= 1 << (beginning % 64);
     }
     let mut found = vec![false; wanted.len()];
-    // Most bytes are in blobs, which contain few ids, so blobs are searched last and only if ids are still
-    // missing. Short blobs come first, because an index is shorter than its leaves.
+    // Most bytes are in blobs, which contain few ids, so blobs are searched last and only if ids are still missing.
+    // Short blobs come first, because the index that lists a blob's chunks is shorter than the chunks.
     let mut objects: Vec<_> = pack.iter().collect();
     objects.sort_unstable_by_key(|entry| (entry.kind == ObjectKind::Blob, entry.bytes.len()));
     for entry in objects {

@@ -39,8 +39,8 @@ use row::{AT_ONCE, MARK, NO_STEP, ORDER_DIGITS, client_and_key, key_of, split_pr
 /// Limit of pending messages from outside for one actor: the default size of its mailbox.
 pub const OUTSIDE_MAX: usize = 1000;
 
-/// Limit of dead letters from outside for one actor. A leader of the previous release counts these letters as
-/// waiting messages, so the limit leaves half of that leader's room for new messages.
+/// Limit of dead letters from outside for one actor. A leader that runs the previous release counts these letters
+/// towards `OUTSIDE_MAX`, as if they were waiting messages. This limit leaves the other half for new messages.
 pub const OUTSIDE_LETTERS_MAX: usize = OUTSIDE_MAX / 2;
 
 /// How long a message that does not run is retried after its due time. If no build can run it, a suitable one may be

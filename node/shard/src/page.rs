@@ -12,7 +12,8 @@ limits! {
         rows_at_first: usize = 8, small ["1", "2"];
         /// Bytes after which a page ends. A disk reads them in a fraction of a millisecond.
         portion_bytes: usize = 256 * 1024, small ["1", "300"];
-        /// Maximum number of outbox rows in one read, as long as each row belongs to a different pair.
+        /// Maximum number of outbox rows in one read. Reads double up to this size while each row belongs to a
+        /// different pair.
         pairs_at_once: usize = 256, small ["1", "2"];
     }
 }

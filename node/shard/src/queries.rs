@@ -41,7 +41,7 @@ pub use proof::{HistoryProof, Verification, verify_actor};
 /// Limit of steps, dead letters or messages in one answer. Only [`log`] can continue after the last one.
 pub const LISTED_MAX: usize = 1000;
 
-/// One step, as a line of an actor's log.
+/// One step, as `log` lists it in an actor's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedStep {
     /// The step's id.

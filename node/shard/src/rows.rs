@@ -90,9 +90,9 @@ impl HeadRow {
         let mut row = Reader::new(bytes.into(), "a head");
         row.version(VERSION)?;
         let (id, number, epoch) = (ObjectId::from_bytes(row.array()?), row.u64()?, row.u64()?);
-        // A row may end with a horizon, the number of the step that deleted the actor, and the id of the
-        // first page of the remainder, in this order. The number has eight bytes, and a horizon is longer.
-        // Only a row with a horizon can have a remainder.
+        // Three optional fields follow: `horizon`, `deleted` and `remainder`. `deleted` has eight bytes, a horizon is
+        // longer, and only a row with a horizon can have a remainder. So the row has a horizon exactly if more than
+        // eight bytes are left.
         let horizon = if row.remaining() > 8 { Some(Horizon::read(&mut row)?) } else { None };
         let deleted = if row.is_empty() { 0 } else { row.u64()? };
         let remainder = if row.is_empty() { None } else { Some(ObjectId::from_bytes(row.array()?)) };

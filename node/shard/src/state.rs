@@ -52,7 +52,7 @@ pub struct ShardStateMachine {
     applied: u64,
     persisted: u64,
     heads: BTreeMap<ActorKey, KnownHead>,
-    /// The log index and the actor of each head change, oldest first. The queue finds heads that can be dropped.
+    /// The log index and the actor of each head change, oldest first. `drop_old` evicts heads in this order.
     set: VecDeque<(u64, ActorKey)>,
     /// Whether a step must match the current head.
     compares: bool,

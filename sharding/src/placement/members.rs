@@ -126,9 +126,9 @@ impl Members {
         }
     }
 
-    /// The members for which the ring makes its proposal: living nodes, and nodes in their grace period that
-    /// hold a shard. Other dead nodes are ignored, because a peer may have invented them. Nodes that have not
-    /// heard of an invented node would compute another proposal.
+    /// The members among which the ring distributes the shards: living nodes, and nodes in their grace period that hold
+    /// a shard. Other dead nodes are ignored, because a peer may have reported a node that does not exist. If that node
+    /// counted, nodes with and without the report would compute different placements.
     pub(super) fn for_ring(&self, now: Instant, holders: &BTreeSet<NodeId>, stops: Stops) -> Vec<RingMember> {
         let state = |candidate: &Candidate| self.state(now, &candidate.node, stops);
         let counts = |candidate: &&Candidate| match state(candidate) {

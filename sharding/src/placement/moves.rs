@@ -26,7 +26,8 @@ pub(super) struct Moves {
     begun: BTreeSet<ShardId>,
     debounce: Option<Debounce>,
     review: Review,
-    /// While this node is busy: the earliest start of the next move that [can wait](LedShard::can_wait).
+    /// The earliest start of the next move that [can wait](LedShard::can_wait). Set only while this node is busy with
+    /// many calls.
     next_copy: Option<Instant>,
 }
 
@@ -156,7 +157,8 @@ impl Moves {
                     }
                 }
                 None if shard.has_reached_target => {}
-                // If the move waited, the leader would remove the learner with all the data that it has copied.
+                // An earlier leader has added a learner for this move, so the move does not queue. Otherwise this
+                // leader would remove the learner, and lose the data copied so far.
                 None if is_begun => self.request_move(now, shard.id, shard.target, out),
                 None => waiting.push(shard),
                 Some(_) => {}
@@ -174,8 +176,8 @@ impl Moves {
         }
     }
 
-    /// Starts as many moves as the limit `moves_at_once` allows. The shards with the fewest living replicas
-    /// come first. A busy node starts copies at intervals.
+    /// Starts as many moves as the limit `moves_at_once` allows. The shards with the fewest living replicas come first.
+    /// A node that serves many calls leaves `busy_copy_interval` between the starts of copies that are not urgent.
     fn start(&mut self, now: Instant, mut waiting: Vec<LedShard>, out: &mut Vec<Effect>) {
         waiting.sort_unstable_by_key(|shard| (shard.alive, shard.id));
         let moving = self.pending.values().filter(|pending| !pending.declined);

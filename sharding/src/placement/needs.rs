@@ -1,4 +1,5 @@
-//! The nodes that shards need because of the nodes' builds, in addition to the voters that the ring proposes.
+//! The voters that a shard needs in addition to those that the ring proposes. If only some builds can run certain work
+//! of a shard, the shard needs a node with such a build.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +7,8 @@ use gritmesh_runtime::{Instant, NodeId, ShardId};
 
 use super::limits::PlacementLimits;
 
-/// The nodes that shards need because of the nodes' builds, and until when. At most
-/// [`PlacementLimits::needed`] entries.
+/// The additional voters that each shard needs, and when each need expires. At most [`PlacementLimits::needed`]
+/// entries.
 #[derive(Debug, Default)]
 pub(super) struct Needs {
     until: BTreeMap<(ShardId, NodeId), Instant>,

@@ -42,7 +42,8 @@ const CONTRADICTION_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct Reports {
     me: NodeId,
-    /// If at most this many peers are alive, every deposed leader is notified.
+    /// If at most this many peers are alive, this node forwards each report of a new leader to the previous leader.
+    /// With more peers, it does so only if the report's term is implausibly high.
     asked_by_all: usize,
     never_contradicts: bool,
     table: Option<ShardTable>,

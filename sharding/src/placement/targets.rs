@@ -11,7 +11,7 @@ use super::options::Options;
 use crate::proposal::propose_replicas;
 use crate::table::{REPLICAS_MAX, Shard, ShardTable};
 
-/// The ring's proposal, and the additional voters that shards need for the builds that these voters run.
+/// The ring's proposal, and the additional voters that a shard needs because their builds can run its work.
 #[derive(Debug)]
 pub(super) struct Targets {
     replication: usize,
@@ -57,7 +57,8 @@ impl Targets {
 
     /// Computes the proposal, if it is missing or outdated.
     pub(super) fn refresh(&mut self, now: Instant, table: &ShardTable, members: &Members) {
-        // When a node's grace period ends, it no longer counts as a member, and the proposal is outdated.
+        // A missing voter counts as a member during a grace period, in which it may return. When that period ends, the
+        // proposal is outdated.
         let current = |proposal: &Proposal| members.next_due(proposal.at).is_none_or(|due| due > now);
         let propose = |stops| {
             let shards = table.shards().iter().map(|shard| (shard.id, shard.start));
@@ -160,8 +161,8 @@ impl Targets {
             let alive = shard.replicas.iter().filter(|node| state(node) == NodeState::Alive);
             alive.for_each(|voter| keep_instead_of_newcomer(&mut wanted, *voter, shard));
         }
-        // A shard may need additional voters for the builds that they run. Only the leader's node adds them
-        // to the target. Any other node would wait for a voter that the leader does not know of.
+        // A shard may need additional voters whose builds can run its work. Only the leader's node adds them to the
+        // target. Any other node would wait for a voter that the leader does not know of.
         for node in self.needs.of(shard.id).filter(|node| leads && state(node) == NodeState::Alive) {
             if !wanted.contains(&node) && wanted.len() < REPLICAS_MAX {
                 wanted.push(node);
@@ -171,8 +172,9 @@ impl Targets {
     }
 }
 
-/// Keeps a living voter of a shard that waits for a missing one. The newcomer often is the missing node with a new disk.
-/// If it took the place of the living voter, one machine would have two of three votes.
+/// Puts the living `voter` back into `wanted`, in place of a node that is not a voter yet. This applies while the shard
+/// waits for a missing voter. The new node is often the computer of the missing voter, with a new disk and so a new id.
+/// If it replaced the living voter, one computer would have two of three votes.
 fn keep_instead_of_newcomer(wanted: &mut [NodeId], voter: NodeId, shard: &Shard) {
     if !wanted.contains(&voter)
         && let Some(newcomer) = wanted.iter_mut().rfind(|node| !shard.replicas.contains(node))

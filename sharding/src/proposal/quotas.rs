@@ -18,8 +18,8 @@ pub(super) struct Quotas {
 }
 
 impl Quotas {
-    /// Divides `total` by weight. A claim that would get less than its lower bound or more than its upper bound
-    /// gets that bound, and the rest is divided among the others.
+    /// Divides `total` by weight. A member that would get less than its lower bound or more than its upper bound gets
+    /// that bound, and the rest is divided among the others.
     pub(super) fn divide(total: u64, claims: &[Claim]) -> Self {
         let divided = divide(total, claims);
         let guaranteed: Vec<u64> = divided.iter().map(|part| part.whole).collect();

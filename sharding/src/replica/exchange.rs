@@ -123,8 +123,8 @@ impl Replica {
         }
     }
 
-    /// Handles the end of a leadership transfer: this replica starts an election. The transfer is invalid if
-    /// the leader has started a newer heartbeat round since.
+    /// Handles `TimeoutNow`, the last message of a leadership transfer: this replica starts an election. It ignores the
+    /// message if it has seen a heartbeat round newer than `round`.
     fn handle_timeout_now(&mut self, message: Message, round: u64) {
         let raft = self.consensus.raft();
         let of_leader = message.term == raft.term && raft.leader_id == message.header.from.0;

@@ -57,8 +57,8 @@ limits! {
 }
 
 impl ReplicaLimits {
-    /// The most entries and bytes that a log keeps for followers. A transfer restarts if the log loses the entries
-    /// after its snapshot, and only a lack of memory justifies that.
+    /// The most entries and bytes that a log keeps for followers. While a follower fetches a snapshot (`is_fetched`),
+    /// only memory limits the log: if the entries after the snapshot are truncated, the follower needs a new snapshot.
     pub(super) const fn kept(&self, is_fetched: bool) -> (usize, usize) {
         if is_fetched {
             (usize::MAX, self.kept_bytes * self.kept_while_pulling)

@@ -38,9 +38,9 @@ impl Offers {
         if !consensus.leads() || meta.index > consensus.applied().0 {
             return;
         }
-        // The snapshot does not help a follower if it is older than the change that added the follower, or if
-        // it ends before the log begins. Then a new one is requested when the follower next answers. A
-        // request now would return the same snapshot again, until newer writes are on disk.
+        // A snapshot is useless to a follower if the snapshot ends before the change that added the follower, or before
+        // the log begins. The leader then requests a new snapshot when the follower next answers. A request now would
+        // return the same snapshot again, until newer writes are on disk.
         let reaches = meta.index >= consensus.log().base().0;
         let is_of_use = |replica: &ReplicaId| reaches && meta.config.member(*replica).is_some();
         let helped: Vec<ReplicaId> = wanted.into_iter().filter(is_of_use).collect();

@@ -134,9 +134,10 @@ impl QuarantinedReplica {
         Self { replica: Some(replica), config, ..Self::unknown(setup.shard, setup.me) }
     }
 
-    /// The change that records the promise never to vote or acknowledge again. `None` if it was already
-    /// returned, or is not due. The replica answers no message before the write is durable, which the caller
-    /// reports with [`Self::handle_promised`].
+    /// The change that records the promise never to vote or acknowledge again. `None` if the change was already
+    /// returned, if the replica's id is unknown, or if the replica is a sole voter that no leader or candidate has
+    /// contacted. The replica answers no message before the write is durable, which the caller reports with
+    /// [`Self::handle_promised`].
     pub fn promise(&mut self) -> Option<(ReplicaId, Change)> {
         let replica = self.replica?;
         let alone = self.config.as_ref().is_some_and(|config| config.is_sole_voter(replica));

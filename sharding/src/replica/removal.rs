@@ -49,9 +49,9 @@ impl Removal {
         self.last_contact = now;
     }
 
-    /// The tombstone for this replica. If the replica has no data, the tombstone contains no id, so that the same
-    /// replica can still join. Such a replica does not know the epoch in which it was added. It may therefore have
-    /// accepted a false report of its removal from a member that had not learned of the addition yet.
+    /// The tombstone for this replica. A replica without data does not know the epoch in which it was added. So it may
+    /// have accepted a false report of its removal, from a member that had not learned of the addition yet. Its
+    /// tombstone therefore contains no id, and a replica with the same id can still join.
     pub(super) fn tombstone(&self, consensus: &Consensus) -> Tombstone {
         let (replica, epoch) = match has_no_data(consensus) {
             true => (ReplicaId(0), Epoch(0)),
@@ -85,8 +85,8 @@ impl Removal {
         // A member with an older epoch may not know yet that this replica was added, so its report is
         // ignored.
         if epoch > members.epoch() && members.node_of(from).is_some() {
-            // The tombstone gets this replica's epoch, not the sender's: the node may have been added again
-            // since the removal.
+            // The sender's epoch is not stored, because the node may have been added again since the removal. The
+            // tombstone gets this replica's own epoch.
             self.entry = Some(entry).filter(|entry| entry.0 > consensus.applied().0);
             self.set_removed();
         }

@@ -7,8 +7,8 @@ use raft::prelude::HardState;
 use super::record::{self, Field};
 use super::{Config, LogCodec, ReplicaId, ReplicaSetup, RestoreError, SnapshotMeta, Stored, Tombstone};
 
-/// Index and term of the imaginary entry before the first one of a shard's log. The index is not 0, so a
-/// replica without a log always needs a snapshot: the first members are only in a snapshot, not in the log.
+/// Index and term of the imaginary entry before the first one of a shard's log. No entry contains the shard's first
+/// configuration, so a new replica must start from a snapshot. An index above 0 forces that: the log looks truncated.
 const BOOTSTRAP_ENTRY: (u64, u64) = (5, 1);
 
 impl Stored {

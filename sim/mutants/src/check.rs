@@ -107,7 +107,7 @@ impl Check {
         self.reached.contains(&bug)
     }
 
-    /// The time that the subject takes without a bug.
+    /// The time that the seed or unit test takes with no bug active.
     pub(crate) const fn took(&self) -> Duration {
         self.took
     }

@@ -145,7 +145,8 @@ impl SourceCopy {
         command.args(arguments).current_dir(self.source()).env("CARGO_TARGET_DIR", self.target());
         command.env("RUSTFLAGS", "-A warnings");
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", OPT_LEVEL).env("CARGO_PROFILE_DEV_DEBUG", "0");
-        // The profile sets `off`. The value `false` still inlines across the codegen units of a crate.
+        // The workspace's profile sets `lto = "off"`. Unlike `off`, `false` inlines across the codegen units of a
+        // crate.
         command.env("CARGO_PROFILE_DEV_LTO", "false");
         // An incremental build pays off only if the copy is built again, which seldom happens.
         command.env("CARGO_INCREMENTAL", "0");

@@ -1,5 +1,5 @@
-//! A deleted actor does not come back: its next incarnation begins empty. The last messages to and from the deleted
-//! actor take effect once.
+//! The state of a deleted actor does not come back: a later call to its address finds an empty state. The last messages
+//! to and from the deleted actor take effect once.
 //!
 //! The deleted actors are *sessions*, which clients visit. The answer to a visit lists the earlier visits that the
 //! session remembers. So it shows whether the session still has data from before a deletion.

@@ -45,8 +45,8 @@ fn may_return(carts: &DeployedCarts, (newer, older): (u64, u64), by: Instant) ->
         BuildAction::Rollback => true,
         BuildAction::Promote { build } => build == older,
         BuildAction::Prune { .. } => false,
-        // Only a repeated activation of the older build explains a return. Its first activation came before that of
-        // the newer build, however long the older build took to load.
+        // Only a repeated `Activate` request for the older build explains a return. The first such request came before
+        // the one for the newer build, however long the older build took to load.
         BuildAction::Activate { build, .. } if build == older => activation(older) != Some(at),
         BuildAction::Ramp { build, .. } if build == older => true,
         // If a third build gets a share of the actors, another build loses its own share.

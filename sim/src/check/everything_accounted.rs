@@ -43,8 +43,8 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
                 );
                 found(CODE, final_state.at, detail);
             }
-            // A `Protest` must not run twice either, although an operator may replay its dead letter again if the
-            // outcome of the first replay is unknown.
+            // This includes a `Protest`, a message that runs only when an operator replays its dead letter. The
+            // operator may repeat a replay whose outcome is unknown, but the message must not run twice.
             times @ 2.. => found(CODE, final_state.at, format!("{what:?} {number} ran {times} times")),
             _ => {}
         }

@@ -19,8 +19,8 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
         if let Some(wrong) = wrong {
             found(CODE, *served_from, format!("{liar} lied until {ended}, and at {served_from} {wrong}"));
         }
-        // During a departure or a blackout, calls may be refused even without false gossip. So only the calls
-        // before the first departure or blackout are checked.
+        // While a node leaves, or all nodes lose power (`blackout`), calls may be refused even without false gossip. So
+        // only the calls before the first such event are checked.
         let departs = history.departures.iter().map(|departure| departure.from).min().unwrap_or(Instant::MAX);
         let judged = *served_from..departs.min(history.blackout.unwrap_or(Instant::MAX));
         for (number, call) in history.calls.iter().enumerate().filter(|(_, call)| judged.contains(&call.at)) {

@@ -156,8 +156,8 @@ fn explain(mut events: Vec<Event>) -> Result<(), (Instant, String)> {
     while let Some((taken, held)) = open.pop() {
         let has = |at: usize| taken[at / 64] >> (at % 64) & 1 == 1;
         let waiting = || events.iter().enumerate().filter(|(at, _)| !has(*at));
-        // The earliest answer of a waiting event limits the choice: an event that began after this answer cannot come
-        // next.
+        // `limit` is the time of the earliest answer among the events that are not placed yet. An event that began
+        // after this answer cannot come next.
         let Some(limit) = waiting().filter_map(|(_, event)| event.by).min() else { return Ok(()) };
         let count = taken.iter().map(|word| word.count_ones() as usize).sum();
         if count >= furthest.0 {

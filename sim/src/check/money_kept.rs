@@ -74,8 +74,8 @@ fn transfers(history: &History, final_state: &FinalState, found: Found<'_>) {
     }
 }
 
-/// Checks that each balance is the sum of the vault's entries, and that all balances together match the
-/// deposits of clients.
+/// Checks that each vault's balance is the money that it received minus the money that it paid, and that all balances
+/// together match the deposits of clients.
 fn balances(history: &History, final_state: &FinalState, found: Found<'_>) {
     let amount =
         |number: u64| match history.operations.get(number as usize).map(|operation| &operation.action) {

@@ -22,7 +22,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
         else {
             continue;
         };
-        // A node that does not know its shards yet cannot name the shard of an operation.
+        // An operation has the shard `NO_SHARD` if the client's node did not know the shards yet. It is not checked.
         let is_known = history.leads.iter().any(|lead| lead.shard == operation.shard);
         let mut leases =
             history.leases.iter().filter(|span| (span.shard, span.node) == (operation.shard, call.through));

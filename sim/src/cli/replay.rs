@@ -19,7 +19,7 @@ use crate::options::TraceOptions;
 use crate::run::{Report, RunOptions, UNWRITTEN_TRACE, plan, run, run_and_inspect};
 use crate::space_time::{LINES_MAX, SpaceTime};
 
-/// How long the trace continues after the last event on a page, so that the page can show which of the last
+/// How long the trace continues after the last event on the HTML page, so that the page can show which of the last
 /// messages arrived. Most messages take a few milliseconds.
 const ARRIVALS: Duration = Duration::from_secs(1);
 

@@ -20,8 +20,8 @@ use super::{CliContext, show};
 use crate::options::TraceOptions;
 use crate::run::{Report, RunOptions, Verdict, run};
 
-/// Maximum number of unreported seeds per job that have begun. A slow seed delays the reports of all later seeds, and
-/// the sweep holds them in memory until then. At this limit, the jobs wait.
+/// For each worker thread, the maximum number of seeds that have begun but are not reported yet. Reports appear in the
+/// order of the seeds, so those after a slow seed wait in memory. At this limit, the workers begin no further seed.
 const BEGUN_PER_JOB: usize = 16;
 
 /// The time without any report after which the sweep names the seed that it waits for. Most runs take a second. A run

@@ -13,8 +13,7 @@ use crate::world::NodeSlot;
 /// The number of the client's machine. No node of a cluster has this number.
 const CLIENT_SLOT: u64 = u64::MAX;
 
-/// Client code may run this much longer than the faults last, because its last calls wait until the cluster
-/// has recovered.
+/// How long client code may continue after the faults have ended. Its last calls wait until the cluster has recovered.
 const AFTER_FAULTS: Duration = Duration::from_secs(120);
 
 impl Sim {

@@ -17,17 +17,17 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of aims in a run that target one of the first [`FIRST_MARKS`] marks.
 const AIMS_MAX: u64 = 4;
 
-/// The first random generator draws from the marks below this index. The marks from this index on were added
-/// later. They use other generators, so that the aims of older seeds stay the same.
+/// The number of marks from which the first random generator draws aims. The other marks were added to the simulator
+/// later. They use other generators, so that an existing seed keeps its aims.
 const FIRST_MARKS: u8 = 32;
 
-/// Among the runs with aims, the share that gets one more aim at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
+/// The probability that a run with aims gets one more, at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
 const LATER_SHARE: f64 = 0.5;
 
 /// The first two random generators draw from the marks below this index. Each further mark has its own generator.
 const LATER_MARKS: u8 = 35;
 
-/// For each mark from `LATER_MARKS` on: among the runs with aims, the share that gets an aim at this mark.
+/// The probability that a run with aims gets one at a given mark. It applies to each mark from `LATER_MARKS` on.
 const FURTHER_SHARE: f64 = 0.25;
 
 /// Longest duration of an aimed fault, in microseconds.

@@ -3,7 +3,8 @@
 use super::{Plan, PlannedIntervention};
 
 impl Plan {
-    /// Splits the schedule into independent pieces: a crash with its restart, a partition with its healing.
+    /// Splits the schedule into *spans*. A span contains the interventions of one fault, such as a crash and its
+    /// restart, or a partition and its healing.
     pub fn spans(&self) -> Vec<Vec<PlannedIntervention>> {
         let mut spans: Vec<Vec<PlannedIntervention>> = Vec::new();
         for planned in &self.schedule {
@@ -18,7 +19,7 @@ impl Plan {
         spans
     }
 
-    /// Replaces the schedule with the given pieces.
+    /// Replaces the schedule with the interventions of these spans.
     #[must_use]
     pub fn with_spans(mut self, spans: &[Vec<PlannedIntervention>]) -> Self {
         self.schedule = spans.concat();

@@ -185,8 +185,8 @@ fn asked(action: &Action, written: u64) -> (&'static str, String) {
             ("remind", format!("{{:after-ms {after_ms}, :every-ms {every}, :late :{late}}}"))
         }
         Action::Cancel { reminder } => {
-            // If no reminder was set, the load uses an impossible number. It is too large for EDN, so the
-            // export writes `nil`.
+            // To cancel a reminder that does not exist, the load uses `u64::MAX`. That number is too large for EDN, so
+            // the export writes `nil`.
             let reminder = i64::try_from(*reminder);
             ("cancel", reminder.map_or_else(|_| "nil".to_owned(), |reminder| reminder.to_string()))
         }

@@ -29,8 +29,8 @@ pub struct Errands {
     pub count: u64,
     /// The errands whose beginning a courier has acknowledged.
     pub acknowledged: BTreeSet<u64>,
-    /// For each errand, the identifiers of its handler's invocations, in the order of their first attempts. Each
-    /// comes with its number of attempts.
+    /// For each errand, the values of `Context::invocation` that its handler saw, oldest first. All attempts of one
+    /// message or firing see the same value. Each value comes with its number of attempts.
     pub invocations: BTreeMap<u64, Vec<(Vec<u8>, u32)>>,
     /// The invocations that are always refused, each as the number of its errand and its index in `invocations`.
     pub refused: BTreeSet<(u64, usize)>,

@@ -22,7 +22,7 @@ pub struct FinalState {
     pub replicas: Vec<ReplicaRows>,
     /// The greatest step number of each actor on any disk, by the actor's id.
     pub heads: BTreeMap<String, u64>,
-    /// Chains that could not be verified.
+    /// A description of each actor's chain of steps that could not be verified.
     pub broken_chains: Vec<String>,
 }
 
@@ -72,8 +72,8 @@ pub struct NotebookState {
     /// The operations that the new build has run, in a field that only this build knows. `None` if the old build
     /// reports the state.
     pub notes: Option<BTreeSet<u64>>,
-    /// For each page, the last operation of the new build, twice: from a field that both builds know, and from a
-    /// field that only the new build knows.
+    /// For each entry of the notebook's map `pages`, the last operation that the new build ran on it. One number comes
+    /// from a field that both builds know, the other from a field that only the new build knows.
     pub pages: BTreeMap<u64, (u64, u64)>,
     /// The messages and reminders that the notebook has left for the new build, each with the operation that
     /// caused it.

@@ -1,4 +1,4 @@
-//! Inventories, as their clients see them.
+//! What clients saw of the *inventories*: actors of the load whose whole state is in collections.
 
 use std::collections::{BTreeMap, BTreeSet};
 

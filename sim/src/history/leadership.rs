@@ -11,9 +11,9 @@ pub struct LeaseSpan {
     pub shard: u32,
     /// The node of the process.
     pub node: NodeIndex,
-    /// The start in world time.
+    /// The start, by the simulator's clock.
     pub from: Instant,
-    /// The end in world time. A renewal extends the lease, and the death of the process may cut the lease short.
+    /// The end, by the simulator's clock. A renewal extends the lease, and the death of the process may cut it short.
     pub until: Instant,
 }
 

@@ -20,7 +20,8 @@ pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
 const UNREACHABLE_JITTER: Duration = Duration::from_secs(2);
 
 impl State {
-    /// Starts a silence timeout on each end if a link of the connection is blocked.
+    /// If a link of the connection is blocked, starts a *silence timeout* on each end. An end closes when its timeout
+    /// expires.
     pub(super) fn watch_if_blocked(&mut self, id: ConnectionId) {
         let Some(connection) = self.network.connections.get_mut(&id) else { return };
         let links = &mut self.network.links;

@@ -109,8 +109,8 @@ impl State {
         let judged = admit(&ours.hello, &attempt.hello, ours.secret.verify(expected, proof))
             .and_then(|()| self.check_twin(listener, theirs_id, attempt.dialler.node));
         if theirs_id == ours_id {
-            // If both keys are equal, the real transport ends the connection before the nodes introduce
-            // themselves, so neither side reports a refusal.
+            // If both nodes have the same identity key, the real transport ends the connection before they exchange
+            // their `Hello`, so neither side reports a refusal.
             return ListenerAnswer::SameIdentity;
         }
         if let Err(refusal) = judged {

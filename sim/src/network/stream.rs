@@ -30,7 +30,7 @@ impl State {
             let is_stalled = self.host(node).stalled;
             let Some(peer) = self.endpoint(process).peers.get_mut(&peer_id) else { continue };
             peer.is_dirty = false;
-            // A stalled process sends nothing. When it resumes, its peers are marked again, and the envelopes
+            // A stalled process sends nothing. When it resumes, its peers are added to `dirty` again, and the envelopes
             // are sent.
             if is_stalled || !peer.has_waiting() {
                 continue;

@@ -68,7 +68,7 @@ impl Phases<'_> {
         let Some(node) = self.sim.node(0).cloned() else { return false };
         let is_paused = rng.chance(0.5);
         if is_paused {
-            // The checks hold whether or not the pause has begun.
+            // The result is ignored, because the checks must hold whether or not the galleries are paused.
             drop(self.sim.block_on(node.pause_type(GALLERY_TYPE, None, "ageing")));
         }
         drop(node);

@@ -1,8 +1,9 @@
-//! Operators deploy builds of carts during all faults, while clients order from these carts. After the faults, a new
-//! build must replace the old one without a failed order, and the carts can be paused.
+//! Carts are durable actors of the load. Operators deploy builds of carts during all faults, while clients order from
+//! these carts. After the faults, a new build must replace the old one without a failed order, and the carts can be
+//! paused.
 //!
-//! Only some runs have deployments. They have their own random generator, so all other calls of a run are the same with
-//! and without them.
+//! Only some runs have deployments. Deployments have their own random generator, so all other calls of a run are the
+//! same with and without them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -25,7 +25,8 @@ use crate::world::NodeIndex;
 const SCRUBBED_WITHIN: Duration = Duration::from_secs(180);
 
 /// Maximum number of restarts before all pieces of large objects must be restored. Nodes offer their pieces when
-/// another node returns, and otherwise only once an hour. With small limits, a node accepts only a few each time.
+/// another node returns, and otherwise only once an hour. With small limits, a node accepts only a few pieces each
+/// time.
 const RESTARTS: u16 = 12;
 
 /// Time between a restart and the first search for missing pieces. In this time, nodes may delete the pieces of expired

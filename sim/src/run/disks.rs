@@ -35,12 +35,13 @@ pub(super) struct Disks {
     actors: Vec<(String, ActorAddress)>,
     /// The known steps of each actor on each node. The second part of the key is the actor's index in `actors`.
     steps: BTreeMap<(NodeIndex, usize), BTreeMap<u64, ObjectId>>,
-    /// The version of each node's table of heads at the last check after which all heads were known.
+    /// For each node, the version of its table of heads at the last complete check. A check is complete if `steps`
+    /// contains every head on the disk afterwards.
     complete: BTreeMap<NodeIndex, HeadsVersion>,
 }
 
-/// The version of the table of heads on a disk. The key of the node identifies the disk, because a node gets a new
-/// key with a new disk.
+/// The version of the table of heads on a disk. The id of the node identifies the disk, because a node gets a new id
+/// with a new disk.
 type HeadsVersion = (NodeId, u64);
 
 impl Disks {
@@ -161,7 +162,8 @@ pub(super) fn pending_work(replicas: &[ReplicaRows]) -> Option<String> {
         let is_from_outside = |key: &[u8]| {
             ActorKey::split(&key.to_vec().into()).is_ok_and(|(_, name)| name.first() == Some(&0))
         };
-        // Complaints do not count: a refused complaint waits as long as its shard has no room for another dead letter.
+        // Complaints, the messages that inventories refuse on purpose, do not count. A refused complaint waits as long
+        // as its shard has no room for another dead letter.
         let waits = reminders.find(|(key, row)| {
             is_from_outside(key) && !is_letter_from_outside(key, row) && complaint_in(row).is_none()
         });

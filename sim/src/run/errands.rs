@@ -1,4 +1,5 @@
-//! Clients give errands to couriers during all faults, and operators pause single couriers.
+//! Clients give errands to couriers during all faults, and operators pause single couriers. A *courier* is a durable
+//! actor of the load. An *errand* is a task that tests one promise about retries, reminders or pauses.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,8 +19,8 @@ const SHARE: f64 = 0.8;
 const LIMIT: Duration = Duration::from_secs(15);
 
 impl Phases<'_> {
-    /// Waits for all replicas under the usual load. If nodes join later or find each other by a host name, faults
-    /// occur from the beginning, because such runs test the start of nodes.
+    /// Runs the usual load until every shard has all its voters. If nodes join later or find each other by a host name,
+    /// faults occur from the beginning, because such runs test the start of nodes.
     pub(super) fn grow(&mut self, plan: &Plan, seed: &Seed) {
         if plan.classes.late_joins || plan.classes.names || !seed.rng().chance(SHARE) {
             return;

@@ -1,5 +1,5 @@
-//! Clients call inventories during all faults, and send them messages that become dead letters. In the end, only one
-//! node runs the new build, and its new method must work through every node.
+//! Inventories are durable actors of the load. Clients call them during all faults, and send them messages that become
+//! dead letters. In the end, only one node runs the new build, and its new method must work through every node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -60,8 +60,8 @@ impl Phases<'_> {
 fn under_way(replicas: &[ReplicaRows], tables: &[Table]) -> BTreeSet<Row> {
     let of_table = |replica: &ReplicaRows, table: Table| -> Vec<Row> {
         let rows = replica.tables.get(&table).into_iter().flat_map(BTreeMap::iter);
-        // Complaints do not count: a refused complaint stays as a dead letter, or waits until there is
-        // room for its letter.
+        // Complaints, the messages that inventories refuse on purpose, do not count. A refused complaint stays as a
+        // dead letter, or waits until its shard has room for another dead letter.
         let rows = rows.filter(|(_, row)| table != disk_tables::REMINDER || complaint_in(row).is_none());
         rows.map(|(key, value)| (replica.shard, table, key.to_vec(), value.to_vec())).collect()
     };

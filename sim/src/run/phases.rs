@@ -223,8 +223,8 @@ impl<'a> Phases<'a> {
         self.recovers(is_whole, "after the last fault")
     }
 
-    /// Waits until the cluster is whole, and returns whether it is. If not, records a finding. `since` says when the
-    /// wait began.
+    /// Waits for a limited time until `is_whole` holds, and returns whether it does. If not, records a finding. `since`
+    /// is the part of the finding's text that says when the wait began.
     pub(super) fn recovers(&mut self, is_whole: impl Fn(&Sim) -> bool, since: &str) -> bool {
         let (begin, (extensions, period)) = (self.sim.now(), SLOW_SNAPSHOT_EXTENSIONS);
         let extensions = if self.history.lock().limits_are_small { extensions } else { 0 };

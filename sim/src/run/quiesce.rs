@@ -112,8 +112,8 @@ impl Phases<'_> {
         self.drop_letters();
         let until = self.sim.now() + QUIESCE_LIMIT;
         let bits_flip = self.history.lock().bits_flip;
-        // A node keeps a damaged replica until a leader contacts it. No leader contacts a node that is no
-        // longer a member, so such replicas are allowed if bits flip.
+        // A node keeps a damaged replica until a leader contacts it. No leader contacts a node that is no longer a
+        // member of its shard, so such replicas are allowed if bits flip.
         let left_behind = |sim: &Sim| if bits_flip { None } else { disks::left_behind(sim) };
         let mut replicas = disks::rows(self.sim);
         while let Some(pending) = disks::pending_work(&replicas).or_else(|| left_behind(self.sim)) {
@@ -166,7 +166,7 @@ impl Phases<'_> {
         }
     }
 
-    /// The reports of all durable actors on themselves.
+    /// Asks the durable actors of the load to report their final state.
     fn statements(&mut self) -> BTreeMap<String, ActorFinalState> {
         let mut left = BTreeMap::new();
         for (at, (kind, id)) in load::members().enumerate() {

@@ -1,5 +1,5 @@
-//! Clients visit sessions and delete them during all faults. At the end, the actor `desk` reports which messages it got
-//! from sessions, and the deleted sessions must disappear from the disks.
+//! Sessions are durable actors of the load. Clients call (*visit*) and delete them during all faults. At the end, the
+//! actor `desk` reports which messages it got from sessions, and the deleted sessions must disappear from the disks.
 //!
 //! Only some runs have sessions. The use of sessions has its own random generator, so all other calls of a run are the
 //! same with and without it.
@@ -112,7 +112,8 @@ fn remains_on(disk: &dyn Reads, shard: ShardId, session: &ActorAddress) -> Optio
         let (from, to) = (keys::indexed_step(session.token(), 0), keys::objects_end(session.token()));
         return (!disk.scan(disk_tables::OBJECT, &from..&to, 1).ok()?.is_empty()).then_some("objects");
     };
-    // A shard stays at the first format level, which has no purges, if its founder crashed right after the founding.
+    // A shard stays at the first format level if the founding node crashed right after the founding. That level has no
+    // purges.
     let purges = stored_level(disk, shard).ok()? >= PURGE_LEVEL;
     (purges && is_purgeable(disk, &ActorKey::of(session), &head).ok()?).then_some("the tombstone")
 }

@@ -1,8 +1,8 @@
 //! Rolling updates during the other faults: nodes get the new build of the application, then the old one
 //! again, and finally the new one.
 //!
-//! Meanwhile, clients call notebooks, which differ between the two builds. Runs without updates have no such
-//! calls during faults. Thus the seeds of these runs still give the same runs as before notebooks existed.
+//! Meanwhile, clients call notebooks: durable actors whose code differs between the two builds. Runs without updates
+//! have no such calls during faults. Thus the seeds of these runs still give the same runs as before notebooks existed.
 
 use super::load;
 use super::phases::Phases;
@@ -25,8 +25,8 @@ impl Phases<'_> {
         self.extras.notebooks = rng;
     }
 
-    /// Gives the new build to the nodes that still have the old build, as they may after a shortened plan. Only the
-    /// new build can run all waiting messages and reminders.
+    /// Gives the new build to the nodes that still have the old build. Such nodes may remain if the plan of faults was
+    /// shortened. Only the new build can run all waiting messages and reminders.
     pub(super) fn finish_updates(&mut self) {
         for node in 0..self.sim.len() {
             if self.sim.chosen_build(node) != NEW_BUILD {

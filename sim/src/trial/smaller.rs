@@ -32,8 +32,8 @@ pub(super) const LIMIT_VARIABLE: &str = "GRITMESH_SHRINK_SECONDS";
 /// a second.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// How much longer than the first run a smaller one may take, in virtual time. After the last fault, a condition of the
-/// test has a minute to become true.
+/// How much longer than the original run a smaller one may take, in virtual time. After the last fault, a condition of
+/// the test has a minute to become true.
 const LONGER_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the longest duration of the search, or `None` if the developer has not asked for a smaller run.
@@ -95,20 +95,20 @@ struct Cause {
     invariant: Option<String>,
 }
 
-/// Performs runs of a test to see whether they fail like the first one.
+/// Performs runs of a test to see whether they fail like the original run.
 struct Attempts<'a> {
     trial: &'a Trial,
     threads: SilentThreads,
     /// The number of runs that the search has already performed.
     runs: Cell<u64>,
-    /// How the first run fails.
+    /// How the original run fails.
     cause: Cause,
     /// The virtual time by which a run must end.
     until: Instant,
 }
 
 impl<'a> Attempts<'a> {
-    /// Repeats the first run. Returns `None` if it does not fail again.
+    /// Repeats the original run. Returns `None` if it does not fail again.
     fn new(trial: &'a Trial, options: &RunOptions) -> Option<Self> {
         let threads = SilentThreads::named(format!("{}::{}, run ", trial.module, trial.name));
         let mut attempts =
@@ -118,7 +118,7 @@ impl<'a> Attempts<'a> {
         Some(attempts)
     }
 
-    /// Performs several runs in parallel. Returns the index of the first one that fails like the first run.
+    /// Performs several runs in parallel. Returns the index of the first one that fails like the original run.
     fn first_failing(&self, smaller: &[RunOptions]) -> Option<usize> {
         let mut failures = self.failures(smaller).into_iter();
         failures.find(|(_, (cause, _))| *cause == self.cause).map(|(number, _)| number)

@@ -20,8 +20,8 @@ const FAILS_EVERY: u64 = 4;
 /// Every n-th reminder calls another actor whenever it fires.
 const TALLIED_EVERY: u64 = 3;
 
-/// Shortest interval of a recurring reminder with calls, in milliseconds. On slow links, such a firing takes
-/// a third of a second. A reminder with a shorter interval would never catch up on its missed times.
+/// Shortest interval of a recurring reminder that calls another actor, in milliseconds. On slow links, such a firing
+/// takes a third of a second. A reminder with a shorter interval would never catch up on its missed times.
 const TALLIED_EVERY_MS_MIN: u64 = 1_000;
 
 /// Timeout of the call that a reminder makes to another actor. A call that is in flight when a link breaks
@@ -140,8 +140,8 @@ impl Alarm {
         let call = other.tally(own, number).deadline(TALLY_TIMEOUT);
         // The handler panics so that the runtime retries the firing. Returning an error would complete the firing.
         let Ok(tally) = call.await else { panic_quietly("the other actor does not answer") };
-        // Additional calls are allowed once nodes may have deleted answers, because a retried firing may then
-        // run its call again.
+        // The other actor may count more calls than firings once nodes may have deleted the answers of idempotency
+        // keys. A retried firing may then run its call again.
         if tally != rings
             && let Some(observer) = ctx.resource::<Observer>()
             && (tally < rings || !observer.may_have_forgotten_answers())

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// The number of keys, and of different values. Both are few, so a key often gets the value that it already has.
 const FEW: u64 = 3;
 
-/// The length of the second value. This value does not fit into a tree node of the map, so it is stored as a blob.
+/// Value number `n` has `n * LONG` bytes. A value of at least `LONG` bytes does not fit into a tree node of the map, so
+/// it is stored as a blob.
 const LONG: usize = 1_500;
 
 /// A map of an actor.

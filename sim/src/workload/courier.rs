@@ -1,7 +1,7 @@
 //! A durable actor whose errands test the retries of messages and reminders, and the pauses of single actors.
 //!
-//! A courier begins an errand with a message to another courier, or with a reminder. The handlers check what they can
-//! see at once. [`crate::check`] compares the reports of all couriers in the end.
+//! A courier begins an errand with a message to another courier, or with a reminder. The handlers immediately check
+//! what they can observe themselves. [`crate::check`] compares the reports of all couriers in the end.
 
 use std::time::Duration;
 

@@ -12,16 +12,16 @@ use super::observer::{Observer, not_past_deadline};
 use super::recorder::Recorder;
 use crate::history::{Behaviour, Violation};
 
-/// Every n-th attempt sets a reminder and sends a message to the [`Recorder`] before it may fail.
+/// Every n-th call of the method `attempt` sets a reminder and sends a message to the [`Recorder`] before it may fail.
 const REMINDS_EVERY: u64 = 2;
 
-/// Every n-th attempt sends a message that its receiver refuses forever.
+/// Every n-th call of the method `attempt` sends a message that its receiver refuses forever.
 pub(crate) const SENDS_REFUSED_EVERY: u64 = 5;
 
 /// The method that refuses every message.
 pub(crate) const REFUSES: &str = "refuse";
 
-/// The delay of the reminder that an attempt sets.
+/// The delay of the reminder that the method `attempt` sets.
 const LATER: Duration = Duration::from_millis(300);
 
 /// Succeeds, refuses or panics as requested.

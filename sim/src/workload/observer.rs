@@ -18,7 +18,7 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// Whether this is the first call with this number on any node.
+    /// Records a number. Returns whether no node has recorded it before.
     pub(super) fn is_first(&self, number: u64) -> bool {
         self.history.lock().seen_before.insert(number)
     }

@@ -25,7 +25,7 @@ const CLEARS_EVERY: u64 = 41;
 /// Length of a blob with two identical chunks.
 const LONG: usize = 2 * 65_536 + 1;
 
-/// Number of entries of the index when it is large: more than fit into one tree node.
+/// Number of entries of the map `Shelf::index` when it is large: more than fit into one tree node.
 const INDEX: u64 = 500;
 
 /// Adds, changes and removes elements of its collections.

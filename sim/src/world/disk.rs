@@ -9,8 +9,7 @@
 //! Reads of an object or a piece return the damaged bytes, because the reader checks the hash. Reads of other damaged
 //! records fail, because the database detects them by its checksums. Data can also rot later.
 //!
-//! Deliberately absent: read latency. A machine reads on the thread that runs it, and virtual time does not
-//! advance while code runs.
+//! Deliberately absent: read latency. Reads are synchronous, and virtual time does not advance while code runs.
 
 mod contents;
 mod restorable;

@@ -227,8 +227,8 @@ impl State {
         self.executor.polls_here = 0;
     }
 
-    /// Schedules a report to a process. It is delivered right after the current action, when the lock is
-    /// free.
+    /// Schedules a call to the network handler of a process. The call is made right after the current action, when the
+    /// lock is free.
     pub(crate) fn report(&mut self, process: Process, report: Report) {
         self.calls.push_back(Call { process, report });
     }

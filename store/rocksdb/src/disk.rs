@@ -164,7 +164,8 @@ impl Disk for RocksDisk {
     }
 
     /// Adds up the blocks of all sorted files that have keys of the range. Rows in memtables do not count. Large values
-    /// are in RocksDB's blob files. A range of them gets a share of these files, in proportion to its share of the keys.
+    /// are in RocksDB's blob files. For a table with such values, the result includes a share of the blob files, equal
+    /// to the range's share of the sorted files.
     fn range_bytes(&self, table: Table, range: Range<&[u8]>) -> Result<u64, DiskError> {
         let database = self.database()?;
         if range.start >= range.end {

@@ -8,8 +8,8 @@
 //! file's key range does not overlap with another file. Commits continue during the load; they only wait for
 //! the moment in which the file is added.
 //!
-//! **Deliberately absent.** Any order between a load and the batches. A caller that needs an order waits for
-//! the completion of the load.
+//! **Deliberately absent.** Any order between a bulk load and the batches. A caller that needs an order waits for the
+//! completion of the load.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
@@ -31,8 +31,8 @@ use crate::space::{Space, WriteKind};
 /// must be on one file system. Files that are left after a crash are deleted.
 const FOLDER: &str = "incoming";
 
-/// Limit of queued loads. Each engine has only a few loads in flight. If the queue is full, further loads
-/// fail with `Overloaded`.
+/// Limit of queued bulk loads. Each engine has only a few loads in flight. If the queue is full, further loads fail
+/// with `Overloaded`.
 const WAITING_MAX: usize = 64;
 
 /// A key and its value.

@@ -1,8 +1,8 @@
 //! Keeps the write-ahead log small in comparison with the data.
 //!
-//! **Problem.** RocksDB deletes a part of its log only after all tables with changes in it were flushed. Under a light
-//! load, no memtable fills up for minutes. The log then reaches its limit, which may be several times the size of all
-//! data. Deleted rows also keep their space for that time, because only flushes lead to compactions.
+//! **Problem.** RocksDB deletes a file of this log only after all tables with changes in that file were flushed. Under
+//! a light load, no memtable fills up for minutes. The log then reaches its limit, which may be several times the size
+//! of all data. Deleted rows also keep their space for that time, because only flushes lead to compactions.
 //!
 //! **Design.** All tables are flushed when the log has reached a fixed fraction of the size of the data. Every few
 //! flushes cause a compaction, which at worst rewrites all data. So the additional writes stay in proportion to the
@@ -25,8 +25,8 @@ const PART_OF_DATA: u64 = 4;
 /// The load counts as heavy if the log grows by this many bytes between two checks: twice the largest memtable.
 const HEAVY_BYTES: u64 = 32 << 20;
 
-/// The load must be light at this many checks in a row. An early flush at the start of a heavy load, or in a short
-/// pause of it, leaves small files, and these make the next compaction come sooner.
+/// Tables are flushed early only if the load was light at this many checks in a row. An early flush at the start of a
+/// heavy load, or in a short pause of it, leaves small files, and these make the next compaction come sooner.
 const LIGHT_CHECKS: u32 = 3;
 
 /// With this many files in level 0, the compactions of a table lag behind. Further flushes would slow down all writes.

@@ -17,7 +17,7 @@ const BACKGROUND_JOBS: i32 = 2;
 /// crash.
 const WAL_BYTES_MAX: u64 = 128 << 20;
 
-/// While a sorted file is written, each part of this size is sent to the disk at once. So a sync of the log
+/// While a sorted file is written, each part of this size is sent to the disk at once. So a sync of the write-ahead log
 /// does not wait for a whole file.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
@@ -39,7 +39,7 @@ const MEMTABLE_BYTES_BIG: usize = 16 << 20;
 /// memtable, and huge pages make this faster.
 const ARENA_BLOCK_BYTES: usize = 4 << 20;
 
-/// Memtable size and block size of tables with large values. During an upload, a node has two such memtables.
+/// Memtable size and arena block size of tables with large values. During an upload, a node has two such memtables.
 const LARGE_VALUES_BYTES: (usize, usize) = (8 << 20, 256 << 10);
 
 /// Memtable size of tables with small records.
@@ -62,8 +62,8 @@ const PIECE_DELETES: (usize, usize) = (1024, 512);
 /// do not take space forever. The time is long, because these compactions write most of a table again.
 const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
 
-/// The size of a sliding window over the log records, and the number of deletions in the window that triggers a
-/// compaction. Without a compaction, each read would skip the same deleted entries again.
+/// The size of a sliding window over the entries of the shards' logs, and the number of deletions in the window that
+/// triggers a compaction. Without a compaction, each read would skip the same deleted entries again.
 const LOG_DELETES: (usize, usize) = (4096, 2048);
 
 pub(crate) fn database(options: &Options) -> rocksdb::Options {
@@ -71,8 +71,8 @@ pub(crate) fn database(options: &Options) -> rocksdb::Options {
     database.create_if_missing(true);
     database.create_missing_column_families(true);
     database.set_paranoid_checks(true);
-    // A sync covers all earlier records. So no synced record follows a torn record, and recovery can stop at
-    // the first torn record. The module `synced` detects a log that is damaged before the last sync.
+    // A sync covers all earlier records. So no synced record follows a torn record, and recovery can stop at the first
+    // torn record. The module `synced` detects a write-ahead log that is damaged before the last sync.
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     database.set_db_write_buffer_size(options.memtable_bytes);
     database.set_max_total_wal_size(WAL_BYTES_MAX);
@@ -115,10 +115,10 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             memtable = MEMTABLE_BYTES_BIG;
         }
         AccessPattern::Queue => {
-            // Log entries are deleted soon after they were written. Two memtables are merged into one file,
-            // so entries that were deleted before the merge are never written to it.
+            // Raft log entries are deleted soon after they were written. Two memtables are merged into one file, so
+            // entries that were deleted before the merge are never written to it.
             memtable = MEMTABLE_BYTES_BIG;
-            // Only a restart reads the log, so its memtable need not be sorted.
+            // Only a restart reads this table, so its memtable need not be sorted.
             options.set_memtable_factory(MemtableFactory::Vector);
             options.set_max_write_buffer_number(4);
             options.set_min_write_buffer_number_to_merge(2);
@@ -135,7 +135,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             let (window, deletes) = PIECE_DELETES;
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
             // The module `reclaimer` enables the garbage collection of blob files when it is worth its cost. The
-            // database then starts at once, however little garbage the oldest files contain.
+            // collection then starts at once, however little garbage the oldest files contain.
             options.set_enable_blob_gc(false);
             options.set_blob_gc_age_cutoff(COPIED_PART);
             options.set_blob_gc_force_threshold(0.0);

@@ -34,7 +34,7 @@ const MEASURED_EVERY: Duration = Duration::from_secs(10);
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
 /// Deletions are flushed when they remove at least one in this many keys of their table. The flush may cause a
-/// compaction of all keys, so fewer deletions wait, unless the disk is full.
+/// compaction of all keys, so a smaller number of deletions is flushed only if the disk is full.
 const FLUSHED_PART: u64 = 20;
 
 /// The RocksDB property with the size of the deleted values in a table's blob files.

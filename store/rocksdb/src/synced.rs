@@ -1,4 +1,4 @@
-//! The number of the last synced change. After a restart, the write-ahead log must reach it.
+//! The RocksDB sequence number of the last synced change. After a restart, the write-ahead log must reach it.
 //!
 //! **Problem.** When the database is opened, it reads the write-ahead log up to the first torn record. After
 //! a crash, the torn record is newer than the last sync, so no synced change is lost. But a flipped bit in

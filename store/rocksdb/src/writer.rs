@@ -251,9 +251,9 @@ impl Committer<'_> {
     }
 
     fn write(&self, write: WriteBatch, sync: bool) -> Result<(), DiskError> {
-        // `before + changes` is the number of this write's last change, or a smaller number if a bulk load
-        // ends at the same time. The database's own number after the write may be too large, because it also
-        // counts bulk loads that have failed.
+        // `before + changes` is the sequence number of this write's last change, or a smaller number if a bulk load
+        // ends at the same time. After the write, `latest_sequence_number` may be too large, because it also counts
+        // bulk loads that have failed.
         let (changes, before) = (write.len() as u64, self.database.latest_sequence_number());
         let written = if write.is_empty() {
             // An empty synced batch makes all earlier writes durable.

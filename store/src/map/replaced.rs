@@ -22,11 +22,12 @@ use super::value::{Form, MapKind, Value, read_id};
 pub(crate) struct Replaced {
     /// The nodes of the new map that were read.
     pub(crate) new_nodes: Vec<ObjectId>,
-    /// Nodes of the new map that the old map lacks at the same position. They were not read, because they are
-    /// not new.
+    /// Nodes of the new map that the old map lacks at the same position. They were not read, because `is_new` returned
+    /// false for them.
     pub(crate) moved: Vec<ObjectId>,
-    /// Nodes of the old map that the new map lacks, each with the positions of the entries to skip. Everything
-    /// below the remaining entries was removed.
+    /// Nodes of the old map that the new map lacks, each with the positions of the entries to skip. A skipped entry is
+    /// also in the new map, or is covered by another element of `old` or `values`. Everything below the remaining
+    /// entries was removed.
     pub(crate) old: Vec<(ObjectId, Vec<u16>)>,
     /// The blobs and trees in the leaves that were read, each with the value that the old map has under the same key.
     pub(crate) values: Vec<(Option<Value>, Value)>,

@@ -15,7 +15,7 @@ const CHECKSUM_BYTES: usize = 32;
 /// largest ones. A module that was removed is compiled again when it is needed.
 const STORED_BYTES_MAX: u64 = 1 << 30;
 
-/// The compiled modules of one compiler, target and table of prices.
+/// The compiled modules of one compiler, target and table of instruction prices.
 pub(crate) struct ModuleCache {
     folder: PathBuf,
 }
@@ -27,7 +27,7 @@ impl ModuleCache {
         Self { folder: folder.join(&blake3::hash(kind.as_bytes()).to_hex()[..16]) }
     }
 
-    /// Loads a compiled module with its engine. `None` if it is missing or damaged.
+    /// Loads a compiled module with its Wasmer engine. `None` if it is missing or damaged.
     pub(crate) fn load(&self, hash: &blake3::Hash) -> Option<(Engine, Module)> {
         let path = self.path(hash);
         let bytes = fs::read(&path).ok()?;

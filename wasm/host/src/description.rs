@@ -15,7 +15,8 @@ use crate::frames;
 const TYPES_MAX: usize = 1_000;
 /// Maximum number of methods of one type, and of its fields.
 const MEMBERS_MAX: usize = 1_000;
-/// Maximum nesting depth of a description, including its shapes. Deeper nesting could exhaust the stack.
+/// Maximum nesting depth of a description, including each `Shape`, which describes a data type. Deeper nesting could
+/// exhaust the stack.
 const SHAPE_DEPTH_MAX: usize = 128;
 
 #[derive(Debug, Deserialize)]

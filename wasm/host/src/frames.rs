@@ -1,4 +1,5 @@
-//! The frames that a node and a guest exchange, as `docs/abi.md` specifies them.
+//! The frames that a node and a guest exchange, as `docs/abi.md` specifies them. Here, a frame is one value encoded as
+//! MessagePack, not a frame of the network.
 
 use std::ops::Not;
 
@@ -46,7 +47,7 @@ struct CallerFrame {
     principal: Option<String>,
 }
 
-/// What a guest gets when an operation has ended.
+/// What a guest gets at the end of an operation that its handler waits for, such as a call or a sleep.
 #[derive(Debug, Serialize)]
 struct ResumeFrame<'a> {
     operation: u32,

@@ -42,7 +42,8 @@ const NAMES: [&str; 17] = [
 const CHANGE_POINTS: u64 = 300;
 /// The price of an entry that the node reads from a collection.
 const ENTRY_POINTS: u64 = 50;
-/// The price of skipping a changed entry while the node reads a collection.
+/// The price of skipping a changed entry while the node reads a collection. Each read of a range pays it once for every
+/// change that the handler has made so far.
 const SKIP_POINTS: u64 = 10;
 /// Maximum length of the message of `abort`, which the node keeps with the failure. The rest of a longer
 /// message is ignored.

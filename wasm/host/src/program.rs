@@ -22,7 +22,7 @@ pub(crate) struct TypeProgram {
     /// The version of the type.
     pub(crate) version: u32,
     pub(crate) limits: HandlerLimits,
-    /// The pace of each method.
+    /// How quick the latest runs of each method were.
     pub(crate) paces: BTreeMap<String, Arc<Pace>>,
 }
 

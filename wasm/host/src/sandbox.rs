@@ -35,7 +35,7 @@ pub(crate) struct Sandbox {
     creation_points: u64,
 }
 
-/// Which part of a handler runs.
+/// Which part of a handler runs. A part ends when the handler returns, or waits for an operation such as a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     /// The first part of the handler, which gets the call.

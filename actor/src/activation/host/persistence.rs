@@ -77,9 +77,8 @@ pub trait Persistence: Send {
         None
     }
 
-    /// Checks whether the actor may get another dead letter for the message or reminder that it processes, and
-    /// returns the reason if not. The message then waits and is retried, because without a letter it would be
-    /// lost.
+    /// Returns the reason why the current message or reminder cannot become a dead letter now, or `None` if it can. A
+    /// message that cannot become a dead letter waits and is retried, so that it is not lost.
     fn why_no_letter(&mut self, _origin: &InvocationSource) -> Option<Failure> {
         None
     }

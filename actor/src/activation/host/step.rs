@@ -43,7 +43,7 @@ pub struct Draft {
     /// Whether the step deletes the actor. After this step, the actor has no state and no history. The next
     /// step is the first step of a new actor with the same address.
     pub deletes: bool,
-    /// The points (units of guest work) that the handler of a described type has used. 0 for Rust types.
+    /// The points (units of work) that a guest's handler has used. 0 for actor types that are compiled into the node.
     pub cost: u64,
 }
 

@@ -103,8 +103,8 @@ impl AttachmentReader {
     }
 }
 
-/// Attaches an object first in the cluster, and then in the actor's state. In this order, the cluster already keeps
-/// the object when a step refers to it.
+/// Asks the cluster to keep an object for the actor, then adds the attachment to the actor's state. This order ensures
+/// that the cluster already keeps the object when a step refers to it.
 pub(super) async fn attach(
     access: &dyn ObjectAccess,
     turn: &TurnContext,
@@ -116,7 +116,8 @@ pub(super) async fn attach(
     Ok(attachment)
 }
 
-/// Attaches an object in the cluster, and returns its large blob. The object is kept while the state contains the blob.
+/// Asks the cluster to keep an object for the actor, and returns its large blob. The cluster keeps the object while the
+/// actor's state contains the blob.
 pub(super) async fn attach_blob(
     access: &dyn ObjectAccess,
     turn: &TurnContext,

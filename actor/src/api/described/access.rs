@@ -176,15 +176,15 @@ impl GuestAccess {
         };
         let mut contents = Contents::default();
         if let Some(turn) = &self.turn {
-            // A failure also fails the turn. Otherwise, a program that ignores it would treat the collection as empty.
+            // A store error fails the turn. Otherwise, a program that ignores the error would see an empty collection.
             contents.attach(turn.collection(declared).inspect_err(|failure| turn.fail(failure.clone()))?);
         }
         self.state.collections.push(OpenCollection::new(declared, contents));
         Ok(self.state.collections.len() - 1)
     }
 
-    /// The failure of an invalid access. The turn fails, too, because a program that ignores the failure would lose a
-    /// change.
+    /// Fails the turn because of an invalid request, and returns the failure for the program. If the turn continued, a
+    /// program that ignores the failure would lose a change.
     fn refuse(&self, detail: String) -> Failure {
         let failure = Failure::new(FailureCode::Trapped, detail);
         if let Some(turn) = &self.turn {

@@ -20,7 +20,7 @@ use crate::durable::turn_context::PendingCall;
 
 /// A call that has not been made yet.
 pub(super) struct CallOperation {
-    /// A reference that belongs to the handler. The type of its state is never used.
+    /// The calling handler's reference to the receiver. Its type parameter is only a placeholder.
     pub(super) reference: ActorRef<DescribedState>,
     pub(super) message: GuestMessage,
     pub(super) is_query: bool,

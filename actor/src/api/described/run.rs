@@ -89,8 +89,8 @@ impl HandlerRun {
         if method.name == MIGRATE && state.older_version.is_none() {
             return Ok((state, HandlerOutcome::Answered(migration_answer(false, &of))));
         }
-        // A message makes a step even if its method is a query. The step stores the state under this build's version.
-        // So if the state is older, the handler does not run as a query, and must migrate the state.
+        // A message makes a step even if its method is a query, and that step stores the state as this build's version.
+        // An older state must therefore be migrated. A query cannot change it, so the handler runs as a normal method.
         let is_delivery = turn.as_ref().is_some_and(|turn| turn.origin.is_delivery());
         let is_query = method.query && !(is_delivery && state.older_version.is_some());
         let call = GuestCall {

@@ -14,8 +14,8 @@ use crate::api::described::request::ObjectPart;
 /// node's small limit of concurrent transfers.
 const UPLOADS_MAX: usize = 4;
 
-/// The uploads of one handler, by the numbers that the handler has given them. An upload has no writer while one of its
-/// parts is written.
+/// The uploads of one handler, by the numbers that the handler has given them. While a part is being written, its
+/// future owns the writer, and the entry is `None`.
 #[derive(Default)]
 pub(super) struct Uploads(Arc<Mutex<BTreeMap<u32, Option<AttachmentWriter>>>>);
 

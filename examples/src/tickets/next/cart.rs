@@ -30,8 +30,8 @@ pub struct Cart {
 
 #[handlers]
 impl Cart {
-    /// Computes the price of all seats, because the first build does not store it. If the first build adds a
-    /// seat to a cart of this build, the stored price stays unchanged and is too low.
+    /// Computes the price of all seats, because the first build does not store it. Even if the state has a price, it
+    /// may be too low: the first build can add a seat to a cart of this build without updating the price.
     fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
         let mut cart: Self = old.read()?;
         cart.cents = cart.seats.iter().map(|choice| choice.cents).sum();

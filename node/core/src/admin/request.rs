@@ -132,7 +132,7 @@ pub(crate) enum ActorRequest {
 }
 
 /// The method and the arguments of the call that asks whether an actor still holds a message for a receiver. If it
-/// does, the answer is `None`. Otherwise the answer is the index of an entry in the log of the actor's shard.
+/// does, the answer is `None`. Otherwise the answer is the index of the last applied log entry of the actor's shard.
 pub(crate) fn released_call(receiver: &ActorAddress) -> (&'static str, Vec<u8>) {
     (RELEASED, encode(&(receiver.to_string(),)))
 }

@@ -11,7 +11,7 @@ const NO_THREAD: usize = 0;
 /// atomics are enough.
 pub(super) struct Holder {
     thread: AtomicUsize,
-    /// Whether the holder has left events in the inbox of an idle machine.
+    /// Whether the thread has posted events to another, idle machine, which it must run after this batch.
     has_postponed: AtomicBool,
 }
 

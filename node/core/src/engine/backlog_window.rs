@@ -75,7 +75,7 @@ impl BacklogWindow {
         }
     }
 
-    /// Stops counting all messages of a pair, because a failure makes the pair drop its messages and wait.
+    /// Stops counting all messages of a pair. After a failure, delivery drops them from memory and waits.
     pub(super) fn handle_failed(&mut self, pair: &PairName) {
         self.remove(pair);
     }

@@ -146,8 +146,8 @@ impl Quarantine {
             // The shard's token range is not known yet, so its rows cannot be removed. The leader will retry.
             QuarantineAction::Replace(_) => {}
         }
-        // The message may have made the promise possible. The promise needs the replica's id, which the message may
-        // contain. Also, a sole voter promises nothing until another replica contacts it.
+        // The replica may only now be able to write its promise never to vote again. It needs its own id for that,
+        // which the message may contain. Also, a sole voter promises nothing until another replica contacts it.
         self.promise_silence(shard, context);
         None
     }

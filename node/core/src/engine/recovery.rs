@@ -122,7 +122,7 @@ impl RecoveryTurns {
         (!self.requested.is_empty()).then(|| self.window.next_expiry())
     }
 
-    /// Whether there is a read that waits for nothing but its turn.
+    /// Whether a read can start as soon as a slice has budget for it.
     fn has_work(&self) -> bool {
         !self.shards.is_empty() || (!self.requested.is_empty() && !self.window.is_full())
     }

@@ -1,7 +1,8 @@
 //! Peers that have returned after a lost connection, and may have restarted.
 //!
-//! **Problem.** A restarted replica has forgotten its promises, so it neither votes nor leads for one election
-//! timeout. It ignores a leadership transfer, and the shard's calls would wait until the transfer fails.
+//! **Problem.** A leader's lease rests on the promises of its followers not to vote for another replica. A restarted
+//! replica has forgotten these promises, so it neither votes nor leads for one election timeout. It ignores a
+//! leadership transfer, and the shard's calls would wait until the transfer fails.
 //!
 //! **Design.** A restart always ends the connection. So a leader transfers no shard to a peer that has returned,
 //! until one election timeout after the peer's first Raft message. The peer restores its replicas before it

@@ -213,9 +213,9 @@ impl Writer {
         std::mem::take(&mut self.proposing)
     }
 
-    /// Returns a shard whose log records are split between the write that has just ended and the next write.
-    /// Compares only the last record of the ended write with the first record of the next write, because this
-    /// check costs almost nothing.
+    /// Returns a shard that has log records both in the write that has just ended and in the next write. The engine
+    /// reports this case to the simulator as a mark. To keep the check cheap, it compares only the last record of the
+    /// ended write with the first record of the next write.
     pub(super) fn split(&self, written: &Durable) -> Option<ShardId> {
         let (last, _) = written.numbers.last()?;
         self.next.durable.numbers.first().map(|(first, _)| *first).filter(|first| first == last)

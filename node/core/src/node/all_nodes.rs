@@ -37,7 +37,7 @@ pub(super) async fn forget(
 ) -> Result<Vec<String>, NodeRequestError> {
     let view = node.view();
     if !view.members.contains_key(&member) {
-        // This node does not know members that died before it started.
+        // The view lacks members that died before this node started, but the redundancy report may list them.
         let (id, absent) = (member.to_string(), redundancy(node, timeout).await.absent);
         if !absent.iter().any(|absent| absent.node_id == id) {
             return Err(NodeRequestError::Unknown { node: member });
@@ -89,7 +89,7 @@ pub(super) async fn finalize_upgrade(
     let shards = node.shard_count();
     let status = UpgradeStatus { format_level: level, shards, finalized: 0, unreachable: Vec::new() };
     if level == FIRST_LEVEL {
-        // All shards have this level, and nodes of the first release could not decode the request.
+        // Every shard has at least this level, so no node is asked. The first release could not decode the request.
         return Ok(UpgradeStatus { finalized: shards, ..status });
     }
     if !dry_run {

@@ -47,7 +47,7 @@ pub(super) async fn answer(
             let query = StuckQuery { kind, actor_type, ..StuckQuery::default() };
             let StuckPage { mut stuck, mut total, .. } = stuck::find(node, &query, limit as usize).await;
             if from.is_some_and(|from| !node.cluster.announces_build(from)) {
-                // A node with an older version could not decode the answer.
+                // The sender runs an earlier release, which cannot decode `StuckKind::Unreadable`.
                 let all = stuck.len();
                 stuck.retain(|status| status.kind != StuckKind::Unreadable);
                 total -= (all - stuck.len()) as u64;

@@ -86,7 +86,7 @@ pub(super) fn received(node: &Node, from: NodeId, body: &[u8]) {
 }
 
 /// Runs the work in a separate task, because it takes a millisecond or more. Calls on the engine's thread do
-/// not wait for it. Chunks of snapshots also wait for their [turn](copies).
+/// not wait for it. Chunks of snapshots also wait for the [rate limit of copies](copies).
 pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
     let weak = Arc::downgrade(node);
     node.environment.spawn.spawn(Box::pin(async move {

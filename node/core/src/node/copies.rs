@@ -4,10 +4,10 @@
 //! the disks and the network away from calls. At a low speed, the copies of an idle cluster would be incomplete for
 //! days.
 //!
-//! **Design.** A node waits for its turn before it sends a copy, and after it receives a copy. While the node serves
-//! calls, the turns are spaced so that the node stays within a rate limit. An idle node does not wait, and neither
-//! does an [urgent](Urgency::High) copy. An operator can set another rate, which then always applies. A busy node
-//! also tells the placement to start copies of shards at intervals, because each copy has a cost beyond its bytes.
+//! **Design.** A node waits for a time slot before it sends a copy, and after it receives a copy. While the node serves
+//! calls, it spaces the slots so that it stays within a rate limit. An idle node does not wait, and neither does an
+//! [urgent](Urgency::High) copy. An operator can set another rate, which then always applies. A busy node also tells
+//! the placement to start copies of shards at intervals, because each copy has a cost beyond its bytes.
 //!
 //! ```text
 //!   shard's state   read a chunk ─► wait ─► send ······► check ─► wait ─► ask for more

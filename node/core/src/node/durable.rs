@@ -89,8 +89,8 @@ pub(super) fn skip_unloaded(
     node.dead_letters.add(DeadLetter { address, method, arguments: arguments.as_deref(), failure: &failure });
     let Envelope { header: Header { method, mut origin, .. }, payload } = message;
     if let InvocationSource::Message { arguments: kept @ None, .. } = &mut origin {
-        // Only an activation stores the arguments in the origin. If no node hosts the actor's type, there is
-        // no activation.
+        // Normally the activation copies the arguments into `origin`. If no node hosts the actor's type, there is no
+        // activation, so they are copied here.
         *kept = arguments.map(Arc::from);
     }
     let step = Draft { dead_letter: Some(failure), ..Draft::new(method, origin) };

@@ -11,8 +11,8 @@
 //!               └──────────────────────── if more steps may go ─────────────────────────────┘
 //! ```
 //!
-//! Cuts must keep up with steps. So a busy actor is also checked after a number of steps, a plan makes the shard
-//! write its tables at once, and the task waits if a shard has no room for another plan.
+//! Cuts must keep up with new steps. So the node also checks a busy actor after a number of steps. Before a plan, the
+//! shard writes its tables at once. If the shard already plans too many cuts, the task waits.
 //!
 //! Each cut deletes a limited number of steps and objects, so a long history delays nothing else. If this node does not
 //! host a type, the actors of that type keep their steps, because only the type says how many they need.
@@ -42,12 +42,12 @@ use crate::watcher::Mark;
 /// While the disk is full, a cut must delete at least this many times as many bytes as it writes.
 const WORTH: u64 = 8;
 
-/// How often the age of a history is read: this many times within the maximum age that its type keeps, and at least
-/// once in this many `look_every` intervals.
+/// Determines how often rounds check the age of a history. The interval is the history's maximum age divided by this
+/// number, but at most `look_every` times this number.
 const AGE_READS: u32 = 64;
 
-/// After more than `looked_at / BEHIND` deleted actors, the pause is `SPEEDUP` times shorter. A deleted actor needs
-/// two checks, so the usual pace would remove only 500 of them in a second.
+/// If more than `looked_at / BEHIND` of the actors checked since the last pause are deleted, the next pause is
+/// `SPEEDUP` times shorter. A deleted actor needs two checks, so the usual pace would remove only 500 in a second.
 const BEHIND: usize = 4;
 const SPEEDUP: u32 = 20;
 
@@ -158,7 +158,7 @@ impl Round {
             }
         }
         if node.options.history_dry_run {
-            // The cut deletes only the steps before a deletion, and the objects that earlier cuts have left.
+            // A dry run still cuts the steps before an actor's deletion, and the objects that earlier cuts have left.
             kept = KeptHistory::FOREVER;
         }
         // Deleting the objects that earlier cuts have left is as much work as cutting a long history.
@@ -296,8 +296,8 @@ pub(super) async fn cut(
         return node.machines.tell_shard(shard, no_cut);
     };
     let as_long = DueCut { actor: actor.clone(), steps: u64::MAX, kept, due_unix_ms: 0 };
-    // Many short histories are cut at once, and large commands for all of them would fill the log. So a short
-    // history with a large command is cut as a long history.
+    // A shard cuts many short histories at once, but only a few long ones. Many large commands would fill the log. So
+    // if the command of a short history is large, the cut starts again, and the history counts as long.
     if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
         node.machines.tell_shard(shard, no_cut);
         drop(node);

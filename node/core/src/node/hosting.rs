@@ -136,8 +136,8 @@ impl Hosting {
         let types = self.types.current();
         let actor_type = types.choose(&header.address)?;
         let (activation, is_new) = self.directory.get_or_create(&header.address, || {
-            // The directory is locked here, and the types may have changed. If this second read misses the newest
-            // types, `evict_replaced` finds the activation.
+            // The types may have changed since the first read, so they are read again under the directory's lock. If
+            // they change after this read, `evict_replaced` finds the new activation.
             let newest = self.types.current();
             let actor_type = newest.choose(&header.address).unwrap_or(actor_type);
             actor_type.create(header.address.clone(), host())

@@ -179,7 +179,7 @@ impl Machines {
     pub(super) fn tell_lost(&self, peer: NodeId, unsent: &[u64]) {
         let (node, mut slots) = (self.node(), self.per_engine());
         for slot in unsent.iter().filter(|slot| **slot != 0) {
-            // Administrative requests have tags too, but belong to no engine.
+            // `unsent` also lists administrative requests. They belong to no engine, so `add_to_sender` ignores them.
             slots.add_to_sender(*slot, *slot);
         }
         for (engine, unsent) in self.engines.iter().zip(slots.0) {

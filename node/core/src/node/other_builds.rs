@@ -186,8 +186,8 @@ pub(super) fn find_for_reminder(node: &Node, shard: ShardId, reminder: &PendingR
     }
 }
 
-/// Moves a shard to a node whose build can run the work, if this node's build cannot. If no build can, lists
-/// the actor from the parameter `waits` as unreadable.
+/// Moves a shard to a node whose build can run the work, if this node's build cannot. If no build can, and `waits`
+/// names an actor, records that the state of this actor is unreadable.
 pub(super) fn find_for(node: &Node, shard: ShardId, work: Work, waits: Option<(ActorAddress, Failure)>) {
     if node.hosting.can_run(&work) || !node.builds.begin_search() {
         return;

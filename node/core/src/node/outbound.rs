@@ -8,8 +8,8 @@ use gritmesh_runtime::{Failure, FailureCode, NodeId, SendError, Tag};
 use super::Node;
 use crate::engine::{Event, Routes};
 
-/// Sends a call. If that fails, the engine reroutes the call or ends it with a failure. A message has slot 0,
-/// and becomes a dead letter if it cannot be sent.
+/// Sends a call. If that fails, the engine reroutes the call or ends it with a failure. `slot` identifies the call in
+/// its engine. A message awaits no answer and has slot 0. It becomes a dead letter if it cannot be sent.
 pub(super) fn send_call(node: &Node, to: NodeId, slot: u64, body: &[u8]) {
     let Err(error) = node.peers.send_call(to, Tag(slot), body) else { return };
     if slot == 0 {

@@ -32,8 +32,8 @@ const LETTER_BYTES: usize = 128 * 1024;
 /// before.
 pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Result<bool, Failure> {
     let DynamicCall { address, method, arguments, timeout, key, principal } = call;
-    // Only the caller's own key can show that the caller has sent the message before. A generated key repeats only
-    // if this node retries.
+    // Only an idempotency key from the caller can show that the caller has sent the message before. A generated key
+    // repeats only if this node retries.
     let has_key = key.is_some();
     let key = key
         .unwrap_or_else(|| format!("{OWN_KEY}{:016x}{:016x}", node.hosting.random(), node.hosting.random()));
@@ -53,8 +53,8 @@ pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Res
     }
 }
 
-/// The command that stores a message from outside, if there is room. `None` if the same message already waits
-/// or has run, because a majority of replicas then has it on disk.
+/// Returns the command that stores a message from outside. Fails if there is no room for the message. Returns `None` if
+/// the same message already waits or has run, because a majority of replicas then has it on disk.
 pub(super) fn keep_command(
     node: &Node,
     shard: ShardId,
@@ -116,10 +116,12 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
     }
 }
 
-/// The event that reports the outcome of a reminder to its shard. A message from outside is stored and
-/// delivered like a reminder. It becomes a dead letter if its refusal is recorded under its key, if an operator has
-/// skipped it, if it has been due for more than a week, if its key belongs to another message, or if its method is
-/// internal. After other failures, it is retried.
+/// Returns the event that reports the outcome of a reminder to its shard.
+///
+/// A message from outside is stored and delivered like a reminder. It becomes a dead letter if the actor has stored the
+/// failure as the answer for its idempotency key, if an operator has skipped it, or if its method is internal. It also
+/// becomes one if its key belongs to another message, or if it has been due for more than a week (`is_given_up_after`
+/// has the exceptions). After other failures, it is retried.
 pub(super) fn fired(
     node: &Node,
     reminder: Arc<PendingReminder>,
@@ -139,7 +141,7 @@ pub(super) fn fired(
         return ShardEvent::Fired { reminder, result: Err(failure) };
     }
     if !is_recorded {
-        // This refusal is not recorded under a key, so the actor has not reported it yet.
+        // The actor has not stored this failure as an answer, so it has not reported the dead letter either.
         let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
         node.dead_letters.add(DeadLetter { address, method, arguments, failure: &failure });
     }

@@ -153,7 +153,7 @@ impl TypePauses {
             }
             return;
         };
-        // A node of an older build lacks the newer names, so a repeated pause must keep the stored ones.
+        // A repeated pause keeps the stored aliases, because an older build does not know the method's newer names.
         if let Some(reason) = reason {
             let listed = self.find(method).map_or(method.name, |(listed, _)| listed).to_owned();
             let others = method.aliases.iter().map(String::as_str).chain([method.name]);
@@ -214,7 +214,7 @@ impl TypePauses {
         if self.methods.is_empty() {
             return Ok(stored);
         }
-        // The stored names are refused in any case, because the build of the actor may have just been replaced.
+        // The stored names are refused even if `methods` lacks them: the actor's build may have just been replaced.
         let stored_names = self.methods.keys().chain(self.aliases.keys());
         let mut names: Vec<_> = stored_names.map(|name| MethodNames { name, aliases: &[] }).collect();
         for method in methods {

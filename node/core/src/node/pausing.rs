@@ -94,7 +94,7 @@ pub(super) async fn change(
     pauses.set(method, reason);
     let command = ActorCommand::Pause { reason: pauses.to_text()? };
     let mut failures = Vec::new();
-    // The calls are made in chunks, because a node refuses calls above its limit for parked calls.
+    // The calls are made in chunks, because an engine keeps only a limited number of calls that it cannot send yet.
     for markers in markers.chunks(node.options.limits.calls.parked) {
         let changes = markers.iter().map(|marker| store(node, marker, &command, pauses.is_empty()));
         failures.extend(join_all(changes).await.into_iter().filter_map(Result::err));

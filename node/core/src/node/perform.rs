@@ -176,7 +176,7 @@ impl Perform<Objects> for Node {
     fn perform(&self, effect: objects::Effect, deferred: &mut Vec<Deferred>) {
         use objects::Effect;
         match effect {
-            // The answer may need a read of the disk, so it is deferred until the machine is released.
+            // The answer may need a read of the disk, so it is deferred until the machine is unlocked.
             Effect::Ask { to, number, question } if to == self.info.node_id => {
                 deferred.push(Deferred::AskSelf { number, question });
             }
@@ -220,7 +220,7 @@ fn publish(node: &Node, routes: Arc<Routes>, is_mixed: bool, deferred: &mut Vec<
 fn warn_of_types(node: &Node) {
     let (view, here) = (node.cluster.members(), node.hosting.types().current().names());
     let (builds, known) = (&node.hosting.builds, node.hosting.builds.decision());
-    // A member with a later decision may host types of builds that this node does not know yet.
+    // Skips members that know a later deployment decision. They may host types of builds that are still unknown here.
     let members = view.members.values().filter(|member| member.state.is_active());
     for member in members.filter(|member| member.decision <= known) {
         for actor_type in member.types.iter().flat_map(|types| types.iter()) {

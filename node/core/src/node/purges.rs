@@ -71,8 +71,8 @@ async fn purge(
         fences.entry(tokens).and_modify(|known| *known = index.max(*known)).or_insert(index);
     }
     let node = weak.upgrade()?;
-    // Delivery must have no work left for the actor's receivers, because it expects no gap between the messages of a
-    // pair that it remembers.
+    // `Delivery` must have no work left for any pair in which this actor is the sender. As long as `Delivery` remembers
+    // a pair, it expects the pair's sequence numbers to continue without a gap.
     let is_released =
         |receiver| released_at(&node, shard, &PairName { sender: address.clone(), receiver }).is_some();
     if !receivers.into_iter().all(is_released) || is_in_memory(&node, address) {

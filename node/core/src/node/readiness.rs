@@ -92,7 +92,7 @@ fn conditions(node: &Node) -> Vec<Condition> {
         None => conditions.push(Condition::ShardTable),
         Some(routes) => check_shards(node, routes, &mut conditions),
     }
-    // Only a node that has joined knows the members from which it learns the newest decision.
+    // This check comes last: the node learns the newest deployment decision from members, so it must have joined.
     if conditions.is_empty() {
         conditions.extend(awaited::describe(node).map(Condition::Deployments));
     }
@@ -184,8 +184,8 @@ pub(super) fn live_leader(members: &BTreeMap<NodeId, Member>, shard: &Shard) -> 
 /// Whether this node has held all shards that placement assigns to it, at some moment since it started.
 /// Before that, a call may reach an actor that is about to move.
 fn has_settled(node: &Node) -> bool {
-    // Another node may keep a shard that placement assigns to this node, because this node's build cannot run
-    // its work.
+    // Another node may keep a shard that placement assigns to this node, if this node's build cannot run the shard's
+    // calls or messages. This node does not wait for such a shard.
     let now = node.environment.clock.now();
     let is_kept = |it: &Move| it.missing == Missing::Handover && node.builds.is_kept_elsewhere(now, it.shard);
     node.lifecycle.has_settled(|| {
@@ -195,8 +195,8 @@ fn has_settled(node: &Node) -> bool {
     })
 }
 
-/// Whether this node leads new shards that do not have their format level yet. If the node stopped now, the new
-/// cluster would keep the first level.
+/// Whether this node leads newly founded shards whose format level it must still raise. If the node stopped now, the
+/// new cluster would stay at the lowest format level.
 fn is_founding(node: &Node) -> bool {
     node.machines.shards_here().values().any(|here| here.leads && here.raises_level)
 }

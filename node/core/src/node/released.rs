@@ -1,4 +1,5 @@
-//! Tells a node that [purges](super::purges) an actor whether a sender still holds a message for it.
+//! Answers the question that a node asks before it [purges](super::purges) an actor: does the outbox of a sender still
+//! contain a message for this actor?
 
 use gritmesh_actor::Payload;
 use gritmesh_runtime::ShardId;
@@ -8,7 +9,8 @@ use super::Node;
 use crate::admin;
 use crate::shard::{ShardEvent, callback, not_led};
 
-/// Answers whether a sender has released all its messages for a receiver. This node leads the sender's shard.
+/// Answers with the index of the last applied log entry if the outbox has no message of `pair` left, and with `None`
+/// otherwise. This node leads the sender's shard.
 pub(super) fn answer(node: &Node, shard: ShardId, pair: PairName, payload: Box<dyn Payload>) {
     // A former leader would not know the sender's newest messages, so the shard first confirms that this node leads it.
     let (on_commit, confirmed) = callback();

@@ -2,9 +2,9 @@
 //!
 //! **Problem.** A cluster may have millions of reminders, and their leaders must still fire them on time.
 //!
-//! **Design.** Each node reads the rows of the shards that it leads, in the order of their keys. Other tasks can
-//! run between two reads. After 10,000 rows, the node stops and reports the last one. A joined page of several
-//! nodes ends at the first of these positions, because every node has read up to there.
+//! **Design.** Each node reads the rows of the shards that it leads, in the order of their keys. Other tasks can run
+//! between two reads. After 10,000 rows, the node stops and reports the last one. The pages of several nodes are joined
+//! into one. It ends at the first row at which a node has stopped, because every node has read up to there.
 
 use gritmesh_runtime::{ActorAddress, Token};
 use gritmesh_shard::{ActorKey, PendingReminder, pending_reminders};
@@ -81,7 +81,7 @@ fn ranges(node: &Node, query: &ReminderQuery) -> Vec<(Token, Token)> {
 fn fits(query: &ReminderQuery, reminder: &PendingReminder) -> bool {
     let is = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
     let actor = &reminder.actor;
-    // Messages from outside are stored like reminders.
+    // Messages from outside are stored like reminders, but do not belong in this list.
     !reminder.is_from_outside()
         && is(&query.tenant, actor.tenant())
         && is(&query.actor_type, actor.actor_type())

@@ -214,9 +214,9 @@ impl Scrubber {
             None if node.cluster.others_are_alive(shard) => {
                 node.machines.tell_shard(shard, ShardEvent::RecordsDamaged(error.to_string()));
             }
-            // The damaged replica stays active for now. In quarantine, it would never vote again. If another
-            // replica is down, the shard could then have no majority, or lose the only copy of a change. The
-            // next round finds the damage again.
+            // Another replica is down, so the damaged one stays active for now. In quarantine, it would never vote
+            // again. The shard could then have no majority, or lose the only copy of a change. The next round finds the
+            // damage again.
             None => tracing::warn!(
                 %shard, %error,
                 "the records of a replica are damaged: it is replaced when all other replicas of its shard are up"
@@ -239,8 +239,8 @@ impl Scrubber {
         Ok(pieces.into_iter().map(|piece| self.check_piece(node, piece)).sum())
     }
 
-    /// Returns the size of a piece. A damaged one counts with the maximum size, so that the pieces of a damaged file
-    /// are not all replaced at once.
+    /// Checks a piece and returns its size, which determines the scrubber's next pause. A damaged piece counts with the
+    /// maximum size, so that the pieces of a damaged file are not all replaced at once.
     fn check_piece(&mut self, node: &Node, piece: Piece) -> usize {
         let bytes = objects::check(node, &piece);
         if bytes.is_none() && self.damaged_pieces.len() < node.options.limits.scrub.found {

@@ -66,8 +66,8 @@ pub(super) fn unfinalized_note(node: &Node) -> Option<String> {
     })
 }
 
-/// The highest format level that all members support. Members that are down count too, because they may return.
-/// Stopped members count if they still have replicas.
+/// The highest format level that all members support. Fails if their highest levels differ. Members that are down count
+/// too, because they may return. Members that have left count if they still have replicas.
 pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
     let view = node.cluster.members();
     let routes = node.cluster.routes();

@@ -1,6 +1,6 @@
-//! Lists the claims of a node page by page, and continues behind those that the disk cannot read.
+//! Lists the claims of a node page by page, and skips those that the disk cannot read.
 //!
-//! The disk does not say where an unreadable block ends. So its end is searched by reads that begin at later and later
+//! The disk does not say where an unreadable block ends. To find the end, this module tries reads at increasing
 //! *positions*. A position is the first four bytes of the id of a piece.
 
 use gritmesh_runtime::{DiskError, Reads};
@@ -39,8 +39,8 @@ pub(crate) fn claim_page(
     Ok(ClaimPage { keys, has_skipped: true })
 }
 
-/// Reads at the end of the damage that follows the position `failed`. The steps begin small, because a search by halves
-/// alone could find the end of some later damage.
+/// Finds the end of the damage that follows the position `failed`, and returns what `read_at` reads there. This is an
+/// exponential search, because a binary search alone could find the end of some later damage.
 fn next_readable<T>(mut failed: u32, read_at: impl Fn(u32) -> Option<T>) -> Option<T> {
     let mut step = 1_u32;
     let (mut readable, mut found) = loop {

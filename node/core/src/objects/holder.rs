@@ -153,8 +153,8 @@ impl Holder {
     /// Deletes claims, and the pieces that have no other claim. If the disk cannot be read, nothing changes, and `done`
     /// is dropped. The claims on a piece with a pending change stay, and a later round releases them again.
     pub(super) fn release(&mut self, mut claims: Vec<Claim>, done: oneshot::Sender<usize>) {
-        // Pieces with a pending claim are skipped. That claim may fail, or be among `claims`. The piece would then have
-        // no claim, and no round would find it.
+        // Skips pieces for which a claim is being written. That write may fail, or its claim may be among `claims`. The
+        // piece would then stay without a claim. Rounds find pieces by their claims, so none would find it.
         claims.retain(|claim| !self.claimed.contains_key(&claim.piece));
         let keys: BTreeSet<Vec<u8>> = claims.iter().map(claim_key).collect();
         let mut counts: BTreeMap<&Piece, usize> = BTreeMap::new();
@@ -165,7 +165,7 @@ impl Holder {
             match self.disk.scan(disk_tables::PIECE, &range.start..&range.end, count + 1) {
                 Ok(rows) if rows.iter().all(|(key, _)| keys.contains(key)) => deleted.push(piece.clone()),
                 Ok(_) => {}
-                // Damage lasts, so it must not keep the other pieces from being deleted.
+                // Skips only this piece. The error would recur in every round, and block the deletion of the others.
                 Err(error) if error.is_damage() => damaged.extend([piece.clone()]),
                 Err(error) => return tracing::warn!(%error, "the claims on a piece cannot be read"),
             }
@@ -238,7 +238,7 @@ impl Holder {
         if self.arriving.contains_key(&claim.piece) {
             return Ok(PieceState::Arrives);
         }
-        // The pending claim may be the same one. It can still fail, so it is written again.
+        // A claim on this piece is being written, possibly `claim`. That write can fail, so `claim` is written anyway.
         if self.claimed.contains_key(&claim.piece) {
             return Ok(PieceState::OnDisk);
         }

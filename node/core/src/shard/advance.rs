@@ -144,7 +144,7 @@ impl Shard {
             }
             let result = result_of(outcome);
             match outcome {
-                // The actor was loaded just before its purge. So this refusal does not indicate a second activation.
+                // The actor has no head: it was loaded just before its purge. This indicates no second activation.
                 Outcome::Refused { current: None, .. } if self.tables.level() >= PURGE_LEVEL => {}
                 Outcome::Refused { actor, .. } => refused.push(actor.address()?),
                 Outcome::LevelSet { level } => context.out.push(Effect::Report(Report::Level(*level))),

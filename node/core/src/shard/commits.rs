@@ -164,8 +164,8 @@ impl Commits {
             }
         }
         self.propose_entry(entry, &mut propose, out);
-        // Refused steps are forgotten only here, because each queued command can build on a step that was
-        // refused before it.
+        // `refused` is trimmed only after the loop, because any queued command may build on a step that was refused
+        // before it.
         self.forget_refused();
     }
 
@@ -278,12 +278,12 @@ impl Commits {
         Vec::new()
     }
 
-    /// Whether a linearizable read waits although all commands before it are decided.
+    /// Whether a linearizable read is first in `waiting`: all commands before it are committed or refused.
     pub(super) fn is_observed(&self) -> bool {
         matches!(self.waiting.front(), Some(Waiting::Observer(_)))
     }
 
-    /// Notifies the linearizable reads that wait although all commands before them are decided.
+    /// Notifies the linearizable reads at the front of `waiting`. All commands before them are committed or refused.
     pub(super) fn release_observers(&mut self, out: &mut Effects) {
         while let Some(waiting) = self.waiting.pop_front_if(|it| matches!(it, Waiting::Observer(_))) {
             if let Waiting::Observer(on_commit) = waiting {

@@ -49,8 +49,8 @@ pub(crate) enum ShardEvent {
     GivenUp { message: Arc<PendingReminder>, letter: Command },
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
-    /// Begin to plan a cut. `wall_ms` is the time of the wall clock. `on_full` is called if the shard is planning too
-    /// many other cuts, and dropped otherwise.
+    /// Begin to plan a cut: the deletion of an actor's oldest steps. `wall_ms` is the time of the wall clock. `on_full`
+    /// is called if the shard is planning too many other cuts, and dropped otherwise.
     BeginCut { cut: Box<DueCut>, wall_ms: u64, on_full: OnCommit },
     /// Write the changes of all applied entries to the disk now, for the plan of a cut. Report when they are there.
     FlushForCut(OnCommit),
@@ -124,8 +124,8 @@ impl ShardEvent {
                         shard.time.date_letter(context.now, shard.id, &mut letter, disk);
                         fired(shard, &message, Ok(()), Some(letter), context);
                     }
-                    // The message stays in the table Reminder. When its next attempt fails, there may be room
-                    // for the letter.
+                    // There is no room for another dead letter, so the message stays stored as a reminder and is
+                    // retried. There may be room when its next attempt fails.
                     false => fired(shard, &message, Err(letters_full(&message.actor)), None, context),
                 }
             }
@@ -192,7 +192,8 @@ fn begin_cut(shard: &mut Shard, cut: DueCut, wall_ms: u64, on_full: OnCommit, co
     }
 }
 
-/// Drops the callback if the shard is not served here.
+/// Calls `on_written` once the changes of all applied entries are on the disk. Drops it if the shard is not served
+/// here.
 fn flush_for_cut(shard: &mut Shard, on_written: OnCommit, context: &mut Context<'_>) {
     let Some(outputs) = &mut shard.outputs else { return };
     if shard.tables.persisted_to() >= shard.tables.applied_to() {

@@ -33,8 +33,8 @@ pub(crate) fn is_due(shard: &Shard, now: Instant) -> bool {
     shard.serves() && (shard.expiry.is_due(now) || shard.letter_expiry.is_due(now))
 }
 
-/// Proposes to remove some of the answers and dead letters that have expired. `further_looks` is the number of reads that
-/// the engine can still spend on scans that are behind.
+/// Proposes to remove some of the answers and dead letters that have expired. A scan that finds many expired answers
+/// (see `BEHIND`) reads more rows at once. `further_looks` is the number of such extra reads that the engine has left.
 pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, further_looks: &mut usize, context: &mut Context<'_>) {
     let (now, options) = (context.now, &context.shared.options);
     let time_ms = shard.time.at(now, shard.id, wall_ms, &*options.disk);

@@ -6,9 +6,9 @@ use gritmesh_shard::ShardStateError;
 /// The progress of a leader's scan for expired rows of one kind.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryScan {
-    /// The next row to scan; `None` at the start of a scan.
+    /// The key of the next row to read; `None` at the start of a round through all rows.
     from: Option<Vec<u8>>,
-    /// When the next scan of all rows can start.
+    /// When the next round can start.
     next_round_at: Instant,
 }
 
@@ -21,13 +21,13 @@ impl ExpiryScan {
         self.next_round_at = at;
     }
 
-    /// Whether the last scan stopped before the last row.
+    /// Whether a round has begun and has not reached the last row yet.
     pub(super) const fn has_rows_left(&self) -> bool {
         self.from.is_some()
     }
 
-    /// Scans some rows. `read` gets the key of the first row. It returns the expired rows, and the key at
-    /// which the next scan continues.
+    /// Reads the next few rows, and returns the expired ones. `read` gets the key of the first row. It returns the
+    /// expired rows, and the key at which the round continues.
     pub(super) fn scan<T>(
         &mut self,
         shard: ShardId,

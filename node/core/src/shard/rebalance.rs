@@ -87,8 +87,8 @@ fn approach(
         }
     }
     if target.wants_other_leader(me, config) {
-        // An unreachable or lagging node is never accepted, because the shard would not be served until the
-        // transfer timed out.
+        // An unreachable or lagging node is never chosen as the next leader, because the shard would not be served
+        // until the transfer timed out.
         let successor = target.successors(me).find(|node| replica.can_transfer_to(now, *node));
         return successor.map_or(Action::None, Action::HandOver);
     }

@@ -139,8 +139,9 @@ impl Serving {
         self.phase = Phase::Activating;
     }
 
-    /// Records an applied log entry. After a failed transfer, earlier steps may commit while the shard is activating
-    /// again. Activation reads their messages and reminders from the disk, so it must wait until they are written.
+    /// Records an applied log entry. After a failed leadership transfer, the phase is `Activating` again, and earlier
+    /// steps may still commit. The leader reads their messages and reminders from the disk when it starts to serve, so
+    /// it must wait until they are written.
     pub(super) fn handle_applied(&mut self, index: u64) {
         if self.phase == Phase::Activating {
             self.readable_from = index;

@@ -262,7 +262,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// The place at which a transfer begins.
+    /// The table and the token at which a snapshot transfer begins.
     pub(crate) const NOTHING_SENT: (Table, Token) = (disk_tables::OBJECT, Token(0));
 }
 

@@ -37,16 +37,17 @@ use bytes::Bytes;
 use gritmesh_runtime::{Change, Instant, Reads, ShardId, Table};
 use gritmesh_shard::{Command, IdempotencyRow, StepCommand, date_letter};
 
-/// An answer keeps the time from its actor if that time differs from the shard's clock by at most this many
-/// milliseconds. This avoids copying the row.
+/// An actor stamps each answer with a time. The leader keeps this stamp if it differs from the shard's clock by at most
+/// this many milliseconds. This avoids copying the row.
 const NEAR_MS: u64 = 1_000;
 
-/// How often the time of the shard's clock is stored within one retention period. A restart extends this
-/// period by at most the interval between two stores.
+/// How often the time of the shard's clock is written to the disk within the retention period of answers. A restart
+/// extends this period by at most the interval between two writes.
 const STORES: u32 = 24;
 
-/// The longest interval between two stores, in milliseconds. A restart sets the clock back to the last store, and the
-/// clock never catches up. The loss must stay small, because histories may be kept for much less time than answers.
+/// The longest interval between two writes of the time, in milliseconds. A restart sets the clock back to the last
+/// written time, and the clock never catches up. This lag must stay small, because the clock also decides when steps
+/// expire, and they may be kept for much less time than answers.
 const UNSTORED_MS: u64 = 10_000;
 
 /// A shard's clock may start from a wall clock that is wrong. For at most this time after such a start, in
@@ -170,7 +171,8 @@ impl ShardTime {
     /// start. The shard may already have steps, and a wrong time could make them expire too early. Answers are
     /// not at risk: a shard with answers has a stored time, and does not start from the wall clock.
     ///
-    /// Steps are kept for `age`. The doubt ends after `age` at the latest, when all earlier steps really are that old.
+    /// `age` is how long steps are kept. The result is false at the latest `age` after the clock's start, because all
+    /// steps from before the start really are that old by then.
     pub(super) fn is_doubted(&self, now: Instant, age: Duration) -> bool {
         self.begun.is_some_and(|begun| (now - begun).as_millis() < DOUBTED_MS.min(age.as_millis()))
     }

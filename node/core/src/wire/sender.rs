@@ -4,16 +4,16 @@
 //! Calls from outside and messages to volatile actors name no caller. A new field cannot contain the caller:
 //! the fields of a call have fixed positions, so a node of an earlier release could not read the call.
 //!
-//! **Design.** Nodes read a call from its end, so every release ignores additional bytes at its beginning.
-//! These bytes contain the key of the sender. Their first byte shows that they are present: other calls begin
-//! with the key of the receiver, and no key begins with 0.
+//! **Design.** rkyv reads a call from its end, so every release ignores additional bytes at its beginning. This prefix
+//! contains the key of the sender, which is its encoded address. The prefix begins with 0. A call without a prefix
+//! begins with the key of the receiver, and no key begins with 0.
 //!
 //! ```text
 //! 0 │ length of the sender, u16 little-endian │ key of the sender; empty if it is outside │ call
 //! ```
 //!
-//! If a trusted proxy has authenticated the client, the client's principal follows the empty key, behind
-//! another mark. An earlier release ignores the principal:
+//! If a trusted proxy has authenticated the client, the marker byte 3 and the client's name (its *principal*) follow
+//! the empty key. An earlier release ignores the principal:
 //!
 //! ```text
 //! 0 │ 0, u16 │ 3 │ length of the principal, u16 little-endian │ principal │ call

@@ -137,7 +137,7 @@ pub(super) fn shards(connection: &ConnectionArguments, output: &Output) -> Resul
 fn replicas(shard: &ShardStatus) -> String {
     let mut names = shard.replicas.clone();
     for down in &shard.down {
-        // Only one is marked, because a new node may have the name of the node that it replaces.
+        // Marks only the first replica with this name: a new node may have the name of the node that it replaces.
         if let Some(name) = names.iter_mut().find(|name| *name == down) {
             name.push_str("(down)");
         }

@@ -125,7 +125,7 @@ fn part_beside(file: &Path, permissions: Option<Permissions>) -> io::Result<Name
     let folder =
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     let first = permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
-    // A crash or `kill -9` leaves the file behind, so its name must be visible.
+    // A crash or `kill -9` leaves the file behind, so it must not be a hidden file.
     let part = tempfile::Builder::new()
         .prefix("gritmesh-")
         .suffix(".part")
@@ -166,7 +166,7 @@ fn list(arguments: &ListArguments, output: &Output) -> Result<(), CommandError> 
     let client = arguments.access.client(REQUEST_TIME_MAX)?;
     let mut path = format!("/v1/grit/objects?limit={}", arguments.limit);
     if let Some(after) = &arguments.after {
-        // The beginning of an id sorts before that id, so it is filled up to the last id that begins with it.
+        // A prefix sorts before the ids that begin with it. Padding it with `f` makes the list skip all these ids.
         path += &format!("&after={after:f<64}");
     }
     let (value, Page { objects, next }) = read::<Page>(&client, &path)?;

@@ -35,7 +35,7 @@ const SCRUB_MIN: Size = Size(1 << 10);
 const SCRUB_MAX: Size = Size(1 << 40);
 /// At the minimum rate, copying a terabyte takes twelve days.
 const COPY_MIN: Size = Size(1 << 20);
-/// The minimum is just enough for a handler to read its arguments. The maximum lasts for about half an hour.
+/// The minimum is just enough for a handler to read its arguments. The maximum lets it run for about half an hour.
 const GUEST_POINTS_MIN: u64 = 100_000;
 const GUEST_POINTS_MAX: u64 = 1_000_000_000_000;
 /// A compiled module needs about a megabyte of memory to start. WebAssembly can address 4 GiB.

@@ -44,8 +44,8 @@ const NO_REASON: &str = "paused by an operator";
 #[derive(Clone, Debug)]
 pub(super) struct Subject(pub(super) ActorAddress);
 
-/// Like [`Subject`], but for requests about messages. No node needs to host the actor's type, because
-/// messages can wait for such a node.
+/// Like [`Subject`], but for requests about messages. It also accepts a type that no node hosts, because messages can
+/// wait until some node hosts it.
 #[derive(Clone, Debug)]
 pub(super) struct Receiver(pub(super) ActorAddress);
 

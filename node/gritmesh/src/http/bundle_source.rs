@@ -41,8 +41,8 @@ impl BundleSource {
         }
     }
 
-    /// Reads the bundle. If `sha256` is given, checks the hash before anything is parsed. The caller keeps
-    /// the permit as long as it keeps the bundle.
+    /// Reads the bundle. If `sha256` is given, checks the hash before anything is parsed. `permits` limits the number
+    /// of bundles in memory, so the caller keeps the returned permit as long as it keeps the bundle.
     pub(super) async fn read(
         self,
         objects: &LargeObjects,

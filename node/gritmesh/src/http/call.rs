@@ -125,9 +125,9 @@ impl AppState {
         match self.core.send_durably(call.clone(), delay).await {
             Ok(false) => Ok(Stored::Now),
             Ok(true) => Ok(Stored::Before),
-            // Either the actor is volatile, and this node does not know that because it does not host the type. Or the
-            // leader runs an older release that cannot store messages. The leaders of all releases know the next
-            // request, and refuse it only for volatile actors.
+            // There are two possible causes. The actor may be volatile, which this node cannot know unless it hosts the
+            // type. Or the leader runs an older release that cannot store messages. `ActorQuery::Paused` tells them
+            // apart: all releases know it, and refuse it only for volatile actors.
             Err(failure) if failure.code == FailureCode::UnknownMethod => {
                 let paused = self.core.ask_about(&call.address, ActorQuery::Paused, call.timeout).await;
                 check_volatile(paused).map(|()| Stored::Never)

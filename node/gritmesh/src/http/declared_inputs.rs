@@ -18,7 +18,7 @@ use super::request::parse_command;
 /// The prefix of all routes that are checked. Probes and metrics lack it: their clients may add any parameter.
 const PREFIX: &str = "/v1";
 
-/// The inputs of all routes, by path and method. The paths have no prefix, so that aliases find their routes.
+/// The inputs of all routes, by path and method. The paths lack `PREFIX`, because some routes also exist without it.
 pub(super) struct DeclaredInputs(BTreeMap<String, BTreeMap<String, RouteInputs>>);
 
 impl DeclaredInputs {

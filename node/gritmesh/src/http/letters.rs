@@ -141,8 +141,8 @@ pub(super) async fn skip(
 ) -> Result<Json<Skipped>, Problem> {
     let LetterOrder { sender, sequence } = read_command(request).await?;
     let sending_actor = read_sender(&sender)?;
-    // A message from outside is in no actor's outbox. The receiver's leader knows these messages, and refuses
-    // an unknown number.
+    // A message from outside is in no actor's outbox, so it is not checked here. The receiver's leader knows these
+    // messages, and refuses an unknown sequence number.
     if let Some(sender) = &sending_actor {
         check_outbox(&state, sender, &actor, sequence).await?;
     }

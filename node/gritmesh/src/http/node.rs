@@ -1,8 +1,8 @@
 //! The report of one node, and commands for it.
 //!
-//! A request names the node by its id, and the contacted node forwards the request over the peer transport.
-//! Only the request to forget a node goes to all other nodes instead. Without an id, the request is for the
-//! contacted node. An HTTP address cannot identify a node, because a proxy may answer there.
+//! A request names the node by its id. An HTTP address cannot identify a node, because a proxy may answer there. The
+//! contacted node forwards the request to the named node over the peer transport. Without an id, the request is for the
+//! contacted node. The request to forget a node is an exception: it goes to all nodes but the named one.
 
 use std::time::Duration;
 

@@ -97,7 +97,7 @@ pub(super) async fn store_pieces(
     let body = read_body(request.into_body()).await?;
     let pieces = split(&body).ok_or_else(|| bad_request("the body must be pieces, each after its length"))?;
     let mut upload = objects.upload_pieces(upload_id(&upload)?)?;
-    // A client need not ask which pieces are missing, so a tenant without room is refused here, too.
+    // A client may skip `/v1/grit/missing`, so this route also checks that the tenant has room.
     objects.check_room(1).await?;
     for piece in &pieces {
         upload.push(piece.to_vec()).await?;

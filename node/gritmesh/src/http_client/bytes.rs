@@ -67,7 +67,7 @@ fn bytes_of(
         let refusal = answer(target, Ok(response))?;
         return Ok(refusal.map(|_| Vec::new()));
     }
-    // The library refuses a body that reaches its limit, even if nothing follows.
+    // `ureq` refuses a body that is exactly as long as the limit, so the limit is one byte higher.
     let bytes = response.body_mut().with_config().limit(length + 1).read_to_vec();
     match bytes {
         Ok(bytes) if bytes.len() as u64 == length => Ok(Ok(bytes)),

@@ -33,12 +33,14 @@ pub struct CutCommand {
     pub time_unix_ms: u64,
     /// Why the steps are deleted.
     pub reason: CutReason,
-    /// The objects of the deleted steps that have a location row, in ascending order. Each is paired with a kept
-    /// step whose pack also contains the object, or with `None` if no kept pack does.
+    /// The objects of the deleted steps that have a location row (a row that names the pack with the object), in
+    /// ascending order. Each is paired with a kept step whose pack also contains the object, or with `None` if no kept
+    /// pack does.
     pub located: Vec<(ObjectId, Option<ObjectId>)>,
     /// The loose objects that change. If the actor was deleted, all its other loose objects are deleted, too.
     pub loose: Vec<LooseEntry>,
-    /// The first page in the list of objects that later commands must delete: before this command, and after it.
+    /// The head's `remainder` before and after this command. A remainder is the first page in the list of objects that
+    /// later commands must delete.
     pub remainders: (Option<ObjectId>, Option<ObjectId>),
 }
 
@@ -67,11 +69,13 @@ impl CutCommand {
         Some(Horizon { oldest, number, previous, time_unix_ms: self.time_unix_ms, reason: self.reason })
     }
 
-    /// Adds a step that was made while the cut was planned. The step precedes the command in the log. Its pack
-    /// may hold the last copy of an object from the deleted packs. Then the object's location row must name
-    /// this step. `committed` is the step's id, or `None` if the step may still be refused. Returns false if
-    /// the step holds such a last copy and may still be refused. The cut must then be planned again. Steps
-    /// must be added in order, the committed ones first.
+    /// Adds a step that the actor made while the leader planned the cut. The step precedes the command in the log.
+    /// `committed` is the step's id, or `None` if the step may still be refused. The caller must add steps in order,
+    /// the committed ones first.
+    ///
+    /// After the cut, the step's pack may be the only one that contains an object of the deleted packs. The object's
+    /// location row must then name this step. If such a step may still be refused, the function returns false, and the
+    /// leader must plan the cut again.
     pub fn add_newer(&mut self, number: u64, committed: Option<ObjectId>, located: &[ObjectId]) -> bool {
         let mut is_found = true;
         for id in located {

@@ -87,8 +87,8 @@ impl LooseChanges {
         let Some(changes) = changes.map_err(explain)? else { return Ok(None) };
         let (mut rows, mut left) = (BTreeMap::new(), room);
         // Every replica has the loose objects of the state before the cut. The command contains the rows of all other
-        // loose objects, even rows that this replica already has. Such a row may be left over from a repair or an
-        // interrupted transfer, and then the other replicas lack it.
+        // loose objects, even rows that this replica already has. This replica may have got such a row from a repair or
+        // an interrupted transfer, and then the other replicas lack it.
         let is_lacking = |id: &ObjectId| before.is_none() || new.contains(id);
         for (id, (kind, change)) in &changes.counts {
             if *change <= 0 || !is_lacking(id) {
@@ -106,7 +106,7 @@ impl LooseChanges {
         Ok(Some(Self {
             token,
             has_loose: before.is_some(),
-            // A stored page counts as an object, too, and at least one other object must be deleted.
+            // The `+ 1` is for a page that the search reads and deletes. At least one other object must be deleted.
             counted_max: changes.counts.len() + 1 + limits.unneeded.max(1),
             changes,
             rows,

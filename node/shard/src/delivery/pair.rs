@@ -165,7 +165,7 @@ impl Pair {
         self.first = first;
         self.first_since = self.bodies.front().map_or(now, |body| body.since);
         if first > self.next {
-            // An earlier transmission of the message arrived during the wait, so the wait can end.
+            // The pair was waiting to resend a message that is now acknowledged, so the wait can end.
             self.next = first;
             self.wait = Wait::No;
         }
@@ -209,8 +209,8 @@ impl Pair {
         (hash, limits): (u64, &BackoffLimits),
         budget: &mut Budget,
     ) -> Refusal {
-        // An out-of-order refusal has reset `next`, but the failure of the overtaken message may still
-        // arrive. So during that wait, the failure of any message that was ever sent counts.
+        // An out-of-order refusal resets `next` to `first`, but the failure of the earlier message may still arrive. So
+        // during `Wait::OutOfOrder`, the failure of any pending message that was ever sent counts.
         let sent = if matches!(self.wait, Wait::OutOfOrder { .. }) { self.sent_end } else { self.next };
         if !(self.first..sent).contains(&sequence) {
             return Refusal::Stale;

@@ -32,9 +32,9 @@ pub(crate) const STATE: &[u8] = b"state";
 /// The prefix of a collection's name in the core.
 pub(crate) const FIELD: &[u8] = b"fields/";
 
-/// The number of turns that check for room in the outbox before they make a step. After that many successful
-/// checks, later turns omit the check to save time. If a step is refused then, the activation ends, and the
-/// next activation checks again.
+/// How many successful checks for room in the outbox an activation makes, each before a step. Later turns omit the
+/// check to save time. If the shard refuses the step of such a turn, the activation ends, and the next activation
+/// checks again.
 const CHECKED_TURNS: u32 = 256;
 
 /// The newest step, committed or not.
@@ -255,8 +255,8 @@ impl Persistence for ActorHistory {
     }
 
     fn refusal(&mut self, origin: &InvocationSource, sends: &[Outgoing]) -> Option<Failure> {
-        // After `CHECKED_TURNS` successful checks, the check is omitted. A step that handles a message may
-        // exceed the limit for new work, so the shard itself checks such a step.
+        // After `CHECKED_TURNS` successful checks, the check is omitted. A step that handles a message has a higher
+        // outbox limit than `why_full` applies, so only the shard checks such a step.
         if self.unchecked == 0 || matches!(origin, InvocationSource::Message { .. }) {
             return None;
         }

@@ -30,12 +30,13 @@ impl Mailbox {
         (held_from, log_index): (u64, u64),
     ) -> Result<DedupResult, Failure> {
         let last = self.last(pool, from)?;
-        // A purged actor with this address may have processed the message. If not, the sender sends it again.
+        // Refuse a delivery from before the fence, because a purged actor with this address may have processed the
+        // message. If the message is still unprocessed, the sender sends it again.
         if last.is_none() && pool.purges()?.is_some_and(|purges| purges.is_fenced(from.token(), log_index)) {
             return Ok(DedupResult::OutOfOrder);
         }
-        // The actor waits only for messages that can still arrive. All messages before `first` were processed,
-        // even if the cursor is behind: in an earlier build, the type may have been volatile, without a cursor.
+        // The sender no longer holds the messages before `first`, so they were processed. The inbox may still show a
+        // lower number: in an earlier build, the type may have been volatile, without an inbox.
         let first = held_from.clamp(1, sequence.max(1));
         let last = last.map_or(0, |(sequence, _)| sequence).max(first - 1);
         Ok(match sequence {

@@ -24,7 +24,8 @@ pub(super) struct ObjectPool {
     pub(super) token: Token,
     pub(super) actor: ActorKey,
     memory: Arc<Mutex<InMemory>>,
-    /// The step whose data a snapshot reads. `None` in the pool of the history itself.
+    /// The step that this pool reads, if the pool is a read-only snapshot for queries. `None` in the pool of the
+    /// history itself.
     snapshot_of: Option<ObjectId>,
 }
 
@@ -32,7 +33,8 @@ pub(super) struct ObjectPool {
 struct InMemory {
     /// Objects that may not be on disk yet, with the number of steps in `steps` that contain them.
     unpersisted: BTreeMap<ObjectId, (usize, Arc<[u8]>)>,
-    /// The id and the objects of each step that may not be on disk yet, from the oldest one that has objects.
+    /// The id and the objects of each step that may not be on disk yet, oldest first. A step without objects is added
+    /// only if the queue is not empty.
     steps: VecDeque<(ObjectId, Vec<ObjectId>)>,
     /// Objects that a collection flushed but that belong to no step yet.
     flushed: BTreeMap<ObjectId, Object>,
@@ -97,9 +99,10 @@ impl ObjectPool {
         }
     }
 
-    /// Drops the objects of steps that are on disk. The id in the stored head identifies these steps, because the
-    /// head is written in the same batch as their location rows. A stored pack proves nothing, because packs are
-    /// written earlier. Nor does the head's number, because a step of another activation may have the same number.
+    /// Drops the objects of steps that are on disk: the step whose id is in the stored head, and all earlier steps. The
+    /// head is written in the same batch as the location rows, by which readers find the objects. A stored pack is no
+    /// proof, because packs are written before these rows. The head's number is no proof either, because a step of
+    /// another activation may have the same number.
     fn drop_persisted(&self, memory: &mut InMemory) {
         let head = read_head(&self.actor, &*self.reads);
         let place = |head: HeadRow| memory.steps.iter().position(|(step, _)| *step == head.id);
@@ -132,7 +135,7 @@ impl ObjectPool {
         Ok(self.purges()?.map_or(0, |purges| purges.sequence()) + 1)
     }
 
-    /// Whether this pool belongs to a snapshot whose step is not the head on disk. If so, a cut may have deleted
+    /// Whether this pool is a snapshot for queries, and its step is not the head on disk. If so, a cut may have deleted
     /// the snapshot's objects.
     fn is_outdated(&self) -> bool {
         self.snapshot_of.is_some_and(|step| {
@@ -148,7 +151,7 @@ impl ObjectPool {
             return Failure::new(FailureCode::NotDelivered, detail);
         }
         if let Some(damage) = error.damage() {
-            // The history was opened just before its tombstone was purged.
+            // Without a head, this is no damage: the actor's tombstone was purged just after the history was opened.
             if matches!(read_head(&self.actor, &*self.reads), Ok(None)) {
                 let detail = "the deleted actor was removed from the disk while it was being loaded";
                 return Failure::new(FailureCode::NotDelivered, detail);

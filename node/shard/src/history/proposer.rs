@@ -52,8 +52,8 @@ pub trait Proposer: Send + Sync {
     /// Reports the deployed build whose code made the newest step of an actor that is being loaded.
     fn found_build(&self, _build: ObjectId) {}
 
-    /// The epoch of the snapshot that new steps and messages belong to. Nodes return 0, because no such
-    /// snapshots exist yet.
+    /// The `snapshot_epoch` of new steps and messages. The field is reserved for consistent snapshots of a whole
+    /// cluster. These do not exist yet, so nodes return 0.
     fn snapshot_epoch(&self) -> u64;
 
     /// Reports that a call or message was answered with its recorded first answer. Only the simulator uses

@@ -93,7 +93,7 @@ impl ChangedReminders {
             };
         }
         let bad = |detail: String| Err(Failure::new(FailureCode::BadArguments, detail));
-        // The step may also have to delete a message from outside.
+        // One change stays free: the step may also delete a message from outside, which is stored as a reminder.
         let most = REMINDER_CHANGES_MAX - 1;
         if self.rows.len() > most {
             return bad(format!("a step changes at most {most} reminders"));

@@ -60,8 +60,8 @@ impl PendingReminder {
         InvocationSource::Reminder { name, due_unix_ms, set_by, skip, refusals }
     }
 
-    /// The refusals from before this reminder was set. A reminder that retries a firing of another reminder starts
-    /// with one refusal, because the first refusal of that firing created it.
+    /// The refusals that a new reminder starts with. When a firing is first refused, a separate reminder may be set to
+    /// retry it. That reminder starts with one refusal, and all others with none.
     pub(super) fn earlier_refusals(&self, now: Instant) -> Refusals {
         let mut refusals = Refusals::default();
         if !self.is_from_outside() && RetriedFiring::read(&self.name).is_some() {

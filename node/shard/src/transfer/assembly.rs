@@ -248,7 +248,7 @@ impl SnapshotAssembly {
 
     fn purges(&mut self, record: &[u8], reads: &dyn Reads) -> Result<(), ShardStateError> {
         let record = PurgeRecord::decode(record)?;
-        // The record must precede all heads. Otherwise the objects of earlier heads would count as leftovers.
+        // The record must precede all heads. Otherwise `Leftovers` would miss a head, and delete its objects.
         if record.tokens() != self.tokens || self.last.is_some() {
             return Err(ShardStateError::Malformed { what: "the place of the record of purged actors" });
         }
@@ -345,8 +345,8 @@ impl SnapshotAssembly {
             }
         }
         let goes_on = match (here, next) {
-            // The ids of a chain's steps are not sorted. Instead, each step was compared with the id that its
-            // successor names.
+            // A walk back through a history does not visit ids in sorted order, so any other position is progress. Each
+            // received step was already compared with the id that its successor names.
             (
                 Cursor::Packs { actor: here, next: old @ NextPack::Step(_), .. },
                 Cursor::Packs { actor, next, .. },

@@ -54,9 +54,9 @@ enum ExpectedPacks {
 }
 
 impl IncomingActor {
-    /// Starts to receive the actor of a head. `usable` is the part of its history that this replica has and can keep.
-    /// If `usable` is `None`, `may_have_stale` says whether the replica may have rows of the actor that the
-    /// leader lacks.
+    /// Starts to receive the actor whose head has arrived. `usable` is the part of its history that this replica has
+    /// and can keep. If `usable` is `None`, `may_have_stale` says whether the replica may have rows of the actor that
+    /// the leader lacks.
     pub(super) fn new(
         actor: ActorKey,
         head: HeadRow,

@@ -22,7 +22,8 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    /// Starts the search. After a restart of the transfer, packs may still be on their way to the disk.
+    /// Starts the search. A restarted transfer always searches, even if the disk shows no objects, because packs from
+    /// before the restart may not be written yet.
     pub(super) fn new(
         record: PurgeRecord,
         is_restarted: bool,

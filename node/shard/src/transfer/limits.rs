@@ -21,10 +21,10 @@ limits! {
         /// Maximum number of object rows in one read. A read requests no more rows than the chunk can hold,
         /// estimated from the size of earlier rows. Rows that do not fit are read again for the next chunk.
         objects: usize = 128, small ["2", "3"];
-        /// If the replica lacks the whole history of an actor with at most this many steps, the leader sends
-        /// its packs in key order. The replica then needs up to 30 MB to detect missing steps. Longer
-        /// histories are sent along the chain, which is slower but needs no such memory. Both sides must use
-        /// the same value, so only simulated clusters may change it.
+        /// Maximum number of steps of a history whose packs the leader sends in key order, if the replica needs all of
+        /// them. The replica then needs up to 30 MB to detect missing steps. The leader sends a longer history from the
+        /// head backwards, which is slower but needs no such memory. Both sides must use the same value, so only
+        /// simulated clusters may change it.
         scanned_steps: u64 = 100_000, small ["30"];
     }
 }

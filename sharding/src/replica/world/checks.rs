@@ -134,7 +134,8 @@ impl World {
             }
             Body::Vote { pre: false, transfer, .. } if raft.vote == sender => {
                 let Some((round, until)) = self.seen.promises.get(&replica.id()).copied() else { return };
-                // A promise in the candidate's own term goes to the elected candidate. It allows a repeated vote.
+                // If the promise is from the term of this vote, the candidate has already won that term and sent a
+                // heartbeat. Repeating the vote for it breaks no promise.
                 let is_released =
                     round.term >= message.term || transfer.is_some_and(|transfer| transfer >= round);
                 self.timeline.demand(is_released || now >= until, || {

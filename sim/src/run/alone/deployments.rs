@@ -14,7 +14,7 @@ const NODES: u32 = 3;
 const ACTORS: usize = 10;
 const EVENTS: u64 = 60;
 
-/// What operators and nodes know without the table. The id of its large object identifies a build.
+/// The facts against which the table is checked. Each build is named by the id of the large object with its bundle.
 #[derive(Default)]
 struct Model {
     /// The times of the first and of the last request for each build.
@@ -80,7 +80,7 @@ fn draw(rng: &mut Rng) -> DeploymentEvent {
 }
 
 impl Model {
-    /// Records an event that the table has accepted. `subject` is the build that the table has answered with.
+    /// Records an event that the table has accepted. `subject` is the build that `BuildTable::handle` returned for it.
     fn record(&mut self, now: u64, event: &DeploymentEvent, subject: &str) {
         match event {
             DeploymentEvent::Requested(DeploymentRequest::Prune { .. }, _) => {
@@ -97,7 +97,8 @@ impl Model {
     }
 
     /// Returns the reason why an event must not move an actor from one build to another, if there is a reason.
-    /// `subject` is the build that the table has answered with, or `None` if the table has refused the event.
+    /// `subject` is the build that `BuildTable::handle` returned for the event, or `None` if the table has refused the
+    /// event.
     fn objection(
         &self,
         event: &DeploymentEvent,

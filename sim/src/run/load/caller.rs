@@ -37,11 +37,11 @@ pub(crate) struct NewCall<'a> {
 }
 
 /// The result of a call: a number and the value that the actor returned, or a failure. For a durable actor, the number
-/// is the index in the history's operations. For a volatile actor, it is the call's own number.
+/// is an index into `History::operations`. For a volatile actor, it is the call's own number.
 pub(super) type CallResult = Result<(u64, u64), FailureCode>;
 
 impl CallerNode<'_> {
-    /// Records the start of a call in the trace and in the history. Returns the number of the call.
+    /// Records the start of a call in the trace and in the run's `History`. Returns the number of the call.
     pub(crate) fn begin(&self, planned: NewCall<'_>) -> u64 {
         let NewCall { actor, operation, timeout, one_way, kept, what } = planned;
         let number = next(self.history);

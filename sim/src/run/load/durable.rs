@@ -30,7 +30,7 @@ use crate::history::{Action, Operation};
 /// Share of the calls that reuse an earlier idempotency key.
 const REPEATS: f64 = 0.2;
 
-/// Share of the keyed calls that are made several times at once, and the number of copies.
+/// Share of the calls with an idempotency key that are made `BURST` times at once.
 const BURSTS: f64 = 0.1;
 const BURST: u32 = 3;
 

@@ -1,7 +1,7 @@
 //! Checks that a crash after any write leaves records from which each replica can start.
 //!
 //! A run has only a few crashes, and a wrong state of the disk may last for a millisecond. So this check looks at the
-//! disk after every write, as a restart would. It is not among the other checkers, which read the history after the run.
+//! disk after every write, as a restart would. The other checkers read the run's `History` only after the run.
 
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@ use super::passing::{Env, Stop, text};
 
 /// Maximum length of all log lines of one run of a handler. Further lines are ignored.
 const LOG_BYTES_MAX: usize = 64 << 10;
-/// The minimum length that a line counts towards the limit, because the log adds the time and the actor.
+/// Each line counts as at least this many bytes towards `LOG_BYTES_MAX`, because the log adds the time and the actor.
 const LINE_BYTES_MIN: usize = 128;
 
 pub(super) fn log(mut env: Env<'_>, level: i32, line: u32, len: u32) -> Result<(), Stop> {

@@ -47,8 +47,8 @@ impl ImportData {
         }
     }
 
-    /// Takes the access back and clears the last result. The next handler may belong to another actor, and
-    /// must not see that result.
+    /// Takes the `GuestAccess` back and clears the last result. The next handler may belong to another actor, and must
+    /// not see that result.
     pub(crate) fn end(&mut self) -> GuestAccess {
         self.result = Vec::new();
         self.access.take().expect("imports only borrow the access")
@@ -81,7 +81,8 @@ pub(crate) enum Stop {
 
 pub(super) type Env<'a> = FunctionEnvMut<'a, ImportData>;
 
-/// What an import returns to the guest: a kind and a number.
+/// What an import returns to the guest. The upper 32 bits are 0 for a result, 1 for no value, and 2 for a failure. The
+/// lower 32 bits are the length of the result or failure, or the number of a started operation.
 pub(super) type Status = Result<u64, Stop>;
 
 /// Uses up the points for an import that copies bytes.
@@ -131,8 +132,8 @@ pub(super) fn frame<T: DeserializeOwned>(env: &mut Env<'_>, address: u32, len: u
     frames::decode(&bytes).map_err(|reason| Stop::Misused(format!("it passes a malformed frame: {reason}")))
 }
 
-/// Calls a function with the running handler's `GuestAccess`. No access exists while the guest describes its
-/// types.
+/// Calls a function with the running handler's `GuestAccess`. Fails if no handler runs, for example while the guest
+/// describes its types.
 pub(super) fn with_access<T>(
     env: &mut Env<'_>,
     work: impl FnOnce(&mut GuestAccess) -> Result<T, Failure>,

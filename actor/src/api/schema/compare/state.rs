@@ -65,7 +65,7 @@ impl Findings<'_> {
         }
         for (name, was) in old.state.iter().filter(|(name, _)| !builds.migrates(name)) {
             if parent_of(name, &old.state).is_some_and(|parent| !lists_fields_of(parent, &new.state)) {
-                // The new build lacks the struct or lists it as one field, so only the struct is reported.
+                // The new schema lacks this field's parent, or does not list its fields. Only the parent is reported.
                 continue;
             }
             match new.state.get(name) {

@@ -48,8 +48,8 @@ pub(super) struct SnapshotReceiver {
     ask_at: Instant,
     /// The number of unanswered requests.
     asked: u32,
-    /// The most timeouts that any chunk has needed so far. Each timeout doubles the next one. This number keeps the
-    /// longer timeout for later chunks, so that a busy leader does not cause the same retries for every chunk.
+    /// The highest value that `asked` had when a chunk arrived. Each unanswered request doubles the timeout. Later
+    /// chunks start with this longer timeout, so that a busy leader does not cause the same retries for every chunk.
     patience: u32,
     /// The number of accepted chunks, in all streams.
     chunks: u64,
@@ -297,7 +297,8 @@ impl SnapshotReceiver {
         let is_needed = self.held.row_bytes > 0 && self.newer.is_none();
         let assembly = self.assembly.as_mut().filter(|assembly| is_needed && !assembly.is_complete())?;
         self.loading += 1;
-        // Without a sync, the next commit of another shard would wait for all rows that were written meanwhile.
+        // The batch is synced. Otherwise unsynced rows would pile up, and the next commit of another shard would wait
+        // for all of them.
         let batch = Batch::synced(assembly.take_rows());
         Some((Part::Rows(batch.into()), std::mem::take(&mut self.held.row_bytes)))
     }

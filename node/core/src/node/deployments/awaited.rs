@@ -5,9 +5,9 @@ use gritmesh_actor::Actor;
 use crate::deployments::DeploymentActor;
 use crate::node::Node;
 
-/// Describes the decision or the builds that this node still lacks. Once it lacks nothing, the result stays `None`,
-/// because the cluster itself waits until most nodes have loaded a later build. The node must know the other members
-/// before it first calls this function.
+/// Describes the decision or the builds that this node still lacks. Once the node has caught up, the result stays
+/// `None`. Later builds need no check here, because the cluster runs a build only after most nodes have loaded it. The
+/// node must know the other members before it first calls this function.
 ///
 /// Ignores a build that this node cannot load, and a decision that no member sends in time.
 pub(in crate::node) fn describe(node: &Node) -> Option<String> {

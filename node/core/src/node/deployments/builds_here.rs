@@ -220,8 +220,8 @@ impl BuildsHere {
         self.state.lock().prunes = false;
     }
 
-    /// Chooses the code for each actor type. If two threads call this at the same time, the second one sets
-    /// the newest choice. Calls wait for a bundle until `fetches` attempts to fetch it have failed.
+    /// Chooses the code for each actor type. It publishes the choice under the lock, so an older choice never replaces
+    /// a newer one. Calls wait for a bundle until `fetches` attempts to fetch it have failed.
     pub(super) fn select(&self, types: &HostedTypes, fetches: usize) {
         let state = self.state.lock();
         types.set(selection(&state, types.native(), fetches));

@@ -43,11 +43,11 @@ pub(super) async fn run(
     }
     let deadline = node.environment.clock.now() + timeout.unwrap_or(node.options.call_timeout);
     let host = DirectHost::of_call(node, address.clone());
-    let header = Header::new(address.clone(), Cow::Owned(method), deadline);
+    let header = Header::new(address, Cow::Owned(method), deadline);
     let header = header.with_chain(Chain::sent_by(Caller::of_client(principal)));
     let (sender, answer) = oneshot::channel();
     let payload = Box::new(EncodedPayload::new(arguments, ReplyTo::Local(sender), Arc::clone(&host)));
-    let activation = of_type.create(address, host);
+    let activation = of_type.create(header.address.clone(), host);
     Payload::deliver(payload, header, Arc::<dyn AnyActivation>::clone(&activation));
     Arc::clone(&activation).start(true);
     let result = answer.await;

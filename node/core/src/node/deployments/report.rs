@@ -61,7 +61,7 @@ fn actors(node: &Node) -> BTreeMap<String, u64> {
     }
     let directory = node.hosting.directory();
     for partition in 0..directory.partitions() {
-        // A count needs no order, so no activation is selected for sorting.
+        // The closure only counts. It returns false, so that `select` has no activations to sort.
         directory.select(partition, |activation| {
             let mark = types.mark(activation.address().actor_type(), activation.info());
             let build = mark.and_then(|mark| table.builds().find(|build| mark.is_of(build)));

@@ -85,7 +85,7 @@ async fn find_state(
 ) -> Result<Option<String>, NodeRequestError> {
     let expression = format!("version >= {} && version <= {}", versions.start(), versions.end());
     let expression = Expression::parse(&expression).expect("the expression is valid");
-    // A page also lists the actors that the node has skipped.
+    // A page also lists actors for which the node could not evaluate the expression, so versions are checked again.
     let matches = |found: &&FoundStatus| found.version.is_none_or(|version| versions.contains(&version));
     for member in members {
         let mut query = StoredQuery { actor_type: Some(actor_type.to_owned()), ..StoredQuery::default() };

@@ -102,7 +102,7 @@ pub(super) async fn unreadable(
 ) -> Result<u64, Failure> {
     let newer = loaded(node, &newer.build.object).await?;
     if newer.types.iter().all(|of_type| of_type.schema().version == 0) {
-        // Loading a pruned build takes time.
+        // No state can have a newer version. So `earlier` need not be loaded, which takes time if it was pruned.
         return Ok(0);
     }
     let earlier = match earlier {

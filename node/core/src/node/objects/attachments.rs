@@ -156,7 +156,7 @@ async fn review(node: &Node, tenant: &str) -> Option<()> {
             let answers = join_all(group.iter().map(|(actor, _)| keys_of(node, actor.clone()))).await;
             let Compared { confirmed, gone } = compare(group, answers);
             if !confirmed.is_empty() {
-                // A full disk refuses this step, but accepts the next one, which frees space.
+                // A failure is ignored: a full disk refuses `confirm`, but accepts `detach` below, which frees space.
                 drop(catalog.confirm(confirmed).await);
             }
             if !gone.is_empty() {

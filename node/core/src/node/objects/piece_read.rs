@@ -27,7 +27,7 @@ enum Reading {
 pub(super) struct NotHeld {
     node: Arc<Node>,
     piece: Piece,
-    /// Whether the piece is missing on so many holders that it was never stored, or its shard has moved.
+    /// Whether so many holders lack the piece that only two causes remain: it was never stored, or its shard has moved.
     is_missing: bool,
 }
 
@@ -66,8 +66,8 @@ impl PieceRead {
             keep(&node, piece, &bytes);
             return Ok(bytes);
         }
-        // All reachable holders lack the piece. That proves nothing if the unreachable holders are a majority,
-        // because a stored piece may be only on a majority of its holders.
+        // `Missing` means that all reachable holders lack the piece. A write needs only a majority of the holders. So
+        // if the unreachable holders are a majority, the piece may still be stored.
         let Places { holders, all, quorum } = places(&node, &piece);
         let is_missing =
             outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing)) && holders.len() + quorum > all;

@@ -1,11 +1,12 @@
 //! Limits the pieces that a tenant keeps on the disks by offering them again.
 //!
-//! **Problem.** An upload that finds a piece *renews* it: its claim keeps the piece for another day. A tenant could renew
-//! all its [unfinished pieces](super::unfinished) every day, and add new ones.
+//! **Problem.** If an upload offers a piece that is already stored, it *renews* the piece: the new claim keeps it for
+//! another day. A tenant could renew all its [unfinished pieces](super::unfinished) every day, and add new ones.
 //!
-//! **Design.** Each node counts renewed pieces, apart from sent ones and with the same limit. The count is too high,
-//! because a node knows neither their sizes nor whether they belong to objects. So it refuses no offer. Beyond the limit,
-//! an offer still finds pieces, but does not renew them.
+//! **Design.** Each node counts a tenant's renewed bytes separately from the bytes that the tenant sends. Both counts
+//! have the same limit. The node overestimates the renewed bytes, because it knows neither the sizes of the pieces nor
+//! whether they belong to complete objects. So it refuses no offer. Beyond the limit, the client still learns which
+//! pieces are stored, but its offer does not renew them.
 
 use gritmesh_runtime::UnixTime;
 use gritmesh_store::exchange::UploadId;
@@ -32,7 +33,8 @@ fn try_count(objects: &LargeObjects, bytes: u64) -> bool {
 /// Offers the pieces of a client, and returns those that the cluster lacks.
 pub(super) async fn offer(objects: &LargeObjects, upload: UploadId, ids: Vec<ObjectId>) -> Vec<ObjectId> {
     let bytes_of = |ids: &[ObjectId]| ids.len() as u64 * LEAF_BYTES as u64;
-    // All pieces count at first, because the client may cancel its request before the answer.
+    // The client may cancel its request before the answer. So all pieces count as renewed now, and the missing ones are
+    // subtracted afterwards.
     if !try_count(objects, bytes_of(&ids)) {
         return objects.offer(expired_upload(), ids).await;
     }
@@ -41,8 +43,9 @@ pub(super) async fn offer(objects: &LargeObjects, upload: UploadId, ids: Vec<Obj
     missing
 }
 
-/// Counts the pieces of a new object before they are claimed, because the claims stay even if its completion fails.
-/// Beyond the limit, they count as unfinished. Returns these unfinished bytes.
+/// Counts the bytes of a new object as renewed. This happens before its pieces are claimed, because the claims stay
+/// even if the object cannot be completed. Beyond the limit for renewals, the bytes count as unfinished instead.
+/// Returns the number of bytes that it has counted as unfinished.
 pub(super) async fn count_object(
     objects: &LargeObjects,
     id: ObjectId,
@@ -53,7 +56,8 @@ pub(super) async fn count_object(
     if try_count(objects, bytes) {
         return Ok(0);
     }
-    // A trial comes first. Otherwise a client that retries while a piece is unavailable would lock its tenant out.
+    // Check that all pieces are available before they count. The claims of an expired upload renew nothing. Without the
+    // check, a client that retries while a piece is unavailable would use up its tenant's limit.
     claim_all(objects, expired_upload(), id, false).await?;
     let period = (node.environment.clock.now(), objects.limits().kept);
     node.transfers.unfinished.lock().add(period, tenant, bytes, limit_bytes)?;

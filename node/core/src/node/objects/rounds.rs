@@ -33,7 +33,7 @@ use crate::node::{Node, copies, counts};
 use crate::objects::{Catalog, ClaimPage, Event, claim_page, claims_after, read_claim};
 use crate::watcher::ObjectMark;
 
-/// The state of the collection in one round.
+/// The state of the garbage collection in one round.
 #[derive(Default)]
 struct Garbage {
     expiry: UploadExpiry,
@@ -151,8 +151,8 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             }
             Ok(page) => {
                 last = page.last;
-                // A page with other holders makes the round incomplete. If the holders change back before the round
-                // ends, nothing else would start a new round.
+                // The round is incomplete if this page saw other holders than the start of the round. The holders may
+                // change back before the round ends, and then nothing else would start a new round.
                 is_complete &= page.is_complete && page.holders == holders;
                 if let Some(claim) = last.as_deref().and_then(read_claim) {
                     node.transfers.copies.round.lock().passed(claim.piece.token());
@@ -223,7 +223,7 @@ async fn run_page(
     if node.options.sabotage.offers_nothing() {
         groups.clear();
     }
-    // Skipped pieces were offered to nobody, so the round must not confirm their copies.
+    // If the page has skipped unreadable claims, their pieces are not offered, so the round is incomplete.
     let (holders, mut is_complete) = (holders_of_all_shards(node), !has_skipped);
     for (places, claims) in groups {
         is_complete &= spread(node, &places, claims.into(), may_delete).await;

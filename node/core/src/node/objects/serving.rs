@@ -36,9 +36,10 @@ pub(in crate::node) fn asked(node: &Node, from: NodeId, number: u64, question: Q
 
 /// Reads offered pieces, and returns those of which this node has no intact copy.
 ///
-/// If this node confirms a piece, an upload does not send it, and a node that is not a holder deletes its own copy.
-/// So in both cases, this node reads the piece before it answers. The holders of a piece also offer it to each other
-/// every hour. They keep their copies, so a stored claim is enough for them, and the scrubber finds a lost piece.
+/// If this node confirms a piece, an upload does not send it, and a node that is not a holder deletes its own copy. So
+/// in both cases, this node reads the piece before it answers. The holders of a piece also offer it to each other every
+/// hour, but they keep their copies. So this node skips the read if the offer comes from a holder and the claim is
+/// already stored here. If such a piece is lost, the scrubber detects that.
 fn unreadable(node: &Node, from: NodeId, claims: &[Claim]) -> BTreeSet<Piece> {
     let is_known = |claim: &Claim| {
         places(node, &claim.piece).holders.contains(&from)

@@ -35,7 +35,7 @@ impl Upload {
     /// If a piece cannot be stored, the tenant has no room for the object, or the upload takes too long. After an error,
     /// or if the future is dropped before its end, the upload cannot continue.
     pub async fn push(&mut self, bytes: &[u8]) -> Result<(), LargeObjectError> {
-        // A push that fails or is cancelled loses pieces that the index lists. So only its end clears the flag.
+        // A failed or cancelled push loses pieces that the index lists. So `is_broken` is set until the push succeeds.
         if std::mem::replace(&mut self.pieces.is_broken, true) {
             return Err(LargeObjectError::BrokenUpload);
         }
@@ -65,7 +65,7 @@ impl Upload {
             return Err(LargeObjectError::BrokenUpload);
         }
         let (id, rest) = writer.finish();
-        // A client that knows the id could read the object as soon as its root is stored.
+        // The check comes before the root piece is stored. After that, a client with the id could read the object.
         if expected.is_some_and(|expected| expected != id) {
             return Err(LargeObjectError::OtherContent { found: id });
         }

@@ -99,7 +99,7 @@ impl Progress {
             Stage::Waiting => return None,
             Stage::Table(table) => bytes(table, &self.next),
             Stage::Pieces => {
-                // The next key is that of a claim. The key of its piece differs in the first byte.
+                // `next` is the key of a claim. With 0 as its first byte, it gives the position among the pieces.
                 let claim = self.next.get(1..).unwrap_or_default();
                 bytes(disk_tables::PIECE, &[&[0][..], claim].concat())
             }

@@ -1,12 +1,12 @@
-//! The steps that are made while a cut of their actor's history is planned.
+//! Tracks the steps that an actor makes while the leader plans a *cut*: the deletion of the actor's oldest steps.
 //!
 //! **Problem.** It takes long to plan a cut, so the plan is made from a snapshot of the disk. Meanwhile the
 //! actor makes steps, and the plan must not delete what they need.
 //!
-//! **Design.** While a cut is planned, the leader collects the steps of the actor that it proposes, and then
-//! adds them to the plan. The plan waits until all earlier steps are on the disk. If the snapshot still lacks a
-//! step, the command that makes the cut finds a newer head than it expects and changes nothing, and the cut is
-//! planned again later. See [`CutPlanner`](gritmesh_shard::CutPlanner) for the proof.
+//! **Design.** While it plans a cut, the leader collects each step that it proposes for the actor. At the end, it adds
+//! these steps to the plan. The planning waits until all earlier steps are on the disk. If the snapshot still lacks a
+//! step, the cut's command finds a newer head than it expects, and changes nothing. The cut is then planned again
+//! later. See [`CutPlanner`](gritmesh_shard::CutPlanner) for the proof.
 //!
 //! The command compares only step numbers, which restart after a purge. So a purge discards its actor's plan. Each
 //! plan has a number, so that the result of a discarded plan is not mistaken for the result of a later plan.
@@ -103,8 +103,9 @@ impl PlannedCuts {
         }
     }
 
-    /// Ends the plan of an actor. Returns false if the plan cannot be used: it was discarded, or an object of
-    /// the deleted packs would remain only in a step that may still be refused.
+    /// Ends the planning for an actor, and adds the collected steps to `command`. Returns false if the plan was
+    /// discarded. Also returns false if the cut would leave the last copy of an object in a step that may still be
+    /// refused.
     pub(in crate::shard) fn end(
         &mut self,
         actor: &ActorKey,

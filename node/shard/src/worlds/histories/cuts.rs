@@ -17,7 +17,7 @@ use crate::{
     StepCommand, cut_due_unix_ms, excess_history, expired_dead_letters, expired_idempotency_records, keys,
 };
 
-/// A number of cuts that no history of this world needs. Reaching it means an endless loop.
+/// More cuts than any history of this world needs. Reaching this number means an endless loop.
 const ENDLESS: usize = 2_000;
 
 pub(super) struct Cuts {
@@ -49,7 +49,7 @@ impl Cuts {
     /// Plans a cut, or proposes the one that was planned earlier.
     pub(super) fn advance(&mut self, rng: &mut Rng, actor: usize, leader: &mut Leader) -> Checked {
         let Some((mut command, newer)) = self.plans.remove(&actor) else {
-            // A cut has no effect if its plan misses steps in flight. So the leader often settles all steps first.
+            // A cut has no effect if its plan misses steps in flight. So the leader often commits them first.
             if rng.chance(0.4) {
                 leader.settle()?;
             }

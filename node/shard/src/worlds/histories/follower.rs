@@ -15,7 +15,7 @@ use crate::{
     next_chunk,
 };
 
-/// A number of chunks that no transfer of this world needs. Reaching it means an endless loop.
+/// More chunks than any transfer of this world needs. Reaching this number means an endless loop.
 const ENDLESS: usize = 10_000;
 
 /// A transfer that has begun.
@@ -107,7 +107,7 @@ impl Follower {
             self.store.strays.extend(sent);
             self.store.strays.extend(stray_packs(self.store.reads(), token)?);
         }
-        // A replica accepts only as many stray packs of an actor as `scanned_steps` says.
+        // `scanned_steps` also limits how many packs outside an actor's history (strays) a replica accepts.
         let earlier =
             self.transfer.take().filter(|it| it.limits.scanned_steps >= most_strays && rng.chance(0.7));
         let (limits, assembly) = match earlier {

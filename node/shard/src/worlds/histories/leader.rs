@@ -117,7 +117,7 @@ impl Leader {
         &self.log[self.written_index()].model
     }
 
-    /// Whether all steps of an actor are decided and on disk.
+    /// Whether each step of an actor is either refused, or committed and on disk.
     pub(super) fn is_settled(&self, actor: usize) -> bool {
         let is_step =
             |it: &Queued| matches!(it, Queued::Command { actor: of, step: Some(_), .. } if *of == actor);
@@ -129,7 +129,7 @@ impl Leader {
         self.queue.push_back(Queued::Command { actor, command, step });
     }
 
-    /// Lets the node's new observers wait for all proposals so far.
+    /// Queues the callbacks that `Proposer::observe` has collected, behind all proposals so far.
     pub(super) fn queue_observers(&mut self) {
         let mut observers = self.node.observers.lock();
         self.queue.extend(observers.iter_mut().flat_map(std::mem::take).map(Queued::Observer));

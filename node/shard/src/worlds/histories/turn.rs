@@ -20,8 +20,8 @@ use crate::{DeadLetterRow, IdempotencyRow, ReminderRow, StepCommand, keys, repla
 
 const REMINDERS: [&str; 2] = ["r", "r2"];
 
-/// Runs a turn. Returns its step, unless the cause must not run. With `is_failing`, most turns make or replay a
-/// dead letter.
+/// Runs a turn and returns its step. Returns `None` if the call, message or firing must not run, for example because it
+/// is a duplicate. With `is_failing`, most turns make or replay a dead letter.
 pub(super) fn run(
     rng: &mut Rng,
     activation: &mut Activation,
