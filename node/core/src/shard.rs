@@ -61,7 +61,6 @@ use crate::wire::Bulk;
 use commits::Commits;
 use expiry_scan::ExpiryScan;
 use placement::Rebalancer;
-use rebalance::rebalance;
 use serving::{Evicted, Phase, Serving};
 use snapshots::Snapshots;
 use tables::{Tables, supported_level};
@@ -327,14 +326,6 @@ impl Shard {
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let transfer = self.serving.transfer_deadline();
         [self.replica.next_deadline(), transfer, self.snapshots.next_deadline()].into_iter().flatten().min()
-    }
-
-    /// Advances the shard's clock. Must be called every second.
-    pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
-        let note = self.time.store_if_due(context.now, self.id, wall_ms, context.shared.options.answers_kept);
-        context.shared.writer.write_soon(context.now, note);
-        self.raise_level(context);
-        rebalance(self, context);
     }
 
     /// Reads some of the pending messages and reminders that a new leader has not read yet.

@@ -217,6 +217,14 @@ impl Shard {
         context.shared.agenda.routing_changed();
     }
 
+    /// Advances the shard's clock. Must be called every second.
+    pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
+        let note = self.time.store_if_due(context.now, self.id, wall_ms, context.shared.options.answers_kept);
+        context.shared.writer.write_soon(context.now, note);
+        self.raise_level(context);
+        rebalance(self, context);
+    }
+
     /// Proposes the newest format level for a shard that this process has founded.
     pub(super) fn raise_level(&mut self, context: &mut Context<'_>) {
         if let Some(level) = self.tables.due_level() {

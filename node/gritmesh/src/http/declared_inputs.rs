@@ -6,14 +6,11 @@
 use std::collections::BTreeMap;
 
 use axum::http::{Method, Uri};
-use serde::Deserialize;
 use serde_json::Value;
 use url::form_urlencoded;
 use utoipa::openapi::OpenApi;
 
-use super::call::{CALL, SEND};
 use super::problem::{Problem, bad_request};
-use super::request::parse_command;
 
 /// The prefix of all routes that are checked. Probes and metrics lack it: their clients may add any parameter.
 const PREFIX: &str = "/v1";
@@ -34,10 +31,6 @@ impl DeclaredInputs {
 
     /// The inputs of a route, or `None` if the route does not exist or needs no check.
     pub(super) fn of(&self, method: &Method, route: &str) -> Option<&RouteInputs> {
-        // Calls and messages must be fast, and their parser already refuses unknown parameters.
-        if [CALL, SEND].contains(&route) {
-            return None;
-        }
         let method = if method == Method::HEAD { "GET" } else { method.as_str() };
         self.0.get(route.strip_prefix(PREFIX).unwrap_or(route))?.get(method)
     }
@@ -74,14 +67,4 @@ impl RouteInputs {
         };
         Err(bad_request(format!("this route has no query parameter `{name}`; it has {known}")))
     }
-}
-
-/// Refuses a body with any content. `{}` and `null` have none, and the command line sends `{}`.
-pub(super) fn check_no_body(body: &[u8]) -> Result<(), Problem> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct NoFields {}
-
-    let parsed = parse_command::<NoFields>(body).map(drop);
-    parsed.map_err(|_| bad_request("this route takes no body: send none, or `{}`"))
 }

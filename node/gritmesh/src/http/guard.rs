@@ -11,12 +11,14 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
+use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
 
-use super::declared_inputs::{RouteInputs, check_no_body};
+use super::declared_inputs::RouteInputs;
 use super::framing::Ambiguous;
 use super::object_paths::is_streamed;
 use super::problem::{HttpCode, Problem, Refused, bad_request};
+use super::request::parse_command;
 use super::state::{AppState, SharedState};
 use super::{call, duplicates, health, parameters};
 
@@ -47,7 +49,9 @@ async fn pass(state: &AppState, route: &str, request: Request, next: Next) -> Re
     parameters::check_escapes(request.uri())?;
     duplicates::check(&request)?;
     state.hosts.check(&request)?;
-    let inputs = state.inputs.of(request.method(), route);
+    // Calls and messages must be fast, and their parser already refuses unknown parameters.
+    let is_call = [call::CALL, call::SEND].contains(&route);
+    let inputs = if is_call { None } else { state.inputs.of(request.method(), route) };
     let request = receive(state, route, inputs, request).await?;
     if let Some(inputs) = inputs {
         inputs.check_query(request.uri())?;
@@ -95,6 +99,16 @@ async fn receive(
         check_no_body(&body)?;
     }
     Ok(Request::from_parts(parts, Body::from(body)))
+}
+
+/// Refuses a body with any content. `{}` and `null` have none, and the command line sends `{}`.
+fn check_no_body(body: &[u8]) -> Result<(), Problem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct NoFields {}
+
+    let parsed = parse_command::<NoFields>(body).map(drop);
+    parsed.map_err(|_| bad_request("this route takes no body: send none, or `{}`"))
 }
 
 fn admit<'a>(state: &'a AppState, route: &str) -> Result<Option<SemaphorePermit<'a>>, Problem> {
