@@ -43,7 +43,7 @@ pub(super) enum Alarm {
     LostConnectionExpired(NodeId),
     /// A member that was reported down has had enough time to refute the report.
     RefutationDue { identity: Identity, incarnation: foca::Incarnation },
-    /// Half of the time in which a member can refute a suspicion has passed.
+    /// At least half of the time in which a member can refute a suspicion has passed.
     RefutationLate { identity: Identity, incarnation: foca::Incarnation },
     /// Dial the next members that are known only from reports.
     DialUnverified,

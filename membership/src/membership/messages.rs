@@ -8,7 +8,7 @@ use super::Membership;
 use super::sync;
 use super::verification::{handle_self_report, resolve_self_report};
 use crate::event::Effect;
-use crate::message::{Member as SwimMember, Message};
+use crate::message::{Member as SwimMember, Message, is_active};
 
 impl Membership {
     pub(super) fn handle_connected(&mut self, hello: &Hello) {
@@ -108,7 +108,7 @@ impl Membership {
             return context.handle_report_about_self(member);
         }
         let Some(known) = context.known(node).filter(|known| known.id() == member.id()) else { return };
-        let is_newer = known.state() == State::Alive && known.incarnation() > member.incarnation();
+        let is_newer = is_active(known.state()) && known.incarnation() > member.incarnation();
         if is_newer && member.state() == State::Suspect {
             context.send(from, &Message::Observation { members: vec![known] });
         } else if self.cluster.is_connected(&node) && self.suspicions.may_notify(node, context.now) {

@@ -121,6 +121,10 @@ impl Suspicions {
     pub(super) fn begin(&self, timer: SwimTimer, node: NodeId, context: &mut Context) {
         let began = context.now;
         let due = self.due(began, node, context);
+        // If the link to the member is cut, only peers can bring its refutation.
+        if let SwimTimer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
+            schedule_questions(member_id, *incarnation, due - began, context);
+        }
         context.set_alarm_at(due, Alarm::Suspicion { timer, began });
     }
 
@@ -173,8 +177,16 @@ fn notify_suspect(node: NodeId, context: &mut Context) {
 /// Gives a member the time `wait` to refute a suspicion that does not come from a failed probe of this node.
 pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mut Context) {
     let (identity, incarnation) = (member.id().clone(), member.incarnation());
-    context.set_alarm(wait / 2, Alarm::RefutationLate { identity: identity.clone(), incarnation });
+    schedule_questions(&identity, incarnation, wait, context);
     context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
+}
+
+/// Schedules two questions to peers within the time `wait`. The member may learn of the suspicion only through the first
+/// question. The second one then fetches its refutation.
+fn schedule_questions(identity: &Identity, incarnation: Incarnation, wait: Duration, context: &mut Context) {
+    for after in [wait / 2, wait * 3 / 4] {
+        context.set_alarm(after, Alarm::RefutationLate { identity: identity.clone(), incarnation });
+    }
 }
 
 /// Asks some peers about a member that is still suspected. Gossip repeats a refutation only a few times, so this node

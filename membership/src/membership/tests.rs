@@ -552,6 +552,32 @@ fn a_member_that_introduces_itself_is_contacted_only_if_it_is_down() {
 }
 
 #[test]
+fn after_a_failed_probe_peers_are_asked_for_the_refutation_in_time() {
+    let (mut bench, suspect) = (Bench::member(3), Identity::new(info(3)));
+    let asks = |(_, message): &(NodeId, Message<'_>)| match message {
+        Message::Forward { member } => *member.id() == suspect,
+        _ => false,
+    };
+    for _question in 0..2 {
+        assert!((0..1_000).any(|_| sent(&bench.advance(Duration::from_millis(10))).iter().any(asks)));
+    }
+    assert_eq!(bench.state(3), Some(MemberState::Unreachable));
+    bench.receive(2, &observation(SwimMember::new(suspect, 1, State::Alive)));
+    assert_eq!(bench.state(3), Some(MemberState::Alive));
+}
+
+#[test]
+fn a_peer_learns_of_a_refutation_even_if_the_member_is_suspected_again() {
+    let member = |incarnation, state| SwimMember::new(Identity::new(info(3)), incarnation, state);
+    for known in [member(1, State::Alive), member(1, State::Suspect)] {
+        let mut bench = Bench::without_probes(3);
+        bench.receive(4, &observation(known.clone()));
+        let effects = bench.receive(2, &Message::Forward { member: member(0, State::Suspect) });
+        assert!(sent(&effects).contains(&(info(2).node_id, observation(known))));
+    }
+}
+
+#[test]
 fn a_death_in_a_member_list_only_causes_a_suspicion() {
     let mut bench = Bench::member(3);
     let dead = SwimMember::down(Identity::new(info(3)));
