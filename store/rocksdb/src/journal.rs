@@ -101,6 +101,7 @@ fn is_too_large(journal_bytes: u64, data_bytes: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
     use std::time::{Duration, Instant};
 
     use gritmesh_runtime::disk_conformance::tables;
@@ -122,6 +123,16 @@ mod tests {
         let mut load = Load::default();
         let light = [10, 50, 60, 70, 80, 90, 130].map(|mib| load.stays_light(mib * MIB));
         assert_eq!(light, [false, false, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn files_reserve_no_space_in_advance() {
+        let folder = tempfile::tempdir().unwrap();
+        let opened = open(&folder.path().join("data"), &tables::ALL, &Options::default()).unwrap();
+        opened.database.put_cf(family(&opened.database, tables::OTHER), b"key", b"value").unwrap();
+        let files = std::fs::read_dir(&opened.path).unwrap().filter_map(|file| file.ok()?.metadata().ok());
+        let bytes: u64 = files.map(|file| file.blocks() * 512).sum();
+        assert!(bytes < 2 * MIB, "{bytes}");
     }
 
     #[test]

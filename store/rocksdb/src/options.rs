@@ -67,7 +67,11 @@ const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
 const LOG_DELETES: (usize, usize) = (4096, 2048);
 
 pub(crate) fn database(options: &Options) -> rocksdb::Options {
-    let mut database = rocksdb::Options::default();
+    // Otherwise each new file of the write-ahead log reserves up to 18 MB, and a compaction reserves the size of its
+    // input. That can double a small database for a moment. The binding has no function for this option.
+    let mut database = rocksdb::Options::default()
+        .get_options_from_string("allow_fallocate=false")
+        .expect("RocksDB has this option");
     database.create_if_missing(true);
     database.create_missing_column_families(true);
     database.set_paranoid_checks(true);

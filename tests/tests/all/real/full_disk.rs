@@ -86,8 +86,7 @@ fn a_disk_that_the_node_fills_refuses_changes_at_once_and_nothing_hangs() {
                 break;
             }
         }
-        // The database preallocates the space for its log, so the disk may take long to fill up. After five
-        // seconds, the test reduces the free space.
+        // On a slow machine, the disk takes long to fill up. After five seconds, the test reduces the free space.
         if started.elapsed() > Duration::from_secs(5) {
             mount.leave(126);
         }
