@@ -49,6 +49,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand};
+// On Linux, mimalloc replaces `malloc`, as in the stock binary. So the benchmarks measure the same program as users run.
+use mimalloc as _;
 
 use figures::Figures;
 use peers::Peers;
@@ -64,10 +66,6 @@ const EXAMPLES: &str = "Examples:
   gritmesh-bench --runs 1 guests
   gritmesh-bench peers --peers target/release/gritmesh-bench-peers
   gritmesh-bench check --peers target/release/gritmesh-bench-peers";
-
-/// The allocator of the stock binary. With it, the benchmarks measure the same program as users run.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The default number of kills.
 const KILLS: usize = 20;

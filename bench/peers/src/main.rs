@@ -18,9 +18,8 @@ mod load;
 mod ractor_peer;
 
 use anyhow::{Result, bail};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// Mimalloc replaces `malloc`, as it does for Gritmesh.
+use mimalloc as _;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
