@@ -102,7 +102,7 @@ fn call(caller: &CallerNode<'_>, rng: &mut Rng) {
     let id = format!("i{}", newest + rng.below(IN_USE));
     let (number, complains) = {
         let mut history = caller.history.lock();
-        // If clocks jump, dead letters may expire within the run.
+        // A complaint becomes a dead letter, which the checker expects to find. A clock jump could expire it early.
         let complains = rng.chance(COMPLAINTS) && !history.clocks_jump;
         let Some(inventories) = &mut history.inventories else { return };
         inventories.calls += 1;

@@ -30,7 +30,8 @@ pub(super) async fn message(
     let kept: Result<Option<MessageStatus>, Failure> = node.ask_about(receiver, query, None).await;
     match kept {
         Ok(Some(message)) => Ok(message),
-        // A leader with an earlier release does not know the query, and has no letters with arguments.
+        // A leader with an earlier release answers `UnknownMethod`. It stores no arguments in dead letters, so the next
+        // arm reads them from the sender's history.
         Err(failure) if failure.code != FailureCode::UnknownMethod => Err(failure),
         Ok(None) | Err(_) => {
             let id = letter.id.parse::<ObjectId>();

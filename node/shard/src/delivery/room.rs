@@ -48,8 +48,8 @@ limits! {
         /// Unacknowledged messages of one sender to all receivers. Messages are usually shorter than a
         /// kilobyte, so one actor occupies at most some hundred megabytes of each replica's disk.
         per_sender: u64 = 100_000, small ["2", "16"];
-        /// After a step has exceeded all limits, no other step of the shard may do so for this time, multiplied by the
-        /// number of the step's messages. That allows 86,400 extra messages a day, and a message usually has less than
+        /// A step that handles a message may exceed the limits above, but each shard allows only one extra message in
+        /// this time on average. That makes 86,400 extra messages a day, and a message usually has less than
         /// a kilobyte. So the outboxes of a shard with stuck receivers usually grow by less than 100 MB a day.
         exceeded_every: Duration = Duration::from_secs(1), small ["5ms"];
     }
