@@ -68,11 +68,11 @@ pub(crate) use routes::Routes;
 use crate::machine::Machine;
 use crate::shard::advance::Frames;
 use crate::shard::expiry;
-use crate::shard::{Outputs, Shard, ShardError, ShardEvent, Shards};
+use crate::shard::{Shard, ShardError, ShardEvent, Shards};
 use crate::watcher::Mark;
 use crate::wire::LogMessages;
 use context::{Context, Shared};
-use outputs::perform_delivery_effect;
+use outputs::{next_output_deadline, perform_delivery_effect};
 use quarantine::Quarantine;
 use receivers::{Loaded, SnapshotReceivers};
 use recovery::OutboxRead;
@@ -170,10 +170,9 @@ impl Machine for Engine {
         if self.stopped || self.shared.options.sabotage.forgets_deadlines() {
             return None;
         }
-        let outputs = self.shards.values().filter_map(Shard::outputs);
         let deadlines = [
             self.router.next_deadline(),
-            outputs.filter_map(Outputs::next_deadline).min(),
+            next_output_deadline(&self.shared.agenda, &self.shards),
             self.shared.recovery.next_deadline(),
             self.shared.writer.next_deadline(),
             self.receivers.next_load_deadline(),
@@ -362,6 +361,7 @@ impl Engine {
         }
         context.shared.writer.retry(now).into_iter().for_each(|write| context.out.persist(write));
         receivers.retry_loads(context);
+        context.shared.agenda.expire_output_deadlines(now);
         shards.values_mut().filter_map(Shard::outputs_mut).for_each(|outputs| outputs.handle_tick(context));
     }
 

@@ -330,7 +330,7 @@ impl Shard {
 
     /// Reads some of the pending messages and reminders that a new leader has not read yet.
     pub(crate) fn recover_some(&mut self, context: &mut Context<'_>) -> Result<(), ShardError> {
-        let read = self.outputs.as_mut().map_or(Ok(()), |outputs| outputs.recover_some(self.id, context));
+        let read = self.outputs.as_mut().map_or(Ok(()), |outputs| outputs.recover_some(context));
         read.map_err(|error| ShardError::unreadable(self.id, "its pending messages and reminders", &error))
     }
 

@@ -1,6 +1,6 @@
 //! The work that an engine has at the end of a batch, and its next deadline.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use gritmesh_runtime::{Instant, ShardId};
 
@@ -11,13 +11,20 @@ pub(crate) struct Agenda {
     changed: BTreeSet<ShardId>,
     /// The earliest deadline of all shards.
     due: Instant,
+    /// The next deadline of each shard that has one for a message or a reminder.
+    output_deadlines: BTreeMap<ShardId, Instant>,
     /// Whether this node has started or stopped serving a shard in this batch.
     routing_changed: bool,
 }
 
 impl Agenda {
     pub(super) const fn new() -> Self {
-        Self { changed: BTreeSet::new(), due: Instant::MAX, routing_changed: false }
+        Self {
+            changed: BTreeSet::new(),
+            due: Instant::MAX,
+            output_deadlines: BTreeMap::new(),
+            routing_changed: false,
+        }
     }
 
     /// Schedules a shard to be advanced at the end of the batch.
@@ -55,6 +62,23 @@ impl Agenda {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         (self.due < Instant::MAX).then_some(self.due)
+    }
+
+    /// Records the next deadline of a shard's messages and reminders.
+    pub(crate) fn set_output_deadline(&mut self, shard: ShardId, due: Option<Instant>) {
+        match due {
+            Some(due) => self.output_deadlines.insert(shard, due),
+            None => self.output_deadlines.remove(&shard),
+        };
+    }
+
+    /// Forgets the deadlines that a tick handles. A shard that is still served here records its next one.
+    pub(super) fn expire_output_deadlines(&mut self, now: Instant) {
+        self.output_deadlines.retain(|_, due| *due > now);
+    }
+
+    pub(super) fn next_output_deadline(&self) -> Option<Instant> {
+        self.output_deadlines.values().copied().min()
     }
 
     /// Requests that all parked calls are routed again at the end of the batch.

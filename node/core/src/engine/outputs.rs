@@ -1,7 +1,9 @@
 //! Performs the effects of message delivery and reminders.
 
+use gritmesh_runtime::Instant;
 use gritmesh_shard::{ATTEMPTS_BEFORE_PAUSE, ActorKey, Command, DeliveryEffect, ReminderEffect};
 
+use super::agenda::Agenda;
 use super::context::Context;
 use super::effect::{Effect, Effects, Run};
 use super::recovery::{OutboxRead, RecoveryTurns};
@@ -68,4 +70,12 @@ fn perform_reminder_effect(effect: ReminderEffect, recovery: &mut RecoveryTurns,
             }
         }
     }
+}
+
+/// When the next message or reminder needs a tick.
+pub(super) fn next_output_deadline(agenda: &Agenda, shards: &Shards) -> Option<Instant> {
+    let next = agenda.next_output_deadline();
+    let mut deadlines = shards.values().filter_map(|shard| shard.outputs()?.next_deadline());
+    debug_assert!(deadlines.all(|due| next.is_some_and(|next| next <= due)), "a deadline was not recorded");
+    next
 }

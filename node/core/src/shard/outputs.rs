@@ -18,6 +18,7 @@ use cuts::PlannedCuts;
 
 /// The pending messages and reminders of a shard that is served here.
 pub(crate) struct Outputs {
+    shard: ShardId,
     delivery: Delivery,
     reminders: Reminders,
     /// The rows that a new leader has not read from the disk yet.
@@ -36,6 +37,7 @@ impl Outputs {
         let mut delivery = Delivery::new(shard, limits.delivery, limits.backoff);
         delivery.handle_applied(applied);
         Self {
+            shard,
             delivery,
             reminders: Reminders::new(shard, limits.reminders, limits.backoff, context.shared.clock),
             unread: Some(Unread::default()),
@@ -92,6 +94,7 @@ impl Outputs {
             let message = sent.pending(&step.actor, own)?;
             self.look_up_pair(&message.pair(), message.sequence, context)?;
             self.delivery.handle_committed(context.now, message, &mut context.shared.deliveries);
+            self.record_deadline(context);
         }
         step.reminders
             .iter()
@@ -114,6 +117,7 @@ impl Outputs {
                 self.reminders.handle_cancelled(context.now, &name, out);
             }
         }
+        self.record_deadline(context);
         Ok(())
     }
 
@@ -142,15 +146,12 @@ impl Outputs {
         if let Some(unread) = &mut self.unread {
             unread.handle_pruned(pair, up_to);
         }
+        self.record_deadline(context);
     }
 
     /// Reads some of the pending rows.
-    pub(super) fn recover_some(
-        &mut self,
-        shard: ShardId,
-        context: &mut Context<'_>,
-    ) -> Result<(), ShardStateError> {
-        let (now, shared) = (context.now, &mut *context.shared);
+    pub(super) fn recover_some(&mut self, context: &mut Context<'_>) -> Result<(), ShardStateError> {
+        let (shard, now, shared) = (self.shard, context.now, &mut *context.shared);
         let (Some(unread), Some(tokens)) = (&mut self.unread, shared.tokens(shard)) else {
             self.unread = None;
             shared.recovery.end(shard);
@@ -175,6 +176,7 @@ impl Outputs {
                 }
             }
         }
+        self.record_deadline(context);
         Ok(())
     }
 
@@ -186,6 +188,7 @@ impl Outputs {
         context: &mut Context<'_>,
     ) {
         self.delivery.handle_loaded(context.now, pair, rows, &mut context.shared.deliveries);
+        self.record_deadline(context);
     }
 
     pub(crate) fn handle_delivered(
@@ -200,6 +203,7 @@ impl Outputs {
             Ok(()) => self.delivery.handle_acknowledged(now, &pair, message.sequence, out),
             Err(failure) => self.delivery.handle_refused(now, &pair, message.sequence, failure, out),
         }
+        self.record_deadline(context);
     }
 
     pub(crate) fn handle_fired(
@@ -214,27 +218,38 @@ impl Outputs {
             Ok(()) => self.reminders.handle_fired(now, &name, due, out),
             Err(failure) => self.reminders.handle_refused(now, &name, due, failure, out),
         }
+        self.record_deadline(context);
     }
 
     /// Handles a reminder that did not fire, because it is not due yet.
     pub(crate) fn handle_not_due(&mut self, reminder: &PendingReminder, context: &mut Context<'_>) {
         let out = &mut context.shared.reminders;
         self.reminders.handle_not_due(context.now, &reminder.key(), reminder.row.due_unix_ms, out);
+        self.record_deadline(context);
     }
 
     pub(crate) fn handle_time(&mut self, clock: WallClock, context: &mut Context<'_>) {
         self.reminders.handle_time(context.now, clock, &mut context.shared.reminders);
+        self.record_deadline(context);
     }
 
     /// Retries the messages that had no route, because leaders or connections have changed. `unrouted` counts
     /// these messages over all shards of the node, so that the retries can be spread over time.
     pub(crate) fn handle_routes(&mut self, unrouted: &mut usize, context: &mut Context<'_>) {
         self.delivery.handle_routes(context.now, unrouted, &mut context.shared.deliveries);
+        self.record_deadline(context);
     }
 
     pub(crate) fn handle_tick(&mut self, context: &mut Context<'_>) {
         self.delivery.handle_tick(context.now, &mut context.shared.deliveries);
         self.reminders.handle_tick(context.now, &mut context.shared.reminders);
+        self.record_deadline(context);
+    }
+
+    /// Must follow every change of the messages or reminders, because the engine does not ask all shards for their
+    /// deadlines after every batch.
+    fn record_deadline(&self, context: &mut Context<'_>) {
+        context.shared.agenda.set_output_deadline(self.shard, self.next_deadline());
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
