@@ -1,5 +1,6 @@
 //! Identities of nodes and clusters, and what a node reports about itself.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -15,8 +16,24 @@ pub const WIRE_VERSION: u16 = 2;
 pub const WIRE_VERSION_MIN: u16 = 2;
 
 /// A node's public key (ed25519). It identifies the node for the lifetime of its data directory.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Archive, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Archive, Serialize, Deserialize)]
 pub struct NodeId(pub [u8; 32]);
+
+/// The order of the bytes. Ids are the keys of many maps, and a derived comparison would call `memcmp` each time.
+impl Ord for NodeId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let half = |id: &Self, index: usize| u128::from_be_bytes(id.0.as_chunks().0[index]);
+        half(self, 0).cmp(&half(other, 0)).then_with(|| half(self, 1).cmp(&half(other, 1)))
+    }
+}
+
+impl PartialOrd for NodeId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl NodeId {
     /// The first eight hexadecimal digits, for logs and tables.
@@ -166,6 +183,14 @@ impl NodeInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn node_ids_have_the_order_of_their_bytes() {
+        let ids = (0..=32).map(|place| NodeId(std::array::from_fn(|index| u8::from(index == place))));
+        for one in ids.clone() {
+            assert!(ids.clone().all(|other| one.cmp(&other) == one.0.cmp(&other.0)), "{one}");
+        }
+    }
 
     #[test]
     fn node_id_text_round_trips() {

@@ -201,7 +201,10 @@ impl ShardTable {
 
     /// The nodes that hold a shard.
     pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
-        self.shards.iter().flat_map(|shard| shard.replicas.iter().copied()).collect()
+        // A few nodes occur many times. `collect` would sort all occurrences first.
+        let mut holders = BTreeSet::new();
+        holders.extend(self.shards.iter().flat_map(|shard| &shard.replicas));
+        holders
     }
 
     /// Whether another table divides the tokens in the same way.

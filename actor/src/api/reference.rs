@@ -139,6 +139,7 @@ impl<A: Send + 'static> ActorRef<A> {
     ///
     /// # Errors
     /// If the deadline of the handler's own caller has passed.
+    #[inline]
     pub(crate) fn call_deadline(&self, after: Option<Duration>) -> Result<Instant, Failure> {
         let now = self.host.clock().now();
         let deadline = now + after.unwrap_or_else(|| self.host.default_deadline());
@@ -153,6 +154,7 @@ impl<A: Send + 'static> ActorRef<A> {
     }
 
     /// Checks whether a call can be made now, and returns its deadline.
+    #[inline]
     pub(crate) fn check_call(
         &self,
         key: Option<&[u8]>,
@@ -209,6 +211,7 @@ impl<A: Send + 'static> ActorRef<A> {
     /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue. This helps
     /// only an awaited call to a volatile actor, because all other calls and messages need a `Job` even if the actor is
     /// idle.
+    #[inline]
     pub(crate) fn enter(
         &self,
         waits_for_queue: bool,
@@ -235,6 +238,7 @@ impl<A: Send + 'static> ActorRef<A> {
 }
 
 /// Refuses an idempotency key that is too long.
+#[inline]
 pub(crate) fn check_key(key: Option<&[u8]>) -> Result<(), Failure> {
     match key.map_or(0, <[u8]>::len) {
         0..=KEY_BYTES_MAX => Ok(()),

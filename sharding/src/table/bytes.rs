@@ -4,8 +4,6 @@
 //! of every node only once. So 1,024 shards with three replicas each on a thousand nodes take less than 72
 //! KiB. The end of a range is omitted, because it follows from the start of the next range.
 
-use std::collections::BTreeSet;
-
 use gritmesh_runtime::{Epoch, NodeId, ShardId, Token};
 use rkyv::rancor;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -47,10 +45,11 @@ impl ShardTable {
     /// Encodes the table. Equal tables have equal bytes.
     pub fn encode(&self) -> Vec<u8> {
         let shards = self.shards();
-        let named = shards.iter().flat_map(|shard| shard.leader.iter().chain(&shard.replicas));
-        let nodes: Vec<[u8; 32]> = named.map(|node| node.0).collect::<BTreeSet<_>>().into_iter().collect();
+        let mut named = self.holders();
+        named.extend(shards.iter().filter_map(|shard| shard.leader));
+        let nodes: Vec<NodeId> = named.into_iter().collect();
         let index =
-            |node: &NodeId| nodes.binary_search(&node.0).expect("every named node is in the list") as u16;
+            |node: &NodeId| nodes.binary_search(node).expect("every named node is in the list") as u16;
         let columns = Columns {
             ids: shards.iter().map(|shard| shard.id.0).collect(),
             starts: shards.iter().map(|shard| shard.start.0).collect(),
@@ -59,7 +58,7 @@ impl ShardTable {
             leaders: shards.iter().map(|shard| shard.leader.as_ref().map_or(NO_LEADER, index)).collect(),
             replica_counts: shards.iter().map(|shard| shard.replicas.len() as u8).collect(),
             replicas: shards.iter().flat_map(|shard| shard.replicas.iter().map(index)).collect(),
-            nodes,
+            nodes: nodes.iter().map(|node| node.0).collect(),
         };
         with_format(&rkyv::to_bytes::<rancor::Error>(&columns).expect("writing to memory does not fail"))
     }
