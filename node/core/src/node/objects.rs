@@ -70,6 +70,13 @@ impl LargeObjects {
         Download::new(self.clone(), id, root, transfer)
     }
 
+    /// Like [`Self::open`], for an object that is known to exist. It never waits for the catalog.
+    pub(super) async fn open_existing(&self, id: ObjectId) -> Result<Download, LargeObjectError> {
+        let transfer = self.node.transfers.begin(self.limits().transfers)?;
+        let root = self.read(id).finish().await.map_err(|_| LargeObjectError::Unavailable { piece: id })?;
+        Download::new(self.clone(), id, root, transfer)
+    }
+
     /// Begins to store single pieces for an upload.
     ///
     /// # Errors

@@ -98,7 +98,10 @@ async fn load(node: &Arc<Node>, object: &str) -> Result<LoadedBuild, Failure> {
 async fn fetch(node: &Arc<Node>, object: &str) -> Result<Vec<u8>, Failure> {
     let invalid = |detail: String| Failure::new(FailureCode::BadArguments, detail);
     let id: ObjectId = object.parse().map_err(|_| invalid(format!("`{object}` is no id of an object")))?;
-    let mut download = bundles::objects(node).open(id).await?;
+    // Calls and the node's readiness wait for a deployed bundle, so its download must not depend on the catalog's shard.
+    let is_deployed = node.hosting.builds.table().objects().any(|deployed| deployed == object);
+    let objects = bundles::objects(node);
+    let mut download = if is_deployed { objects.open_existing(id).await? } else { objects.open(id).await? };
     let (bytes, limit) = (download.length(), node.options.limits.deployments.bundle_bytes);
     if bytes > limit {
         return Err(invalid(format!("the bundle has {bytes} bytes; at most {limit} are allowed")));
