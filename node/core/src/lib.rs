@@ -65,7 +65,7 @@ pub use gritmesh_deployment::{
     Build, BuildState, BuildTable, DeployedBuild, DeploymentError, DeploymentEvent, DeploymentRequest,
     DeploymentSurvey,
 };
-pub use gritmesh_membership::{ClusterEvent, Member, MemberState, View};
+pub use gritmesh_membership::{ClusterEvent, LABEL_BYTES_MAX, Member, MemberState, SEEDS_MAX, View};
 pub use gritmesh_sharding::SHARDS_MAX;
 pub use gritmesh_store::exchange::{ParseUploadIdError, UploadId};
 pub use gritmesh_store::{BlobWriter, Object, ObjectId};

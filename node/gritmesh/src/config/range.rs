@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use gritmesh_core::{ANSWERS_KEPT_MIN, ENGINES_MAX, SHARDS_MAX};
+use gritmesh_core::{ANSWERS_KEPT_MIN, ENGINES_MAX, LABEL_BYTES_MAX, SEEDS_MAX, SHARDS_MAX};
 use gritmesh_runtime::admission::{SECRET_CHARS_MAX, SECRET_CHARS_MIN, SECRETS_MAX};
 use gritmesh_runtime::{NAME_BYTES_MAX, is_unprintable};
 
@@ -90,9 +90,11 @@ impl Settings {
         let (times, limits) = (&self.timeouts, &self.limits);
         within("engines", self.engines, 0, ENGINES_MAX)?;
         within("shards", self.shards, 1, SHARDS_MAX as u32)?;
-        for (key, name) in [("cluster", &self.cluster), ("name", &self.name), ("zone", &self.zone)] {
-            check_name(key, name)?;
-        }
+        let addresses = |number| Counted(number, "addresses");
+        within("seeds", addresses(self.seeds.len()), addresses(0), addresses(SEEDS_MAX))?;
+        check_name("cluster", &self.cluster, NAME_BYTES_MAX)?;
+        check_name("name", &self.name, LABEL_BYTES_MAX)?;
+        check_name("zone", &self.zone, LABEL_BYTES_MAX)?;
         check_secrets(self.secret.iter().filter_map(SecretString::inline))?;
         for (key, value, least, most) in [
             ("timeouts.call", times.call, MILLISECOND, DAY),
@@ -147,9 +149,9 @@ pub(crate) fn check_bundle_limits(
 }
 
 /// Checks that a name is valid, so that other nodes do not refuse it when this node connects.
-fn check_name(key: &'static str, name: &str) -> Result<(), RangeError> {
+fn check_name(key: &'static str, name: &str, bytes_max: usize) -> Result<(), RangeError> {
     let bytes = |number| Counted(number, "bytes");
-    within(key, bytes(name.len()), bytes(0), bytes(NAME_BYTES_MAX))?;
+    within(key, bytes(name.len()), bytes(0), bytes(bytes_max))?;
     match name.chars().find(|c| is_unprintable(*c)) {
         Some(letter) => Err(RangeError::Letter { key, letter }),
         None => Ok(()),

@@ -138,10 +138,25 @@ fn unprintable_names_are_refused() {
             let says = format!("flag --{key}: `{key}` has the character {shown}: names may have");
             assert!(text.starts_with(&says), "{text}");
         }
-        let text = load(&"x".repeat(256)).unwrap_err().to_string();
-        assert!(text.ends_with(&format!("`{key}` is 256 bytes: 0 bytes to 255 bytes are allowed")), "{text}");
         assert!(load("Straße 中 é").is_ok());
     }
+}
+
+#[test]
+fn names_that_are_too_long_for_a_start_are_refused() {
+    for (key, most) in [("name", 64), ("zone", 64), ("cluster", 255)] {
+        let load = |value: &str| Layers::new().flag(key, Some(value)).load();
+        assert!(load(&"x".repeat(most)).is_ok(), "{key}");
+        let text = load(&"x".repeat(most + 1)).unwrap_err().to_string();
+        assert!(text.ends_with(&format!("0 bytes to {most} bytes are allowed")), "{text}");
+    }
+}
+
+#[test]
+fn too_many_seeds_are_refused() {
+    let check = |count: usize| Settings { seeds: vec!["a:1".into(); count], ..Settings::default() }.check();
+    assert_eq!(check(64), Ok(()));
+    assert_eq!(check(65).unwrap_err().key(), "seeds");
 }
 
 #[test]
