@@ -50,7 +50,6 @@ mod stored;
 mod tombstone;
 mod transfer;
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use gritmesh_runtime::{Instant, NodeId, ShardId};
@@ -71,7 +70,7 @@ use outbox::Outbox;
 pub use progress::{Committed, Progress, Role, SnapshotMeta};
 use proposals::Proposals;
 pub use quarantine::{QuarantineAction, QuarantinedReplica};
-use reconfigure::{Next, best_transferee, next_epoch, next_step, possible_transferees};
+use reconfigure::{Next, best_transferee, next_epoch, next_step, possible_transferees, wanted_voters};
 use record::Field;
 pub use record::{RestoreError, Stored};
 use removal::Removal;
@@ -80,8 +79,6 @@ pub use status::{
 };
 pub use tombstone::Tombstone;
 use transfer::TransferDeadline;
-
-use crate::table::REPLICAS_MAX;
 
 /// One shard's replicated log on one node.
 pub struct Replica {
@@ -254,10 +251,7 @@ impl Replica {
     /// # Errors
     /// If this replica does not lead or is transferring leadership, or the target is invalid.
     pub fn reconfigure(&mut self, now: Instant, target: &[NodeId]) -> Result<Reconfigured, ReconfigureError> {
-        let mut wanted: BTreeSet<NodeId> = target.iter().copied().collect();
-        if wanted.is_empty() || wanted.len() != target.len() || wanted.len() > REPLICAS_MAX {
-            return Err(ReconfigureError::Target { count: target.len() });
-        }
+        let mut wanted = wanted_voters(target)?;
         if !self.is_leader() || self.consensus.is_transferring() {
             return Err(ReconfigureError::NotLeader);
         }
@@ -269,9 +263,14 @@ impl Replica {
         if self.consensus.config().joint {
             return Ok(if self.leave_joint() { Reconfigured::Proposed } else { Reconfigured::TransferFirst });
         }
-        Ok(match next_step(&self.consensus, &wanted) {
+        Ok(match next_step(self.now, &self.consensus, &self.lease, &wanted) {
             Next::Step(step) => self.propose_change(step),
             Next::CatchingUp(behind) => Reconfigured::CatchingUp(behind),
+            Next::Unanswered => {
+                // A hibernating leader sends no heartbeats, so it would never get the answers.
+                self.wake(now);
+                Reconfigured::Waiting
+            }
             Next::Done if removes_self => Reconfigured::TransferFirst,
             Next::Done => Reconfigured::Done,
         })

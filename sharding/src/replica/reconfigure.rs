@@ -7,19 +7,37 @@ use gritmesh_runtime::{Epoch, Instant, NodeId};
 use super::consensus::Consensus;
 use super::lease::Lease;
 use super::member::{MemberRole, ReconfigureStep, ReplicaId, ShardMember};
+use super::status::ReconfigureError;
+use crate::table::REPLICAS_MAX;
 
 /// The next action on the way to the desired voters.
 pub(super) enum Next {
     Step(ReconfigureStep),
     /// The learners on these nodes must catch up first.
     CatchingUp(Vec<NodeId>),
+    /// The voters stay until a majority of the desired ones answers.
+    Unanswered,
     /// The voters are the desired ones.
     Done,
 }
 
+/// The nodes of a target, which must have 1 to [`REPLICAS_MAX`] different nodes.
+pub(super) fn wanted_voters(target: &[NodeId]) -> Result<BTreeSet<NodeId>, ReconfigureError> {
+    let wanted: BTreeSet<NodeId> = target.iter().copied().collect();
+    if wanted.is_empty() || wanted.len() != target.len() || wanted.len() > REPLICAS_MAX {
+        return Err(ReconfigureError::Target { count: target.len() });
+    }
+    Ok(wanted)
+}
+
 /// The next step towards a set of voters: add a learner, remove an unwanted learner, or replace the voters
 /// once all new ones have caught up.
-pub(super) fn next_step(consensus: &Consensus, wanted: &BTreeSet<NodeId>) -> Next {
+pub(super) fn next_step(
+    now: Instant,
+    consensus: &Consensus,
+    lease: &Lease,
+    wanted: &BTreeSet<NodeId>,
+) -> Next {
     if let Some(step) = next_removal(consensus).or_else(|| next_learner(consensus, wanted)) {
         return Next::Step(step);
     }
@@ -36,7 +54,27 @@ pub(super) fn next_step(consensus: &Consensus, wanted: &BTreeSet<NodeId>) -> Nex
     if promote.is_empty() && remove.is_empty() {
         return Next::Done;
     }
+    if !majority_answers(now, consensus, lease, wanted) {
+        return Next::Unanswered;
+    }
     Next::Step(ReconfigureStep::EnterJoint { promote, remove })
+}
+
+/// Whether a majority of the desired voters has answered this leader within an election timeout.
+///
+/// The old voters alone commit the joint configuration, but every later decision also needs a majority of the new
+/// ones. If that majority is dead, the shard stops and cannot undo the change. The view of the cluster does not
+/// prevent this, because placement counts a suspected node as alive.
+fn majority_answers(now: Instant, consensus: &Consensus, lease: &Lease, wanted: &BTreeSet<NodeId>) -> bool {
+    let is_active =
+        |replica: ReplicaId| consensus.raft().prs().get(replica.0).is_some_and(|it| it.recent_active);
+    let answers = |member: &&ShardMember| {
+        // A learner may catch up before its first heartbeat, so its answers to entries count too.
+        member.replica == consensus.id()
+            || lease.is_answered_by(now, member.replica)
+            || (member.role == MemberRole::Learner && is_active(member.replica))
+    };
+    wanted.iter().filter_map(|node| consensus.config().on(*node)).filter(answers).count() > wanted.len() / 2
 }
 
 /// The removal of a quarantined member. This step comes first, because the member's node can be added

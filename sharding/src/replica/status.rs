@@ -118,7 +118,7 @@ pub enum Reconfigured {
     Done,
     /// A change of the members was proposed, and the next step follows when it is applied.
     Proposed,
-    /// An earlier change of the members is not applied yet.
+    /// An earlier change of the members is not applied yet, or too few of the desired voters answer.
     Waiting,
     /// The learners on these nodes have not caught up.
     CatchingUp(Vec<NodeId>),

@@ -151,6 +151,36 @@ fn a_shard_grows_quickly_and_works_without_its_first_node() {
     assert!(world.run_until(Duration::from_secs(1), World::is_led).is_some());
 }
 
+/// Regression test: a living voter was removed and a dead one stayed, so the shard had no majority any more.
+#[test]
+fn a_voter_stays_while_the_others_have_no_answering_majority() {
+    let mut world = three(1, ReplicaOptions::default(), Plan::default().limits);
+    assert_eq!(world.leader(), Some(0));
+    world.isolate(2, true);
+    world.advance(Duration::from_secs(2));
+    world.target = vec![0, 2];
+    world.advance(Duration::from_secs(5));
+    assert!(world.is_led(), "{}", world.describe());
+    world.heal();
+    world.run_until(Duration::from_secs(5), World::is_settled).expect("the voter is removed later");
+}
+
+#[test]
+fn a_silent_learner_does_not_become_the_second_voter() {
+    let mut world = World::new(1, 3, Plan { chaos: false, proposals: false, loss: 0.0, ..Plan::default() });
+    // The first learner catches up, and waits for the second one.
+    world.isolate(2, true);
+    world.target = vec![0, 1, 2];
+    world.advance(Duration::from_secs(3));
+    world.isolate(1, true);
+    world.advance(Duration::from_secs(2));
+    world.target = vec![0, 1];
+    world.advance(Duration::from_secs(5));
+    assert!(world.is_led(), "{}", world.describe());
+    world.heal();
+    world.run_until(Duration::from_secs(5), World::is_settled).expect("the learner is promoted later");
+}
+
 #[test]
 fn a_leadership_transfer_takes_a_few_round_trips() {
     let mut world = three(2, ReplicaOptions::default(), Plan::default().limits);

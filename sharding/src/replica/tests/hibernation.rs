@@ -33,6 +33,13 @@ fn a_hibernating_shard_sends_nothing_and_has_no_lease() {
 }
 
 #[test]
+fn a_hibernating_shard_wakes_to_remove_a_voter() {
+    let mut world = with_hibernating_shard(1);
+    (world.target, world.rebalances) = (vec![0, 1], true);
+    world.run_until(Duration::from_secs(1), World::is_settled).expect("the voter is removed");
+}
+
+#[test]
 fn a_proposal_or_a_lease_request_wakes_the_shard() {
     let mut world = with_hibernating_shard(2);
     let leader = world.leader().expect("it still leads");
