@@ -24,7 +24,7 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn probe_failed(&mut self, now: Instant, node: NodeId) {
+    pub(crate) fn handle_failed_probe(&mut self, now: Instant, node: NodeId) {
         self.failed.retain(|_, at| now - *at <= WINDOW);
         self.failed.insert(node, now);
     }
@@ -55,7 +55,7 @@ mod tests {
         let mut health = Health::default();
         let now = Instant::from_nanos(1_000_000_000);
         let mut stretch_after = |node: u8, others| {
-            health.probe_failed(now, NodeId([node; 32]));
+            health.handle_failed_probe(now, NodeId([node; 32]));
             health.stretch(now, others, period)
         };
         assert_eq!(stretch_after(1, 1), 1, "the only other member may be dead");

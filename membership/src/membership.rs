@@ -278,7 +278,7 @@ impl Membership {
         }
         self.cluster.leave();
         self.members.leave(&self.context);
-        self.view_changed();
+        self.handle_view_change();
         self.context.set_alarm(self.context.options.leave_linger, Alarm::Left);
     }
 
@@ -304,7 +304,7 @@ impl Membership {
     fn process_requests(&mut self) {
         loop {
             if self.members.follow_own_identity(&mut self.context) {
-                self.view_changed();
+                self.handle_view_change();
             }
             self.refresh();
             let started_any = !self.cluster.is_leaving() && self.start_verifications();
@@ -365,12 +365,12 @@ impl Membership {
         }
         if refreshed.view_changed {
             context.swim.resize(&context.options);
-            self.view_changed();
+            self.handle_view_change();
             self.members.make_room(&mut self.context);
         }
     }
 
-    fn view_changed(&mut self) {
+    fn handle_view_change(&mut self) {
         let context = &mut self.context;
         if context.swim.active_others() == 0 {
             self.lists.forget_list();

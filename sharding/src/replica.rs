@@ -322,14 +322,14 @@ impl Replica {
     /// Reports that the caller has taken the snapshot that [`Progress::snapshot_wanted`] requested for followers.
     pub fn handle_snapshot_taken(&mut self, index: u64, term: u64, config: Config) {
         if !self.removal.is_removed() {
-            self.offers.taken(SnapshotMeta { index, term, config }, &mut self.consensus);
+            self.offers.handle_taken(SnapshotMeta { index, term, config }, &mut self.consensus);
         }
     }
 
     /// Reports that a follower cannot get a snapshot now. The follower's next message causes another request.
     pub fn handle_snapshot_failed(&mut self, to: NodeId) {
         if !self.removal.is_removed() {
-            self.offers.failed(to, &mut self.consensus);
+            self.offers.handle_failure(to, &mut self.consensus);
         }
     }
 

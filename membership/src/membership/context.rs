@@ -165,7 +165,7 @@ impl Context {
     }
 
     /// A random time between 0.5 and 1.5 periods.
-    pub(super) fn jittered(&mut self, period: Duration) -> Duration {
+    pub(super) fn add_jitter(&mut self, period: Duration) -> Duration {
         period / 2 + period.mul_f64(self.rng.below(1000) as f64 / 1000.0)
     }
 

@@ -111,7 +111,7 @@ impl Suspicions {
         context: &mut Context,
     ) -> Option<Message<'static>> {
         context.counters.probes_failed += 1;
-        self.health.probe_failed(context.now, node);
+        self.health.handle_failed_probe(context.now, node);
         notify_suspect(node, context);
         let heard = self.heard.get(&node).filter(|_| context.is_cluster_small())?;
         Some(Message::Heard { node, age_ms: as_millis(context.now - heard.at) })

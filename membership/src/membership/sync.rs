@@ -129,7 +129,7 @@ impl ListExchange {
     pub(super) fn compare_soon(&mut self, context: &mut Context) {
         if !self.comparing {
             self.comparing = true;
-            let wait = context.jittered(SETTLING);
+            let wait = context.add_jitter(SETTLING);
             context.set_alarm(wait, Alarm::CompareOnce);
         }
     }
@@ -168,13 +168,13 @@ impl ListExchange {
 /// Begins the periodic work.
 pub(super) fn start_periods(context: &mut Context) {
     schedule_comparison(context);
-    let contact = context.jittered(context.options.announce_to_down_period);
+    let contact = context.add_jitter(context.options.announce_to_down_period);
     context.set_alarm(contact, Alarm::ContactDown);
 }
 
 /// Schedules the next periodic comparison.
 pub(super) fn schedule_comparison(context: &mut Context) {
-    let next = context.jittered(context.options.limits.compare_period);
+    let next = context.add_jitter(context.options.limits.compare_period);
     context.set_alarm(next, Alarm::Compare);
 }
 
@@ -186,7 +186,7 @@ pub(super) fn contact_down(mut down: Vec<Identity>, context: &mut Context) {
     down.into_iter().take(at_once).for_each(|identity| context.swim.announce(identity));
     let small = context.options.limits.small_members.max(1);
     let scale = (context.swim.active_others() / small).clamp(1, 16);
-    let next = context.jittered(context.options.announce_to_down_period * scale as u32);
+    let next = context.add_jitter(context.options.announce_to_down_period * scale as u32);
     context.set_alarm(next, Alarm::ContactDown);
 }
 

@@ -151,7 +151,7 @@ impl Control {
                 }
                 out.persist(Persist { what: Persisting::Cluster, changes });
             }
-            From::ViewChanged => self.view_changed(now, out),
+            From::ViewChanged => self.handle_view_change(now, out),
             From::DetoursChanged => self.publish(out),
             From::Notify(event) => {
                 // A dead member answers no more calls, so the pending calls to it end now. A member that leaves
@@ -212,7 +212,7 @@ impl Control {
         self.tell_placement(now, sharding::Event::Candidates(candidates));
     }
 
-    fn view_changed(&mut self, now: Instant, out: &mut Effects) {
+    fn handle_view_change(&mut self, now: Instant, out: &mut Effects) {
         let view = self.membership.view().clone();
         let candidate = |member| candidate(member, self.levels.found());
         let candidates: Vec<Candidate> = view.members.values().filter_map(candidate).collect();
@@ -233,7 +233,7 @@ impl Control {
     /// level counts as dead in placement.
     fn handle_format_level(&mut self, now: Instant, level: u8, out: &mut Effects) {
         if self.levels.find(level) {
-            self.view_changed(now, out);
+            self.handle_view_change(now, out);
         }
     }
 
@@ -299,7 +299,7 @@ impl Control {
     }
 
     fn handle_start(&mut self, now: Instant, out: &mut Effects) {
-        self.view_changed(now, out);
+        self.handle_view_change(now, out);
         if let Some(cluster) = self.membership.cluster() {
             self.become_member(now, cluster, out);
             match self.founding {

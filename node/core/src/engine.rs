@@ -228,7 +228,7 @@ impl Engine {
         if !self.shared.writer.awaits(id) {
             return self.handle_loaded(now, id, result, out);
         }
-        match self.shared.writer.completed(now, result) {
+        match self.shared.writer.handle_completed(now, result) {
             Completed::Durable(durable) => self.durable(now, durable, out),
             Completed::Postponed => {}
             Completed::Full => self.shards.values_mut().for_each(|shard| shard.refuse_queued(out)),

@@ -210,7 +210,7 @@ impl Shard {
 
     /// Handles the end of an eviction: all actors that it found have been removed from memory.
     pub(crate) fn handle_evicted(&mut self, context: &mut Context<'_>) {
-        match self.serving.evicted() {
+        match self.serving.handle_evicted() {
             Evicted::Waits => return,
             Evicted::Again => return context.out.push(Run::Evict { shard: self.id, leads: true }),
             Evicted::Done => context.shared.agenda.advance(self.id),
@@ -219,7 +219,7 @@ impl Shard {
             // The next `advance` transfers the leadership.
             true if self.serving.is_handing_over() => {}
             true => self.try_activate(context),
-            false => context.shared.agenda.routing_changed(),
+            false => context.shared.agenda.note_routing_change(),
         }
     }
 
@@ -255,16 +255,16 @@ impl Shard {
         let ranges = context.shared.key_ranges(shard);
         let writer = &mut context.shared.writer;
         writer.replace(shard, &ranges);
-        writer.changes(self.time.replaced(now, shard, assembly.newest_answer_ms()));
+        writer.changes(self.time.handle_replaced(now, shard, assembly.newest_answer_ms()));
         writer.changes(self.tables.install(index, assembly));
-        self.commits.replaced();
+        self.commits.handle_replaced();
         context.out.push(Effect::Reach(shard, Mark::InstallsState));
         context.shared.agenda.advance(shard);
     }
 
     /// Handles an unreadable object. Requests it from all other replicas; those with an intact copy send it.
     pub(crate) fn handle_object_damaged(&mut self, damage: &Damage, context: &mut Context<'_>) {
-        for to in self.snapshots.damaged() {
+        for to in self.snapshots.handle_damage() {
             self.replica.handle_snapshot_failed(to);
         }
         let me = context.shared.options.me;
@@ -295,7 +295,7 @@ impl Shard {
 
     /// Records that the snapshot from the leader is on the disk.
     pub(crate) fn handle_state_installed(&mut self, context: &mut Context<'_>) {
-        self.tables.installed();
+        self.tables.handle_installed();
         self.commits.handle_persisted(self.tables.persisted_to());
         context.shared.agenda.advance(self.id);
     }

@@ -128,7 +128,7 @@ impl Reports {
         std::mem::take(&mut self.changes)
     }
 
-    const fn changed(&mut self) {
+    const fn note_change(&mut self) {
         self.changes = Changes { table: true, needs_review: true };
     }
 
@@ -146,7 +146,7 @@ impl Reports {
             // The local replicas may have reported before the table arrived. The table may lack their
             // reports, so they are added.
             self.own.retain(|_, own| !matches!(table.update_own(own.clone()), UpdateResult::Refused(_)));
-            self.changed();
+            self.note_change();
             self.dispute_first(now, out);
             return false;
         };
@@ -208,7 +208,7 @@ impl Reports {
         }
         let updated = table.update(report.clone());
         if updated == UpdateResult::Newer {
-            self.changed();
+            self.note_change();
             self.notify_deposed(&known, report, members, out);
         }
         updated
@@ -242,7 +242,7 @@ impl Reports {
             return;
         }
         if updated == Some(UpdateResult::Newer) {
-            self.changed();
+            self.note_change();
         }
         self.changes.needs_review = true;
         let before = if leads { self.own.insert(shard, own.clone()) } else { self.own.remove(&shard) };
@@ -319,7 +319,7 @@ impl Reports {
         let version = Version { term: term.max(known.term), epoch: own.version.epoch };
         let report = Descriptor { version, ..own.clone() };
         if table.update_own(report.clone()) == UpdateResult::Newer {
-            self.changed();
+            self.note_change();
             out.push(Effect::Broadcast(report));
         }
     }
@@ -334,7 +334,7 @@ impl Reports {
         if let (Some(dispute), Some(table)) = (dispute, &mut self.table)
             && table.update(dispute.report) == UpdateResult::Newer
         {
-            self.changed();
+            self.note_change();
         }
     }
 

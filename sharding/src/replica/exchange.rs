@@ -92,7 +92,7 @@ impl Replica {
         if raft.term != term || raft.leader_id != leader.0 {
             return;
         }
-        self.removal.leader_contacted(self.now);
+        self.removal.note_leader_contact(self.now);
         self.consensus.members_mut().note_epoch(epoch);
         self.lease.renew_promise(self.now, term, round);
         if let Some(meta) = offered {
@@ -324,7 +324,7 @@ impl Replica {
         }
         if self.hibernation.is_hibernating() {
             self.next_tick = tick_after(self.now, self.consensus.setup().options.tick);
-            self.removal.leader_contacted(self.now);
+            self.removal.note_leader_contact(self.now);
         }
         self.hibernation.wake();
         if self.consensus.leads() {

@@ -33,7 +33,7 @@ impl Offers {
     }
 
     /// Handles a snapshot that the caller has taken: offers it to all followers that need one.
-    pub(super) fn taken(&mut self, meta: SnapshotMeta, consensus: &mut Consensus) {
+    pub(super) fn handle_taken(&mut self, meta: SnapshotMeta, consensus: &mut Consensus) {
         let wanted = std::mem::take(&mut self.wanted);
         if !consensus.leads() || meta.index > consensus.applied().0 {
             return;
@@ -53,7 +53,7 @@ impl Offers {
     }
 
     /// Handles a failure to take a snapshot or to fetch it.
-    pub(super) fn failed(&mut self, to: NodeId, consensus: &mut Consensus) {
+    pub(super) fn handle_failure(&mut self, to: NodeId, consensus: &mut Consensus) {
         let Some(replica) = consensus.config().on(to).map(|member| member.replica) else { return };
         self.wanted.remove(&replica);
         if consensus.leads() {

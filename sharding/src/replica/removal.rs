@@ -45,7 +45,7 @@ impl Removal {
     }
 
     /// Restarts the time without a leader: the replica has heard from a leader, or was just woken.
-    pub(super) const fn leader_contacted(&mut self, now: Instant) {
+    pub(super) const fn note_leader_contact(&mut self, now: Instant) {
         self.last_contact = now;
     }
 

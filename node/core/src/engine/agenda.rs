@@ -82,7 +82,7 @@ impl Agenda {
     }
 
     /// Requests that all parked calls are routed again at the end of the batch.
-    pub(crate) const fn routing_changed(&mut self) {
+    pub(crate) const fn note_routing_change(&mut self) {
         self.routing_changed = true;
     }
 

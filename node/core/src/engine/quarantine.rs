@@ -78,7 +78,7 @@ impl Quarantine {
 
     /// Puts a shard's replica into quarantine. The caller must already have dropped the replica's pending
     /// writes.
-    pub(super) fn isolate(
+    pub(super) fn insert(
         &mut self,
         shard: ShardId,
         quarantined: Option<QuarantinedReplica>,

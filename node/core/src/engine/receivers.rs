@@ -192,7 +192,7 @@ impl SnapshotReceivers {
         let receiver = self.shards.get_mut(&shard).filter(|receiver| receiver.is_of(pull));
         let loaded = match (result, receiver) {
             (Ok(()), Some(receiver)) => {
-                receiver.loaded();
+                receiver.handle_loaded();
                 receiver.begin_newer(context);
                 Loaded::Fetching(shard)
             }

@@ -163,7 +163,7 @@ impl Engine {
         if header.epoch >= routes.version(header.shard).epoch {
             let quarantined = QuarantinedReplica::unknown(header.shard, shared.options.me);
             let why = "the tombstone of its last replica on this node";
-            self.quarantine.isolate(header.shard, Some(quarantined), why, &mut Context { now, shared, out });
+            self.quarantine.insert(header.shard, Some(quarantined), why, &mut Context { now, shared, out });
         }
     }
 
@@ -188,7 +188,7 @@ impl Engine {
             Err(ShardError::Damaged(why)) => {
                 if let Some(shard) = self.withdraw(now, id, out) {
                     let context = &mut Context { now, shared: &mut self.shared, out };
-                    self.quarantine.isolate(id, Some(shard.replica().quarantined()), &why, context);
+                    self.quarantine.insert(id, Some(shard.replica().quarantined()), &why, context);
                 }
             }
             Err(ShardError::NeedsNewerRelease(why)) => {
@@ -226,7 +226,7 @@ impl Engine {
         let shared = &mut self.shared;
         match QuarantinedReplica::read(&*shared.options.disk, id, shared.options.me) {
             Ok(quarantined) => {
-                self.quarantine.isolate(id, quarantined, why, &mut Context { now, shared, out })
+                self.quarantine.insert(id, quarantined, why, &mut Context { now, shared, out })
             }
             Err(error) => {
                 self.halt(now, format!("the damaged replica of shard {id} cannot be read: {error}"), out);

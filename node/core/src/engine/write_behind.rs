@@ -64,7 +64,7 @@ impl WriteBehind {
     }
 
     /// Records that the changes now include those of the shard's log entries up to `index`.
-    pub(super) fn applied(&mut self, shard: ShardId, index: u64) {
+    pub(super) fn note_applied(&mut self, shard: ShardId, index: u64) {
         self.applied.insert(shard, index);
     }
 
@@ -169,7 +169,7 @@ mod tests {
         behind.add(vec![put(1, 1), put(2, 1), put(1, 2), Change::delete(disk_tables::HEAD, [2])]);
         for index in [7, 8] {
             behind.record(NOW, ShardId(3), Change::put(disk_tables::REPLICA, [3], [index].as_slice()));
-            behind.applied(ShardId(3), index.into());
+            behind.note_applied(ShardId(3), index.into());
         }
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(3), 8)]));
@@ -210,7 +210,7 @@ mod tests {
         let record = |shard: u8| Change::put(disk_tables::REPLICA, [shard], [6].as_slice());
         for shard in [1, 2] {
             behind.record(NOW, ShardId(shard.into()), record(shard));
-            behind.applied(ShardId(shard.into()), 6);
+            behind.note_applied(ShardId(shard.into()), 6);
         }
         behind.forget(
             ShardId(1),

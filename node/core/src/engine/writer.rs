@@ -148,8 +148,8 @@ impl Writer {
     }
 
     /// Records that the changes in write-behind now include those of the shard's log entries up to `to`.
-    pub(crate) fn applied(&mut self, shard: ShardId, to: u64) {
-        self.behind.applied(shard, to);
+    pub(crate) fn note_applied(&mut self, shard: ShardId, to: u64) {
+        self.behind.note_applied(shard, to);
     }
 
     /// Writes the changes in write-behind as soon as possible, because a part of the engine waits for them.
@@ -303,7 +303,7 @@ impl Writer {
     }
 
     /// Handles the completion of the batch in flight.
-    pub(super) fn completed(&mut self, now: Instant, result: Result<(), DiskError>) -> Completed {
+    pub(super) fn handle_completed(&mut self, now: Instant, result: Result<(), DiskError>) -> Completed {
         let Some(writing) = self.writing.as_mut() else { return Completed::Postponed };
         match result {
             Ok(()) => {

@@ -101,7 +101,7 @@ impl Shard {
             context.out.push(Effect::Reach(self.id, Mark::Votes));
         }
         if self.tables.advance_to(progress.applied_to) {
-            context.shared.writer.applied(self.id, progress.applied_to);
+            context.shared.writer.note_applied(self.id, progress.applied_to);
         }
         if let Some(config) = progress.config {
             context.out.extend(marks_of(&self.config, &config).map(|mark| Effect::Reach(self.id, mark)));
@@ -109,7 +109,7 @@ impl Shard {
             self.describe(context);
         }
         if let Some(role) = progress.role {
-            self.role_changed(&role, context);
+            self.handle_role_change(&role, context);
         }
         for to in progress.snapshot_wanted {
             self.offer_snapshot(to, context)?;
@@ -136,7 +136,7 @@ impl Shard {
         let (mut opened, mut refused, mut damage) = (Vec::new(), Vec::new(), None);
         for outcome in &applied.outcomes {
             let Proposed { actor, messages, volatile, on_commit, .. } = proposed.next().unwrap_or_default();
-            self.commits.decided(actor.as_ref(), messages, index);
+            self.commits.handle_decided(actor.as_ref(), messages, index);
             if let Outcome::Stepped(step) = outcome
                 && let Some(note) = self.time.adopt_committed(context.now, self.id, step, own)
             {
@@ -176,7 +176,7 @@ impl Shard {
         damage.map_or(Ok(()), Err)
     }
 
-    fn role_changed(&mut self, role: &Role, context: &mut Context<'_>) {
+    fn handle_role_change(&mut self, role: &Role, context: &mut Context<'_>) {
         let took = self.serving.record_leader(context.now, *role != Role::Follower { leader: None });
         context.out.extend(took.map(|took| Effect::Count(Metric::Elected(took))));
         let Role::Leader { .. } = role else { return self.stop_leading(context) };
@@ -214,7 +214,7 @@ impl Shard {
         self.drop_outputs(context);
         self.outputs = Some(Outputs::recover(self.id, self.tables.applied_to(), context));
         self.raise_level(context);
-        context.shared.agenda.routing_changed();
+        context.shared.agenda.note_routing_change();
     }
 
     /// Advances the shard's clock. Must be called every second.

@@ -147,7 +147,7 @@ impl Commits {
                         self.propose_entry(std::mem::take(&mut entry), &mut propose, out);
                     }
                     if let Some(failure) = self.follows_refused(&command).or(refusal) {
-                        self.decided(stepping(&command), messages_of(&command), 0);
+                        self.handle_decided(stepping(&command), messages_of(&command), 0);
                         if let Command::Step(step) = command {
                             self.remember_refused(step.actor, step.head, failure.clone());
                         }
@@ -202,7 +202,7 @@ impl Commits {
             }
         };
         for proposed in refused {
-            self.decided(proposed.actor.as_ref(), proposed.messages, 0);
+            self.handle_decided(proposed.actor.as_ref(), proposed.messages, 0);
             notify(proposed.on_commit, Err(failure.clone()), out);
             if let (Some(actor), Some(step)) = (proposed.actor, proposed.step) {
                 self.remember_refused(actor, step, failure.clone());
@@ -240,7 +240,7 @@ impl Commits {
         for queued in std::mem::take(&mut self.queued) {
             match queued {
                 Queued::Commit(Commit { command, on_commit, .. }, _) => {
-                    self.decided(stepping(&command), messages_of(&command), 0);
+                    self.handle_decided(stepping(&command), messages_of(&command), 0);
                     notify(
                         on_commit,
                         Err(disk_full("the disk of the node that leads the shard is full")),
@@ -294,7 +294,7 @@ impl Commits {
 
     /// Records that a step of an actor was committed or refused. `messages` is the number of the step's
     /// messages. `applied_at` is the index of the log entry that applied the step, or 0.
-    pub(super) fn decided(&mut self, actor: Option<&ActorKey>, messages: u64, applied_at: u64) {
+    pub(super) fn handle_decided(&mut self, actor: Option<&ActorKey>, messages: u64, applied_at: u64) {
         let Some(steps) = actor.and_then(|actor| self.unpersisted.get_mut(actor)) else { return };
         steps.undecided = steps.undecided.saturating_sub(1);
         steps.messages = steps.messages.saturating_sub(messages);
@@ -311,7 +311,7 @@ impl Commits {
     }
 
     /// Forgets all steps, because a snapshot from the leader has replaced the state.
-    pub(super) fn replaced(&mut self) {
+    pub(super) fn handle_replaced(&mut self) {
         self.unpersisted.clear();
     }
 

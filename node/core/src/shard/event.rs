@@ -94,7 +94,7 @@ impl ShardEvent {
             Self::ChunksRequested { from, stream_id, up_to } => {
                 shard.snapshots.request_more(from, stream_id, up_to, context)
             }
-            Self::ChunkSent { to, sender, next } => shard.snapshots.sent(to, sender, next, context.out),
+            Self::ChunkSent { to, sender, next } => shard.snapshots.handle_sent(to, sender, next, context.out),
             Self::ObjectDamaged(damage) => shard.handle_object_damaged(&damage, context),
             Self::RecordsDamaged(why) => return shard.handle_records_damaged(why, context.out),
             Self::ObjectRepaired(rows) => {
@@ -110,7 +110,7 @@ impl ShardEvent {
                 // Usually the step that ran a message from outside has already removed the message.
                 let waits = result.is_ok() && shard.outputs().is_some_and(|it| it.is_waiting(&reminder));
                 let removal = if waits { reminder.removal_of_outside_message() } else { None };
-                fired(shard, &reminder, result, removal, context);
+                handle_fired(shard, &reminder, result, removal, context);
             }
             Self::GivenUp { message, mut letter } => {
                 // The message may have been delivered twice. If it already became a dead letter, the second
@@ -122,11 +122,11 @@ impl ShardEvent {
                     true => {
                         let disk = &*context.shared.options.disk;
                         shard.time.date_letter(context.now, shard.id, &mut letter, disk);
-                        fired(shard, &message, Ok(()), Some(letter), context);
+                        handle_fired(shard, &message, Ok(()), Some(letter), context);
                     }
                     // There is no room for another dead letter, so the message stays stored as a reminder and is
                     // retried. There may be room when its next attempt fails.
-                    false => fired(shard, &message, Err(letters_full(&message.actor)), None, context),
+                    false => handle_fired(shard, &message, Err(letters_full(&message.actor)), None, context),
                 }
             }
             Self::ReminderNotDue(reminder) => {
@@ -136,7 +136,7 @@ impl ShardEvent {
             }
             Self::BeginCut { cut, wall_ms, on_full } => begin_cut(shard, *cut, wall_ms, on_full, context),
             Self::FlushForCut(on_written) => flush_for_cut(shard, on_written, context),
-            Self::CutPlanned { actor, plan, cut } => cut_planned(shard, (&actor, plan), cut, context),
+            Self::CutPlanned { actor, plan, cut } => handle_planned_cut(shard, (&actor, plan), cut, context),
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ impl ShardEvent {
 }
 
 /// Handles the outcome of a reminder. `end` is the command that removes or replaces a message from outside.
-fn fired(
+fn handle_fired(
     shard: &mut Shard,
     reminder: &PendingReminder,
     result: Result<(), Failure>,
@@ -204,7 +204,7 @@ fn flush_for_cut(shard: &mut Shard, on_written: OnCommit, context: &mut Context<
 }
 
 /// Proposes a planned cut, if there is one. If the cut is not proposed, its callback is dropped.
-fn cut_planned(
+fn handle_planned_cut(
     shard: &mut Shard,
     (actor, plan): (&ActorKey, u64),
     mut cut: Option<(Box<CutCommand>, OnCommit)>,

@@ -59,7 +59,7 @@ impl Outputs {
             self.cuts.discard(&purge.actor);
         }
         let Command::Step(step) = command else { return None };
-        self.cuts.proposed(step);
+        self.cuts.handle_proposed(step);
         self.delivery.refusal(now, step, caused_by, uncommitted, &self.limits)
     }
 

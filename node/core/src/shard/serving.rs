@@ -212,7 +212,7 @@ impl Serving {
     }
 
     /// Handles the end of an eviction.
-    pub(super) fn evicted(&mut self) -> Evicted {
+    pub(super) fn handle_evicted(&mut self) -> Evicted {
         self.eviction.rounds = self.eviction.rounds.saturating_sub(1);
         if self.eviction.is_under_way() {
             return Evicted::Waits;

@@ -186,7 +186,7 @@ impl Snapshots {
 
     /// Continues a stream after a chunk was sent. `number` identifies the sender, and `next` is the start of
     /// the following chunk, if there is one.
-    pub(crate) fn sent(&mut self, to: NodeId, number: u64, next: Option<Cursor>, out: &mut Effects) {
+    pub(crate) fn handle_sent(&mut self, to: NodeId, number: u64, next: Option<Cursor>, out: &mut Effects) {
         let shard = self.shard;
         let sender = self.senders.get_mut(&to).filter(|sender| sender.number == number);
         let Some(sender) = sender else { return };
@@ -209,7 +209,7 @@ impl Snapshots {
 
     /// Drops all snapshots, because an object on the disk is damaged. Returns the followers that need new
     /// ones.
-    pub(super) fn damaged(&mut self) -> impl Iterator<Item = NodeId> + use<> {
+    pub(super) fn handle_damage(&mut self) -> impl Iterator<Item = NodeId> + use<> {
         self.objects_damaged = true;
         self.senders.clear();
         self.unsent.clear();

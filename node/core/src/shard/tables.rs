@@ -138,7 +138,7 @@ impl Tables {
     }
 
     /// Records that the snapshot from the leader is on the disk.
-    pub(super) fn installed(&mut self) {
+    pub(super) fn handle_installed(&mut self) {
         self.state.reload(self.applied_to);
         self.installing = Installing::No;
         self.persisted_to = self.persisted_to.max(self.applied_to);

@@ -102,7 +102,7 @@ impl ShardTime {
     /// `newest_answer_ms` is the time of its newest answer. Returns a change that stores the time and must be
     /// written together with the snapshot.
     #[must_use]
-    pub(super) fn replaced(
+    pub(super) fn handle_replaced(
         &mut self,
         now: Instant,
         shard: ShardId,

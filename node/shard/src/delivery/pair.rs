@@ -201,7 +201,7 @@ impl Pair {
     }
 
     /// Handles a failed message, for which a retry may succeed. This message and all later ones wait.
-    pub(super) fn failed(
+    pub(super) fn handle_failure(
         &mut self,
         now: Instant,
         sequence: u64,

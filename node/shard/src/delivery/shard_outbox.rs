@@ -129,7 +129,7 @@ impl ShardOutbox {
             pair.out_of_order(context.now, sequence, &self.budget.limits)
         } else {
             let hash = pair_hash(&name.sender, &name.receiver);
-            pair.failed(context.now, sequence, &failure, (hash, &self.backoff), &mut self.budget)
+            pair.handle_failure(context.now, sequence, &failure, (hash, &self.backoff), &mut self.budget)
         };
         if let Refusal::Panicked(attempts) = refused {
             let (shard, pair, method) = (self.shard, name.clone(), method.unwrap_or_default());

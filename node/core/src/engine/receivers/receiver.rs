@@ -303,7 +303,7 @@ impl SnapshotReceiver {
         Some((Part::Rows(batch.into()), std::mem::take(&mut self.held.row_bytes)))
     }
 
-    pub(super) const fn loaded(&mut self) {
+    pub(super) const fn handle_loaded(&mut self) {
         self.loading -= 1;
     }
 

@@ -78,7 +78,7 @@ impl PlannedCuts {
     }
 
     /// Adds a step that is proposed now.
-    pub(super) fn proposed(&mut self, step: &StepCommand) {
+    pub(super) fn handle_proposed(&mut self, step: &StepCommand) {
         let Some((_, steps)) = self.actors.get_mut(&step.actor) else { return };
         if steps.len() < self.limits.steps_meanwhile {
             let (number, id, located) = (step.number, step.head, step.located.clone());
@@ -176,12 +176,12 @@ mod tests {
     #[test]
     fn a_cut_knows_the_steps_that_were_made_during_its_plan() {
         let (mut cuts, mut command) = (PlannedCuts::new(CutLimits::default()), cut());
-        cuts.proposed(&step(5, vec![id(6)]));
+        cuts.handle_proposed(&step(5, vec![id(6)]));
         assert!(cuts.begin(&actor(), 1, 5));
         assert!(!cuts.begin(&actor(), 1, 5), "the history is being cut already");
-        cuts.proposed(&step(6, vec![id(7)]));
+        cuts.handle_proposed(&step(6, vec![id(7)]));
         cuts.handle_committed(&step(6, vec![id(7)]));
-        cuts.proposed(&step(7, Vec::new()));
+        cuts.handle_proposed(&step(7, Vec::new()));
         assert!(cuts.end(&actor(), 1, Some(&mut command)));
         assert_eq!((command.newest, command.located), (7, vec![(id(6), None), (id(7), Some(id(9)))]));
         assert!(!cuts.end(&actor(), 1, Some(&mut cut())), "the plan has ended");
@@ -191,7 +191,7 @@ mod tests {
     fn a_plan_is_ignored_if_a_step_that_may_be_refused_has_a_deleted_object_again() {
         let mut cuts = PlannedCuts::new(CutLimits::default());
         assert!(cuts.begin(&actor(), 1, 5));
-        cuts.proposed(&step(6, vec![id(7)]));
+        cuts.handle_proposed(&step(6, vec![id(7)]));
         assert!(!cuts.end(&actor(), 1, Some(&mut cut())));
     }
 
@@ -219,7 +219,7 @@ mod tests {
     fn a_plan_that_takes_too_long_is_ignored() {
         let mut cuts = PlannedCuts::new(CutLimits { steps_meanwhile: 1, ..CutLimits::default() });
         assert!(cuts.begin(&actor(), 1, 5));
-        (6..8).for_each(|number| cuts.proposed(&step(number, Vec::new())));
+        (6..8).for_each(|number| cuts.handle_proposed(&step(number, Vec::new())));
         assert!(!cuts.end(&actor(), 1, Some(&mut cut())));
     }
 }
