@@ -29,6 +29,7 @@ mod proposal;
 mod replica;
 mod ring;
 mod routing;
+mod sabotage;
 mod table;
 #[cfg(any(test, feature = "worlds"))]
 #[doc(hidden)]
@@ -47,6 +48,7 @@ pub use replica::{
 };
 pub use ring::{Ring, RingMember, VIRTUAL_NODES_MAX, VIRTUAL_NODES_PER_WEIGHT};
 pub use routing::{Hosting, Route, Routing, RoutingMember};
+pub use sabotage::ShardingSabotage;
 pub use table::{
     DESCRIPTOR_BYTES_MAX, Descriptor, EPOCH_JUMP_MAX, EPOCH_MAX, Merged, REPLICAS_MAX, SHARDS_DEFAULT,
     SHARDS_MAX, Shard, ShardTable, TABLE_BYTES_MAX, TERM_JUMP_MAX, TERM_MAX, TableError, UpdateResult,

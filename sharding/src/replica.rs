@@ -127,10 +127,8 @@ impl Replica {
         // for one election timeout before it votes. A sole voter need not wait, because no other replica can
         // lead. A replica without a term has made no promise.
         let alone = stored.config.is_sole_voter(stored.replica);
-        let may_have_promised = stored.hard.term > 0 && !alone;
-        #[cfg(test)]
         let may_have_promised =
-            may_have_promised && setup.options.broken != options::Broken::VotesAfterRestart;
+            stored.hard.term > 0 && !alone && !setup.options.sabotage.votes_after_restart();
         let no_override_until = if may_have_promised { now + setup.options.election_timeout() } else { now };
         let mut restored = Self::new(setup, stored, no_override_until, now);
         if alone {
@@ -232,8 +230,7 @@ impl Replica {
             return None;
         }
         let end = self.lease.end(self.confirmed()?);
-        #[cfg(test)]
-        if self.consensus.setup().options.broken == options::Broken::LeaseTooLong {
+        if self.consensus.setup().options.sabotage.extends_leases() {
             return Some(end + self.consensus.setup().options.election_timeout());
         }
         (end > self.now).then_some(end)

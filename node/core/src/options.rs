@@ -183,8 +183,8 @@ impl NodeOptions {
 
     /// The options of sharding, with the limits of placement and the deliberate bug that placement can have.
     pub(crate) fn sharding_options(&self) -> sharding::Options {
-        let never_contradicts = self.sabotage.never_contradicts();
-        sharding::Options { never_contradicts, limits: self.limits.placement, ..self.sharding.clone() }
+        let sabotage = self.sabotage.of_sharding();
+        sharding::Options { sabotage, limits: self.limits.placement, ..self.sharding.clone() }
     }
 
     /// The options of membership. `build` is the name of the application's build.

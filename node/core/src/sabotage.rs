@@ -11,7 +11,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use gritmesh_runtime::{Change, FailureCode, Incarnation, Instant};
-use gritmesh_shard::Command;
+use gritmesh_shard::{Command, StateSabotage};
+use gritmesh_sharding::ShardingSabotage;
 
 use crate::disk_tables;
 use crate::options::Sabotage;
@@ -70,8 +71,18 @@ impl Sabotage {
         matches!(self, Self::NeverRelay)
     }
 
-    pub(crate) const fn never_contradicts(self) -> bool {
-        matches!(self, Self::NeverContradict)
+    /// The bug that placement gets.
+    pub(crate) const fn of_sharding(self) -> ShardingSabotage {
+        if matches!(self, Self::NeverContradict) {
+            ShardingSabotage::NeverContradict
+        } else {
+            ShardingSabotage::None
+        }
+    }
+
+    /// The bug that the state machine of each shard gets.
+    pub(crate) const fn of_state(self) -> StateSabotage {
+        if self.skips_compare_and_set() { StateSabotage::SkipCompareAndSet } else { StateSabotage::None }
     }
 
     /// The addresses of a host name. `own` is the address of this node.

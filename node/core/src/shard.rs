@@ -112,10 +112,8 @@ impl Shard {
 
     fn new(id: ShardId, level: u8, replica: Replica, options: &Options) -> Self {
         let ReplicaStatus { applied, config, .. } = replica.status();
-        let mut state = ShardStateMachine::at(applied, options.limits.shard.state);
-        if options.sabotage.skips_compare_and_set() {
-            state = state.without_comparing();
-        }
+        let state =
+            ShardStateMachine::at(applied, options.limits.shard.state).sabotaged(options.sabotage.of_state());
         Self {
             id,
             replica,

@@ -60,6 +60,7 @@ mod reminders;
 mod replay;
 mod retention;
 mod rows;
+mod sabotage;
 #[cfg(test)]
 mod scenario;
 mod scrub;
@@ -110,6 +111,7 @@ pub use reminders::{
 pub use replay::replay_key;
 pub use retention::{expired_dead_letters, expired_idempotency_records};
 pub use rows::{DETAIL_BYTES_MAX, DeadLetterRow, HeadRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
+pub use sabotage::StateSabotage;
 pub use scrub::{CheckedPage, check_page};
 pub use state::{Applied, Outcome, ShardStateMachine, StateLimits};
 pub use transfer::{

@@ -25,6 +25,7 @@ use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, PURGE_LEVEL};
 use crate::purge_record::PurgeRecord;
 use crate::rows::HeadRow;
+use crate::sabotage::StateSabotage;
 use crate::step_index::{IndexedStep, location_rows};
 
 pub use outcome::Outcome;
@@ -54,8 +55,7 @@ pub struct ShardStateMachine {
     heads: BTreeMap<ActorKey, KnownHead>,
     /// The log index and the actor of each head change, oldest first. `drop_old` evicts heads in this order.
     set: VecDeque<(u64, ActorKey)>,
-    /// Whether a step must match the current head.
-    compares: bool,
+    sabotage: StateSabotage,
     /// The last acknowledged sequence number for each pair of sender and receiver.
     acknowledged: BTreeMap<(ActorKey, ActorKey), u64>,
     /// The shard's format level.
@@ -89,7 +89,7 @@ impl ShardStateMachine {
             persisted: applied,
             heads: BTreeMap::new(),
             set: VecDeque::new(),
-            compares: true,
+            sabotage: StateSabotage::None,
             acknowledged: BTreeMap::new(),
             level: FIRST_LEVEL,
             purges: None,
@@ -101,10 +101,10 @@ impl ShardStateMachine {
         self.level = level;
     }
 
-    /// A deliberate bug that the simulator must find: any step becomes the head, without a comparison.
+    /// Plants a deliberate bug that the simulator must find.
     #[doc(hidden)]
-    pub const fn without_comparing(mut self) -> Self {
-        self.compares = false;
+    pub const fn sabotaged(mut self, sabotage: StateSabotage) -> Self {
+        self.sabotage = sabotage;
         self
     }
 
@@ -154,7 +154,7 @@ impl ShardStateMachine {
 
     /// Reloads the state from disk after a snapshot transfer. The rows include every entry up to `applied`.
     pub fn reload(&mut self, applied: u64) {
-        *self = Self { compares: self.compares, level: self.level, ..Self::at(applied, self.limits) };
+        *self = Self { sabotage: self.sabotage, level: self.level, ..Self::at(applied, self.limits) };
     }
 
     /// The current head of an actor, including entries that are not on disk yet.
@@ -237,7 +237,8 @@ impl ShardStateMachine {
         let current = known.head;
         let (id, number, epoch) =
             current.map_or((None, 0, 0), |head| (Some(head.id), head.number, head.epoch));
-        if self.compares && (step.expected != id || step.number != number + 1 || step.epoch < epoch) {
+        let is_stale = step.expected != id || step.number != number + 1 || step.epoch < epoch;
+        if is_stale && !self.sabotage.skips_compare_and_set() {
             return Outcome::Refused { actor: step.actor, step: step.head, current };
         }
         let (horizon, deleted, remainder) =

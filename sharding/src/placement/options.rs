@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::limits::PlacementLimits;
+use crate::sabotage::ShardingSabotage;
 
 /// Default number of voters of a shard: the smallest number that tolerates the loss of one.
 pub const REPLICATION_DEFAULT: usize = 3;
@@ -21,9 +22,9 @@ pub struct Options {
     pub summary_period: Duration,
     /// Resource limits.
     pub limits: PlacementLimits,
-    /// A deliberate bug that the tests must find: leaders do not contradict false reports about their shards.
+    /// A deliberate bug that the tests must find.
     #[doc(hidden)]
-    pub never_contradicts: bool,
+    pub sabotage: ShardingSabotage,
 }
 
 impl Default for Options {
@@ -34,7 +35,7 @@ impl Default for Options {
             replace_after: Duration::from_secs(30),
             summary_period: Duration::from_secs(2),
             limits: PlacementLimits::PRODUCTION,
-            never_contradicts: false,
+            sabotage: ShardingSabotage::None,
         }
     }
 }

@@ -19,6 +19,7 @@ use gritmesh_runtime::{Instant, NodeId, ShardId};
 use super::event::Effect;
 use super::members::Members;
 use super::options::Options;
+use crate::sabotage::ShardingSabotage;
 use crate::table::{Descriptor, Shard, ShardTable, UpdateResult, Version};
 
 /// If a peer reports that another node leads a shard, the shard's leader waits this long before it
@@ -45,7 +46,7 @@ pub(super) struct Reports {
     /// If at most this many peers are alive, this node forwards each report of a new leader to the previous leader.
     /// With more peers, it does so only if the report's term is implausibly high.
     asked_by_all: usize,
-    never_contradicts: bool,
+    sabotage: ShardingSabotage,
     table: Option<ShardTable>,
     /// The last reports of the local leaders about their shards. At most one for each shard.
     own: BTreeMap<ShardId, Descriptor>,
@@ -77,7 +78,7 @@ impl Reports {
         Self {
             me,
             asked_by_all: options.limits.asked_by_all,
-            never_contradicts: options.never_contradicts,
+            sabotage: options.sabotage,
             table: None,
             own: BTreeMap::new(),
             disputes: BTreeMap::new(),
@@ -298,7 +299,7 @@ impl Reports {
             // No moves were requested for these shards while it was unclear who leads them, so they are
             // reviewed now.
             self.changes.needs_review = true;
-            if self.never_contradicts {
+            if self.sabotage.never_contradicts() {
                 continue;
             }
             let known = self.table.as_ref().and_then(|table| table.shard(shard)).map(Shard::descriptor);

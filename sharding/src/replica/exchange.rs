@@ -114,8 +114,7 @@ impl Replica {
             // or has lost its records, and must not vote.
             return;
         }
-        #[cfg(test)]
-        if self.consensus.setup().options.broken == super::options::Broken::PromisesNothing {
+        if self.consensus.setup().options.sabotage.promises_nothing() {
             return self.consensus.step(message, true);
         }
         if self.lease.may_vote(self.now, transfer) {

@@ -8,6 +8,7 @@ use gritmesh_runtime::{NodeId, Seed, ShardId};
 
 use super::codec::LogCodec;
 use super::limits::ReplicaLimits;
+use crate::sabotage::ShardingSabotage;
 
 /// Largest command in bytes. A message with one such entry still fits into a frame. No replica can decode a
 /// longer entry. If it were committed, all replicas would be quarantined.
@@ -52,24 +53,9 @@ pub struct ReplicaOptions {
     /// ms to 1.2 s: longer than a stall of the operating system or a slow sync, but short enough for a
     /// failover within two seconds.
     pub election_ticks: u32,
-    /// The deliberate bug that a test must detect.
-    #[cfg(test)]
-    pub(crate) broken: Broken,
-}
-
-/// A deliberate bug for tests.
-#[cfg(test)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Broken {
-    /// No bug.
-    #[default]
-    Nothing,
-    /// Bug: a restarted replica votes immediately, although it may have promised a leader not to.
-    VotesAfterRestart,
-    /// Bug: a follower votes although it promised its leader not to.
-    PromisesNothing,
-    /// Bug: the lease lasts one election timeout longer than the promises that it is based on.
-    LeaseTooLong,
+    /// A deliberate bug that the tests must find.
+    #[doc(hidden)]
+    pub sabotage: ShardingSabotage,
 }
 
 impl Default for ReplicaOptions {
@@ -78,8 +64,7 @@ impl Default for ReplicaOptions {
             tick: Duration::from_millis(50),
             heartbeat_ticks: 2,
             election_ticks: 12,
-            #[cfg(test)]
-            broken: Broken::Nothing,
+            sabotage: ShardingSabotage::None,
         }
     }
 }

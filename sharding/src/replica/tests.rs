@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
-use super::options::Broken;
 use super::world::life::{latency_of, play, simulate};
 use super::world::outdated::simulate_outdated_voter;
 use super::world::{Plan, World};
 use super::{ReplicaId, ReplicaLimits, ReplicaOptions, Role};
+use crate::sabotage::ShardingSabotage;
 
 /// Number of seeds in a test run. The environment variable `REPLICA_SEEDS` overrides it.
 const SEEDS: u64 = 300;
@@ -75,9 +75,9 @@ fn a_disk_that_does_not_sync_is_detected() {
 /// One follower has not heard from the leader for a long time, and the other one restarts. Then the two are
 /// connected, while the leader is isolated but still holds its lease. They must not elect another leader
 /// before the lease ends.
-fn restart_during_lease(seed: u64, broken: Broken) -> Vec<String> {
+fn restart_during_lease(seed: u64, sabotage: ShardingSabotage) -> Vec<String> {
     let mut world =
-        three(seed, ReplicaOptions { broken, ..ReplicaOptions::default() }, ReplicaLimits::default());
+        three(seed, ReplicaOptions { sabotage, ..ReplicaOptions::default() }, ReplicaLimits::default());
     let leader = world.leader().expect("the shard has a leader");
     let (cut_off, restarted) = ((leader + 1) % 3, (leader + 2) % 3);
     world.isolate(cut_off, true);
@@ -96,16 +96,16 @@ fn restart_during_lease(seed: u64, broken: Broken) -> Vec<String> {
 #[test]
 fn a_promise_forgotten_in_a_restart_is_detected() {
     let seeds = 0..50;
-    assert!(seeds.clone().all(|seed| restart_during_lease(seed, Broken::Nothing).is_empty()));
-    let wrong = seeds.flat_map(|seed| restart_during_lease(seed, Broken::VotesAfterRestart)).next();
+    assert!(seeds.clone().all(|seed| restart_during_lease(seed, ShardingSabotage::None).is_empty()));
+    let wrong = seeds.flat_map(|seed| restart_during_lease(seed, ShardingSabotage::VoteAfterRestart)).next();
     assert!(wrong.expect("the bug is detected").contains("lease"));
 }
 
 /// One follower no longer hears from the leader and asks the other follower for its vote. The other follower
 /// still hears from the leader, and must refuse.
-fn request_vote_during_lease(seed: u64, broken: Broken) -> Vec<String> {
+fn request_vote_during_lease(seed: u64, sabotage: ShardingSabotage) -> Vec<String> {
     let mut world =
-        three(seed, ReplicaOptions { broken, ..ReplicaOptions::default() }, ReplicaLimits::default());
+        three(seed, ReplicaOptions { sabotage, ..ReplicaOptions::default() }, ReplicaLimits::default());
     let leader = world.leader().expect("the shard has a leader");
     let cut_off = (leader + 1) % 3;
     world.cut_link(leader, cut_off, true);
@@ -117,14 +117,15 @@ fn request_vote_during_lease(seed: u64, broken: Broken) -> Vec<String> {
 #[test]
 fn a_follower_without_promises_is_detected() {
     let seeds = 0..50;
-    assert!(seeds.clone().all(|seed| request_vote_during_lease(seed, Broken::Nothing).is_empty()));
-    let wrong = seeds.flat_map(|seed| request_vote_during_lease(seed, Broken::PromisesNothing)).next();
+    assert!(seeds.clone().all(|seed| request_vote_during_lease(seed, ShardingSabotage::None).is_empty()));
+    let wrong =
+        seeds.flat_map(|seed| request_vote_during_lease(seed, ShardingSabotage::PromiseNothing)).next();
     assert!(wrong.expect("the bug is detected").contains("lease"));
 }
 
 #[test]
 fn a_lease_that_is_too_long_is_detected() {
-    let options = ReplicaOptions { broken: Broken::LeaseTooLong, ..Plan::default().options };
+    let options = ReplicaOptions { sabotage: ShardingSabotage::LeaseTooLong, ..Plan::default().options };
     let (seed, wrong) = caught(&Plan { options, ..Plan::default() });
     println!("seed {seed}: {wrong}");
     assert!(wrong.contains("lease"), "{wrong}");

@@ -55,7 +55,7 @@ impl Shard {
         let Self { commits, replica, .. } = self;
         let proposing = Proposing {
             entry_bytes: context.shared.options.limits.engine.entry_bytes,
-            answers_early: context.shared.options.sabotage.releases_before_commit(),
+            sabotage: context.shared.options.sabotage,
         };
         let propose = |commands: &[Command]| replica.propose(Commands::encode(commands));
         commits.propose(proposing, propose, context.out);

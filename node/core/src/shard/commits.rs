@@ -17,6 +17,7 @@ use gritmesh_store::ObjectId;
 
 use crate::engine::context::disk_full;
 use crate::engine::effect::{Effect, Effects, Run};
+use crate::options::Sabotage;
 pub(crate) use entry::Commit;
 pub(super) use entry::Proposed;
 use entry::{Entry, ProposedEntry, messages_of, stepping};
@@ -76,8 +77,7 @@ struct UnpersistedSteps {
 pub(super) struct Proposing {
     /// The maximum size of an entry in bytes. A larger command gets an entry of its own.
     pub(super) entry_bytes: usize,
-    /// A deliberate bug that the simulator must find: callers are answered before the commit.
-    pub(super) answers_early: bool,
+    pub(super) sabotage: Sabotage,
 }
 
 impl Commits {
@@ -154,7 +154,7 @@ impl Commits {
                         notify(on_commit, Err(failure), out);
                         continue;
                     }
-                    if proposing.answers_early {
+                    if proposing.sabotage.releases_before_commit() {
                         notify(on_commit.take(), Ok(()), out);
                         out.extend(volatile.drain(..).map(Run::Forward).map(Effect::Run));
                     }
@@ -406,7 +406,8 @@ mod tests {
     /// Creates a `Commits` in which a proposed entry with one command waits behind a linearizable read.
     fn proposed(position: (u64, u64)) -> Commits {
         let mut commits = Commits::new(ShardId(0), 0, 1);
-        let (mut out, proposing) = (Effects::new(), Proposing { entry_bytes: 1_000, answers_early: false });
+        let (mut out, proposing) =
+            (Effects::new(), Proposing { entry_bytes: 1_000, sabotage: Sabotage::None });
         commits.observe(Box::new(drop));
         let actor = ActorKey::of(&"t/a".parse().unwrap());
         commits.queue(Commit::of(Command::Resume { actor }, None), None);
@@ -456,7 +457,7 @@ mod tests {
             let refusal = is_refused.then(|| Failure::new(FailureCode::Overloaded, "the outbox is full"));
             commits.queue(Commit::of(step(id, *number), None), refusal);
         }
-        let (mut proposed, proposing) = (0, Proposing { entry_bytes: 100_000, answers_early: false });
+        let (mut proposed, proposing) = (0, Proposing { entry_bytes: 100_000, sabotage: Sabotage::None });
         let log = |commands: &[Command]| {
             proposed += commands.len();
             Ok((1, 1))
@@ -472,7 +473,7 @@ mod tests {
         let actor = || ActorKey::of(&"t/a".parse().unwrap());
         commits.queue(Commit::of(step("a", 2), None), None);
         assert!(commits.has_unpersisted(actor));
-        let proposing = Proposing { entry_bytes: 1_000, answers_early: false };
+        let proposing = Proposing { entry_bytes: 1_000, sabotage: Sabotage::None };
         commits.propose(proposing, |_| Err(ProposeError::Full), &mut Effects::new());
         assert!(!commits.has_unpersisted(actor));
     }

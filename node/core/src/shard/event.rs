@@ -94,7 +94,9 @@ impl ShardEvent {
             Self::ChunksRequested { from, stream_id, up_to } => {
                 shard.snapshots.request_more(from, stream_id, up_to, context)
             }
-            Self::ChunkSent { to, sender, next } => shard.snapshots.handle_sent(to, sender, next, context.out),
+            Self::ChunkSent { to, sender, next } => {
+                shard.snapshots.handle_sent(to, sender, next, context.out)
+            }
             Self::ObjectDamaged(damage) => shard.handle_object_damaged(&damage, context),
             Self::RecordsDamaged(why) => return shard.handle_records_damaged(why, context.out),
             Self::ObjectRepaired(rows) => {

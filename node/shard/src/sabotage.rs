@@ -1,0 +1,20 @@
+//! The deliberate bugs of this package. Tests plant them to show that the simulator finds such bugs.
+//!
+//! The affected code has one short call for each bug. Without a planted bug, each function returns `false`.
+
+/// A deliberate bug of a shard's state machine.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StateSabotage {
+    /// No bug.
+    #[default]
+    None,
+    /// Any step becomes the head, without a comparison.
+    SkipCompareAndSet,
+}
+
+impl StateSabotage {
+    pub(crate) const fn skips_compare_and_set(self) -> bool {
+        matches!(self, Self::SkipCompareAndSet)
+    }
+}
