@@ -28,7 +28,6 @@ mod draw;
 mod intervention;
 mod restricted;
 mod schedule;
-mod spans;
 mod validate;
 
 use std::time::Duration;
@@ -100,6 +99,54 @@ impl Plan {
             drift_ppm_max: self.drift_ppm_max,
             trace,
         }
+    }
+
+    /// Makes only these classes active, and removes the faults of all others. The remaining faults stay the
+    /// same.
+    #[must_use]
+    pub fn restricted_to(mut self, classes: Classes) -> Self {
+        self.classes = classes;
+        self.schedule.retain(|planned| planned.intervention.is_on(classes));
+        if !classes.aims {
+            self.aims.clear();
+        }
+        if !classes.drift {
+            self.drift_ppm_max = 0;
+        }
+        self.scheduling.yields &= classes.yields;
+        if !classes.late_tasks {
+            (self.scheduling.late, self.scheduling.late_micros_max) = (0.0, 0);
+        }
+        if !classes.late_timers {
+            self.scheduling.timers_late_micros_max = 0;
+        }
+        restricted::restrict_network(&mut self.network, classes);
+        restricted::restrict_disk(&mut self.disk, classes);
+        self
+    }
+
+    /// Splits the schedule into *spans*. A span contains the interventions of one fault, such as a crash and its
+    /// restart, or a partition and its healing.
+    pub fn spans(&self) -> Vec<Vec<PlannedIntervention>> {
+        let mut spans: Vec<Vec<PlannedIntervention>> = Vec::new();
+        for planned in &self.schedule {
+            let begun = |span: &&mut Vec<PlannedIntervention>| {
+                span.len() == 1 && planned.intervention.ends(&span[0].intervention)
+            };
+            match spans.iter_mut().find(begun) {
+                Some(span) => span.push(planned.clone()),
+                None => spans.push(vec![planned.clone()]),
+            }
+        }
+        spans
+    }
+
+    /// Replaces the schedule with the interventions of these spans.
+    #[must_use]
+    pub fn with_spans(mut self, spans: &[Vec<PlannedIntervention>]) -> Self {
+        self.schedule = spans.concat();
+        self.schedule.sort_by_key(|planned| planned.at_micros);
+        self
     }
 }
 

@@ -309,8 +309,8 @@ fn install(
     peer.outboxes().iter().for_each(|outbox| outbox.set_command(LinkCommand::Run));
     peer.connected.store(true, SeqCst);
     peer.connected_changed.notify_waiters();
-    shared.meter.connections.fetch_add(1, Relaxed);
-    shared.meter.admitted.fetch_add(1, Relaxed);
+    shared.metrics.connections.fetch_add(1, Relaxed);
+    shared.metrics.admitted.fetch_add(1, Relaxed);
     tracing::info!(peer = %peer.id.short(), address = %theirs.hello.info.peer_address, "connected");
     shared.state.emit(NetworkEvent::Connected { hello: theirs.hello });
     commands

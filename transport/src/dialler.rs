@@ -21,7 +21,7 @@ pub(crate) fn start_dial(shared: &Arc<Shared>, address: &str) {
         return;
     }
     if dialling.len() >= DIALS_MAX {
-        shared.meter.dials_dropped.fetch_add(1, Relaxed);
+        shared.metrics.dials_dropped.fetch_add(1, Relaxed);
         tracing::warn!(address, limit = DIALS_MAX, "too many concurrent dials: this one is dropped");
         return;
     }
@@ -37,7 +37,7 @@ pub(crate) fn start_dial(shared: &Arc<Shared>, address: &str) {
         if let Err(error) = result
             && !shared.state.is_closed()
         {
-            shared.meter.dials_failed.fetch_add(1, Relaxed);
+            shared.metrics.dials_failed.fetch_add(1, Relaxed);
             tracing::debug!(address, %error, "dialling failed");
             shared.state.emit(NetworkEvent::DialFailed { address, error });
         }
@@ -118,7 +118,7 @@ async fn connect_on_demand(shared: Arc<Shared>, peer: Arc<Peer>) {
             && slot.session().is_none()
             && is_wanted()
         {
-            shared.meter.dials_failed.fetch_add(1, Relaxed);
+            shared.metrics.dials_failed.fetch_add(1, Relaxed);
             tracing::debug!(peer = %peer.id.short(), detail, "a peer could not be reached");
             peer.increase_backoff(shared.jitter());
             shared.fail_queued(&peer, LossReason::Unreachable);

@@ -47,7 +47,7 @@ mod keepalive;
 mod link;
 mod links;
 mod local_node;
-mod meter;
+mod metrics;
 mod options;
 mod outbox;
 mod peer;
@@ -65,6 +65,6 @@ mod warning_limiter;
 
 pub use eviction_queue::{EvictionQueue, subnet};
 pub use identity::{Identity, IdentityError};
-pub use meter::{Traffic, TransportCounters};
+pub use metrics::{Traffic, TransportCounters};
 pub use options::{ListenError, Options, listens_on_loopback};
 pub use peers::{Peers, bind};

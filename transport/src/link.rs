@@ -147,7 +147,7 @@ impl Link {
                 if !frames.is_empty() {
                     let envelopes = frames.count();
                     self.concurrent = envelopes > 1;
-                    self.shared.meter.received(self.class, envelopes, used);
+                    self.shared.metrics.received(self.class, envelopes, used);
                     self.shared.state.emit(NetworkEvent::Received { from, class: self.class, frames });
                 }
                 self.reading.consume(used);
@@ -191,7 +191,7 @@ impl Link {
             match self.peer.outbox(self.class).refill(&mut self.batch, park.then(|| cx.waker())) {
                 Refill::Ready => {
                     self.concurrent |= self.batch.envelopes() > 1;
-                    self.shared.meter.sent(self.class, self.batch.envelopes(), self.batch.len());
+                    self.shared.metrics.sent(self.class, self.batch.envelopes(), self.batch.len());
                 }
                 Refill::Empty => {
                     if self.unflushed {

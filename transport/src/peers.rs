@@ -18,7 +18,7 @@ use crate::connection::DriverCommand;
 use crate::dialler;
 use crate::driver::{self, COMMANDS_MAX};
 use crate::identity::{Identity, entropy};
-use crate::meter::TransportCounters;
+use crate::metrics::TransportCounters;
 use crate::options::{CLOSE_TIME_MAX, ListenError, Options};
 use crate::peer::{Peer, SessionCommand};
 use crate::shared::{Parts, Shared};
@@ -96,7 +96,7 @@ impl Peers {
 
     /// The counters of traffic and connections since the start of the node.
     pub fn counters(&self) -> TransportCounters {
-        self.shared.meter.read()
+        self.shared.metrics.read()
     }
 
     fn abort_driver(&self) {
@@ -155,7 +155,7 @@ impl Network for Peers {
         };
         let result = self.shared.peers.with(to, queue).unwrap_or(Err(SendError::UnknownPeer));
         if result == Err(SendError::QueueFull) {
-            self.shared.meter.queue_full.fetch_add(1, Relaxed);
+            self.shared.metrics.queue_full.fetch_add(1, Relaxed);
         }
         result
     }

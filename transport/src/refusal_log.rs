@@ -6,7 +6,7 @@ use std::time::Instant;
 use gritmesh_runtime::admission::Refusal;
 
 use crate::connection::Connection;
-use crate::meter::LogRateLimit;
+use crate::metrics::LogRateLimit;
 use crate::warning_limiter::WarningLimiter;
 
 /// Writes the log lines about refused connections, and limits their number.

@@ -55,7 +55,7 @@ pub(crate) async fn run(shared: Arc<Shared>, mut connection: Connection) {
         }
         Some(Err(Admission::Failed(detail))) => {
             if !is_dialler {
-                shared.meter.inbound_rejected.fetch_add(1, Relaxed);
+                shared.metrics.inbound_rejected.fetch_add(1, Relaxed);
                 tracing::debug!(peer = %connection.peer.short(), detail, "a connection was not admitted");
             }
             report(DialOutcome::Failed(detail));
@@ -327,7 +327,7 @@ impl<'a> Session<'a> {
         let mut unsent = self.links.take_unsent();
         self.peer.drain(&mut unsent);
         self.peer.connected.store(false, SeqCst);
-        self.shared.meter.connections.fetch_sub(1, Relaxed);
+        self.shared.metrics.connections.fetch_sub(1, Relaxed);
         let peer = self.peer.id;
         tracing::info!(peer = %peer.short(), reason = reason.as_str(), unsent = unsent.len(), "connection lost");
         self.shared.state.emit(NetworkEvent::Lost { peer, reason, unsent });

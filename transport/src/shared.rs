@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::connection::{Connection, DriverCommand};
 use crate::local_node::LocalNode;
-use crate::meter::Meter;
+use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::outbox::Limits;
 use crate::peer::Peer;
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     pub(crate) decisions: AtomicU64,
     rng: Mutex<Rng>,
     pub(crate) runtime: Handle,
-    pub(crate) meter: Meter,
+    pub(crate) metrics: Metrics,
     pub(crate) refusal_log: RefusalLog,
 }
 
@@ -74,14 +74,14 @@ impl Shared {
             decisions: AtomicU64::new(0),
             rng: Mutex::new(rng),
             runtime: Handle::current(),
-            meter: Meter::default(),
+            metrics: Metrics::default(),
             refusal_log: RefusalLog::default(),
         }
     }
 
     /// Reports an admitted peer that violated the protocol.
     pub(crate) fn malformed(&self, from: NodeId, detail: String) {
-        self.meter.malformed.fetch_add(1, Relaxed);
+        self.metrics.malformed.fetch_add(1, Relaxed);
         tracing::warn!(peer = %from.short(), detail, "a peer violated the protocol");
         self.state.emit(NetworkEvent::Malformed { from: Some(from), detail });
     }
@@ -111,7 +111,7 @@ impl Shared {
 
     /// Counts an inbound connection that ended before it was admitted or refused.
     pub(crate) fn reject_inbound(&self, from: &dyn Display, cause: &dyn Display) {
-        self.meter.inbound_rejected.fetch_add(1, Relaxed);
+        self.metrics.inbound_rejected.fetch_add(1, Relaxed);
         self.refusal_log.rejected(from, cause);
     }
 
@@ -123,7 +123,7 @@ impl Shared {
         by_us: bool,
         refusal: Refusal,
     ) {
-        self.meter.refused(by_us, &refusal);
+        self.metrics.refused(by_us, &refusal);
         self.refusal_log.refused(address.as_deref(), connection, by_us, &refusal);
         self.state.emit(NetworkEvent::Refused { address, peer: Some(connection.peer), by_us, refusal });
     }

@@ -73,7 +73,7 @@ impl Structs {
         self.0.insert(type_name::<T>())
     }
 
-    /// The structs that `list` adds.
+    /// Starts with no structs, and lets the function `list` add them.
     pub fn listed_by(list: fn(&mut Self)) -> Self {
         let mut structs = Self::default();
         list(&mut structs);

@@ -34,7 +34,7 @@ enum Kind {
     Name(Name),
 }
 
-/// The addresses of a name.
+/// The addresses of a DNS name.
 #[derive(Debug, Default)]
 pub(super) struct Name {
     /// When each address was last seen.

@@ -23,7 +23,8 @@ const CHOSEN: &str = "GRITMESH_PLANTED";
 /// The number that activates no bug.
 pub(crate) const NO_BUG: usize = 0;
 
-/// With [`NO_BUG`], a process writes this text and the number of a bug when it first reads the bug's switch.
+/// In a run without an active bug, a process prints this prefix and a bug's number when it first reaches the
+/// code of that bug.
 pub(crate) const REACHED: &str = "reached switch ";
 
 /// The file of the copy that gets the function [`SWITCH`]. All packages with bugs depend on the package of

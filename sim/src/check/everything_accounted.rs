@@ -61,8 +61,8 @@ fn kept(replica: &ReplicaRows) -> BTreeSet<Work> {
     let rows = |table: Table| replica.tables.get(&table).into_iter().flatten();
     let reminders =
         rows(disk_tables::REMINDER).filter_map(|(key, row)| Some((Deferred::Reminder, recalled(key, row)?)));
-    let letters =
-        rows(disk_tables::DEAD_LETTER).filter_map(|(_, row)| Some((Deferred::Protest, protested(row)?)));
+    let letters = rows(disk_tables::DEAD_LETTER)
+        .filter_map(|(_, row)| Some((Deferred::Protest, sending_operation(row)?)));
     reminders.chain(letters).collect()
 }
 
@@ -73,8 +73,9 @@ fn recalled(key: &[u8], row: &[u8]) -> Option<u64> {
     std::str::from_utf8(&name).ok().filter(|_| is_of_notebook)?.parse().ok()
 }
 
-/// The number of the operation that sent a message that is now a dead letter. `None` if no notebook sent it.
-pub(crate) fn protested(row: &[u8]) -> Option<u64> {
+/// Decodes a dead letter, and returns the number of the operation that sent its message. `None` if the sender is
+/// not a `notebook` actor.
+pub(crate) fn sending_operation(row: &[u8]) -> Option<u64> {
     DeadLetterRow::decode(row.to_vec()).ok().and_then(|letter| protest_of(&letter.failure.detail))
 }
 

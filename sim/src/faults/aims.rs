@@ -27,7 +27,7 @@ const LATER_SHARE: f64 = 0.5;
 /// The first two random generators draw from the marks below this index. Each further mark has its own generator.
 const LATER_MARKS: u8 = 35;
 
-/// The probability that a run with aims gets one at a given mark. It applies to each mark from `LATER_MARKS` on.
+/// For each mark from `LATER_MARKS` on: the probability that it triggers a fault, in a run with aimed faults.
 const FURTHER_SHARE: f64 = 0.25;
 
 /// Longest duration of an aimed fault, in microseconds.

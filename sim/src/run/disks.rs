@@ -220,7 +220,7 @@ pub(super) fn given_up(replicas: &[ReplicaRows]) -> Vec<String> {
                 disk_tables::DEAD_LETTER => {
                     dead_letters_kept::is_expected(value)
                         || errands_done::is_expected(value)
-                        || everything_accounted::protested(value).is_some()
+                        || everything_accounted::sending_operation(value).is_some()
                 }
                 disk_tables::REMINDER => !is_letter_from_outside(key, value) || complaint_in(value).is_some(),
                 _ => false,

@@ -8,8 +8,8 @@ use gritmesh_actor::{ActivationError, Context, actor, handlers};
 use super::observer::{Observer, observer};
 use crate::history::ReportedOperation;
 
-/// Records the reports. The type is registered under its former name, because another name would change the runs
-/// of all seeds.
+/// Records the reports. The type is registered as `witness`, because another name would change the runs of all
+/// seeds.
 #[actor(name = "witness", volatile, crate = gritmesh_actor)]
 pub(crate) struct Recorder {
     observer: Arc<Observer>,

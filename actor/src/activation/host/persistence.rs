@@ -31,7 +31,7 @@ pub enum DedupResult {
     /// The call or message is new, and runs.
     Run,
     /// The call ran before, with this answer. The step of that run may still be uncommitted. So the
-    /// activation calls [`Persistence::commit`] without a step, and answers when that step is committed.
+    /// activation first waits for all earlier steps, by an empty [`Persistence::commit`], and then answers.
     CachedReply(Result<Vec<u8>, Failure>),
     /// The message was processed before, and no caller needs the answer.
     Duplicate,

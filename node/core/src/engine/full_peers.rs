@@ -3,11 +3,10 @@
 //! **Problem.** An entry that does not fit on the disk stays in flight until there is room, and all calls to its
 //! actor wait behind it. The entry cannot be withdrawn, because other replicas may have it.
 //!
-//! **Design.** A disk reports that it is full while it still has room for the entries in flight. From then on, the
-//! leader proposes nothing for callers and refuses their calls at once. A node reports a full disk together with
-//! its Raft messages. A leader also refuses calls if the replicas with room are not a majority. A report is valid
-//! for some seconds, or until the peer sends a message without a report. The leader still proposes commands that
-//! free space, such as the removal of old answers.
+//! **Design.** A disk reports *full* early, so that the entries in flight still fit. A node sends this flag with
+//! its Raft messages. A leader refuses calls at once if its own disk is full, or if no majority of the replicas
+//! has room. A peer's flag expires after some seconds, or with its next message without the flag. The leader still
+//! proposes commands that free space, such as the expiry of idempotency records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -98,7 +98,7 @@ impl HttpMetrics {
 
 impl fmt::Debug for HttpMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Meter").finish_non_exhaustive()
+        f.debug_struct("HttpMetrics").finish_non_exhaustive()
     }
 }
 

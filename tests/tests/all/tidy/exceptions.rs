@@ -24,6 +24,9 @@ const RECORD: &str = "a record of settings, arguments, metrics or evidence: no r
 
 const WORLD: &str = "a simulated world: it is one value by design, with one file for each topic";
 
+const SCRIPT: &str =
+    "the script of a simulated run: each phase has its own file, and drives the same cluster";
+
 const HANDLERS_VIEW: &str = "the interface of handlers, with one file for each topic; in one file it would import actors, \
                              references and reminders, which import it";
 
@@ -71,8 +74,7 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
     methods("sharding/src/placement/world.rs", WORLD),
     methods("sharding/src/replica/world.rs", WORLD),
     methods("sim/src/cluster.rs", WORLD),
-    methods("sim/src/faults.rs", WORLD),
-    methods("sim/src/run/phases.rs", WORLD),
+    methods("sim/src/run/phases.rs", SCRIPT),
     methods("sim/src/world.rs", WORLD),
     methods("sim/src/world/state.rs", WORLD),
     methods("wasm/guest/src/api/context.rs", HANDLERS_VIEW),

@@ -54,7 +54,7 @@ pub struct Traffic {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct Metrics {
     traffic: [AtomicTraffic; 4],
     refused: Mutex<BTreeMap<&'static str, u64>>,
     refused_by_peer: Mutex<BTreeMap<&'static str, u64>>,
@@ -75,7 +75,7 @@ struct AtomicTraffic {
     bytes_received: AtomicU64,
 }
 
-impl Meter {
+impl Metrics {
     pub(crate) fn sent(&self, class: TrafficClass, envelopes: usize, bytes: usize) {
         let traffic = &self.traffic[class as usize];
         traffic.envelopes_sent.fetch_add(envelopes as u64, Relaxed);
@@ -150,11 +150,11 @@ mod tests {
 
     #[test]
     fn refusals_are_counted_by_side_and_code() {
-        let meter = Meter::default();
-        meter.refused(true, &Refusal::WrongSecret);
-        meter.refused(true, &Refusal::WrongSecret);
-        meter.refused(false, &Refusal::DuplicateIdentity);
-        let counters = meter.read();
+        let metrics = Metrics::default();
+        metrics.refused(true, &Refusal::WrongSecret);
+        metrics.refused(true, &Refusal::WrongSecret);
+        metrics.refused(false, &Refusal::DuplicateIdentity);
+        let counters = metrics.read();
         assert_eq!(counters.refused, [("wrong_secret", 2)].into());
         assert_eq!(counters.refused_by_peer, [("duplicate_identity", 1)].into());
     }
