@@ -6,7 +6,7 @@
 //! **Design.** At any time, only one thread or task holds the state. This holder takes the state out of the
 //! mailbox, runs handlers, and puts the state back. The mailbox has a lock, which is held only for a few
 //! nanoseconds while the state is taken or put back. Lock order: first an activation's lock, then the lock of
-//! a directory partition. The directory never calls an activation.
+//! a directory partition. The directory calls no activation while it holds a lock.
 //!
 //! **Deliberately absent.** The content of the state and its persistence: the layers above provide both
 //! through a [`Behaviour`].
@@ -182,6 +182,8 @@ impl<S> Activation<S> {
         let mut mailbox = self.mailbox.lock();
         mailbox.drop_alarm();
         match end {
+            // The node has stopped during the turn.
+            _ if mailbox.is_closed() => Next::Done,
             TurnEnd::State(state) if mailbox.is_closing() => {
                 if mailbox.is_rolled_back() && self.is_durable() {
                     self.discard(mailbox, state);
@@ -272,9 +274,28 @@ impl<S> Activation<S> {
     /// Closes an activation whose state was dropped together with the task that held it, because the node
     /// stops.
     pub(crate) fn abandon(&self) {
-        let jobs = self.retire(self.mailbox.lock());
-        let stopped = "the node stopped before the call could run";
-        self.refuse_all(jobs, &Failure::new(FailureCode::NotDelivered, stopped));
+        self.refuse_all(self.retire(self.mailbox.lock()), &stopped());
+    }
+
+    /// Closes the activation although a turn may be running, because the node stops. The caller has already
+    /// removed it from the directory.
+    pub(crate) fn close_at_once(&self) {
+        let mut mailbox = self.mailbox.lock();
+        let (phase, waiting) = (mailbox.begin_to_close(true), mailbox.drop_alarm());
+        let (jobs, commits) = mailbox.close();
+        self.leave_stack();
+        drop(mailbox);
+        if let Err(message) = catch_panic(|| drop(phase)) {
+            self.info.panicked(&message);
+        }
+        drop(commits);
+        // The task finds the mailbox closed, and drops its handler.
+        waiting.into_iter().for_each(Waker::wake);
+        self.refuse_all(jobs, &stopped());
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.mailbox.lock().is_closed()
     }
 
     /// Refuses queued jobs whose deadline has passed. Returns the time of the next check, if one is needed.
@@ -333,6 +354,10 @@ impl<S> Activation<S> {
     pub(crate) fn describe(&self) -> ActivationStatus {
         self.mailbox.lock().status()
     }
+}
+
+fn stopped() -> Failure {
+    Failure::new(FailureCode::NotDelivered, "the node stopped before the call could run")
 }
 
 impl<S> fmt::Debug for Activation<S> {

@@ -48,8 +48,7 @@ impl TokioSpawn {
 
 impl Spawn for TokioSpawn {
     fn spawn(&self, task: BoxFuture<()>) {
-        // No caller needs the join handle: an activation ends its own task, and a node that stops drops the
-        // runtime.
+        // No caller needs the join handle: each task ends by itself when its work is done or its node stops.
         drop(self.handle.spawn(task));
     }
 

@@ -89,6 +89,12 @@ impl Peers {
         self.shared.state.release_handler();
     }
 
+    /// Closes the network at once and without goodbyes, as the end of the process does.
+    pub fn abort(&self) {
+        self.shared.state.close();
+        self.abort_driver();
+    }
+
     /// Changes the secrets for new connections. Existing connections stay open.
     pub fn set_secrets(&self, secrets: Secrets) {
         self.shared.secrets.store(Arc::new(secrets));
@@ -124,8 +130,7 @@ async fn end(shared: &Shared, peer: &Peer, command: SessionCommand) {
 
 impl Drop for Peers {
     fn drop(&mut self) {
-        self.shared.state.close();
-        self.abort_driver();
+        self.abort();
     }
 }
 

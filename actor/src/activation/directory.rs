@@ -76,13 +76,15 @@ impl Directory {
         }
     }
 
-    /// Drops all activations without notifying them, as a crash does. An activation keeps its host in memory,
+    /// Ends all activations without calling `deactivate`, as a crash does. An activation keeps its host in memory,
     /// and the host keeps its directory in memory. So a node is freed only if it calls this method or closes
     /// its activations.
     pub fn clear(&self) {
         for partition in &self.partitions {
-            let dropped = std::mem::take(&mut *partition.write());
-            drop(dropped);
+            let mut removed: Vec<_> = std::mem::take(&mut *partition.write()).into_iter().collect();
+            removed.sort_unstable_by(|a, b| a.address().cmp(b.address()));
+            // References and running tasks may still hold an activation, so dropping it is not enough.
+            removed.iter().for_each(|activation| activation.abort());
         }
         self.deadlines.clear();
     }

@@ -168,6 +168,10 @@ impl<S: Send + 'static> AnyActivation for Activation<S> {
         self.close_if(None, true, &|_| true);
     }
 
+    fn abort(&self) {
+        self.close_at_once();
+    }
+
     fn take_direct_calls(&self) -> u64 {
         self.mailbox.lock().take_direct_calls()
     }

@@ -31,6 +31,9 @@ pub trait AnyActivation: Recipient {
     /// Drops the state after the current turn without calling `deactivate`, because a step was refused or
     /// this node no longer leads the actor's shard. Queued calls are rerouted.
     fn roll_back(self: Arc<Self>);
+    /// Closes the activation at once and without calling `deactivate`, because its node stops. A waiting handler
+    /// does not continue, and queued calls are refused.
+    fn abort(&self);
     /// Returns and resets the number of calls that found the actor idle. Each activation has its own counter:
     /// with a single counter for the node, all threads would write to the same cache line for every call.
     fn take_direct_calls(&self) -> u64;

@@ -208,9 +208,9 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         late
     }
 
-    /// Cancels the next check of deadlines, because the turn has ended.
-    pub(crate) fn drop_alarm(&mut self) {
-        self.alarm = None;
+    /// Cancels the next check of deadlines. Returns the waker of the task whose turn waits, if there is one.
+    pub(crate) fn drop_alarm(&mut self) -> Option<Waker> {
+        self.alarm.take().map(|(_, waker)| waker)
     }
 
     pub(crate) fn commits(&mut self) -> &Arc<PendingCommits> {

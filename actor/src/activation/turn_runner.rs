@@ -74,6 +74,11 @@ impl<S: Send + 'static> TurnRunner<S> {
         host.spawn().spawn(Box::pin(self));
     }
 
+    /// Whether this task must drop its handler. The executor may outlive the node, so the task has to check.
+    fn has_node_stopped(&self) -> bool {
+        self.is_task && self.activation.is_closed()
+    }
+
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<TurnEnd<S>> {
         let turn = self.turn.as_mut().expect("a turn has begun before it is polled");
         poll_turn(turn.as_mut(), &self.activation, cx)
@@ -110,6 +115,9 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
+        if self.has_node_stopped() {
+            return Poll::Ready(());
+        }
         let mut turns = 0;
         loop {
             if let Some(next) = self.next.take() {
@@ -124,6 +132,10 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
                     self.activation.leave_stack();
                     while self.is_task && self.watch_deadlines(cx) {
                         self.alarm = None;
+                    }
+                    // A stop wakes this task only after `watch_deadlines` has registered the waker.
+                    if self.has_node_stopped() {
+                        return Poll::Ready(());
                     }
                     // `watch_deadlines` runs first: it registers the waker, so any query queued later wakes this task.
                     if self.is_task {

@@ -2,15 +2,16 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use gritmesh_actor::Actor;
 use gritmesh_core::{Client, ClusterEvents, ClusterStatus, LargeObjects, Location, Readiness, Tenant, View};
 use gritmesh_runtime::{ActorAddress, AddressError, NodeInfo};
 use gritmesh_store_rocksdb::RocksDisk;
 use gritmesh_transport::Peers;
-use tokio::sync::Mutex;
 use tokio::time::{Instant, interval, timeout, timeout_at};
 
 use crate::config::{Settings, Timeouts};
@@ -39,9 +40,8 @@ struct Inner {
     web: Option<http::Server>,
     bound: SocketAddr,
     timeouts: Timeouts,
-    /// Whether a shutdown has begun. The shutdown holds the lock, so later callers of `shutdown` wait until the
-    /// shutdown ends.
-    stopped: Mutex<bool>,
+    /// The end of the task that shuts the node down. All callers of `shutdown` wait for it.
+    stopped: OnceLock<Shared<BoxFuture<'static, ()>>>,
     disk: Arc<RocksDisk>,
     token: Token,
 }
@@ -57,12 +57,20 @@ pub struct NotReady {
     pub waits_for: Vec<String>,
 }
 
-/// Closes the disk, so that another node can open the data directory at once, even if some tasks that use the
-/// disk have not ended yet.
+impl Inner {
+    /// Ends the node at once. References to actors may keep its parts in memory, but its port and its data
+    /// directory become free for another node.
+    fn abort(&self) {
+        self.client.end();
+        self.peers.abort();
+        self.core.stop();
+        self.disk.close();
+    }
+}
+
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.client.end();
-        self.disk.close();
+        self.abort();
     }
 }
 
@@ -80,7 +88,7 @@ pub(crate) struct Parts {
 impl Node {
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { core, peers, web, bound, timeouts, disk, token } = parts;
-        let stopped = Mutex::new(false);
+        let stopped = OnceLock::new();
         let client = Client::new(Arc::new(Arc::clone(&core)));
         Self { inner: Arc::new(Inner { core, client, peers, web, bound, timeouts, stopped, disk, token }) }
     }
@@ -245,12 +253,15 @@ impl Node {
     ///
     /// The node keeps its replicas, so a restart copies only what it has missed. Call [`Self::drain`] first if the
     /// node will not return.
+    ///
+    /// Once begun, the shutdown continues even if this future is dropped. So a task of [`Self::spawn`] can begin it.
     pub async fn shutdown(&self) {
-        let mut stopped = self.inner.stopped.lock().await;
-        if *stopped {
-            return;
-        }
-        *stopped = true;
+        // The task fails only by a panic, which is already reported, or because the runtime ends.
+        let begin = || tokio::spawn(self.clone().stop_gracefully()).map(drop).boxed().shared();
+        self.inner.stopped.get_or_init(begin).clone().await;
+    }
+
+    async fn stop_gracefully(self) {
         let started = Instant::now();
         let end = started + self.inner.timeouts.shutdown;
         self.inner.core.announce_stop();
@@ -276,8 +287,7 @@ impl Node {
         if timeout_at(end, self.inner.peers.shutdown()).await.is_err() {
             tracing::warn!("the connections to peers were not closed in time and are aborted");
         }
-        self.inner.core.stop();
-        self.inner.disk.close();
+        self.inner.abort();
     }
 
     /// The metrics of the node, without those of its HTTP server and its connections.
@@ -299,3 +309,6 @@ impl fmt::Debug for Node {
         node.field("http_address", &self.http_address()).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests;

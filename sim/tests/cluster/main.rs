@@ -56,6 +56,17 @@ fn any_actor_from_any_node() {
 }
 
 #[test]
+fn a_reference_does_not_keep_an_actor_of_a_crashed_node_alive() {
+    let mut sim = Sim::new(1).nodes(1).register::<Counter>().start();
+    let alice = sim.node(0).unwrap().actor::<Counter>("alice");
+    for expected in 1..=3 {
+        assert_eq!(sim.block_on(async { alice.add(1).await }).unwrap(), Ok(expected));
+    }
+    sim.crash(0);
+    assert!(sim.block_on(async { alice.add(1).await }).unwrap().unwrap_err().is_not_executed());
+}
+
+#[test]
 fn a_dead_node_is_replaced() {
     let mut sim = Sim::new(2).nodes(3).register::<Counter>().start();
     let address = "counter/alice".parse().unwrap();
