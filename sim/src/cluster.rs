@@ -17,6 +17,7 @@ mod state;
 mod time;
 
 use std::fmt;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,7 +77,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 pub struct Sim {
     world: World,
     members: Vec<Member>,
-    registry: Arc<OfNode>,
+    registry: Rc<OfNode>,
     seeds: u16,
     name: Option<String>,
     options: NodeOptions,
@@ -108,7 +109,7 @@ pub struct SimBuilder {
     nodes: u16,
     seeds: u16,
     registry: Registry,
-    per_node: Option<Arc<OfNode>>,
+    per_node: Option<Rc<OfNode>>,
     name: Option<String>,
     options: NodeOptions,
     watcher: Option<Arc<WatcherOf>>,
@@ -158,10 +159,11 @@ impl SimBuilder {
         self
     }
 
-    /// Gives each node its own types and resources, which may include access to the trace.
+    /// Gives each node its own types and resources, in addition to those of all nodes. They may include access to
+    /// the trace.
     #[must_use]
     pub fn registry(mut self, of_node: impl Fn(NodeIndex, TraceWriter) -> Registry + 'static) -> Self {
-        self.per_node = Some(Arc::new(of_node));
+        self.per_node = Some(Rc::new(of_node));
         self
     }
 
@@ -200,7 +202,12 @@ impl SimBuilder {
     /// Starts all nodes at once, and returns before they are ready.
     pub fn launch(self) -> Sim {
         let shared = self.registry;
-        let registry = self.per_node.unwrap_or_else(|| Arc::new(move |_, _| shared.clone()));
+        let registry = Rc::new(move |node, notes| {
+            let mut registry = shared.clone();
+            let own = self.per_node.as_ref().map(|of_node| of_node(node, notes)).unwrap_or_default();
+            registry.extend(own).expect("a build has no actor type that is also registered for all nodes");
+            registry
+        });
         let mut sim = Sim {
             world: World::new(self.seed, self.world),
             members: Vec::new(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use gritmesh_actor::Registry;
+use gritmesh_actor::{Actor, Registry};
 use gritmesh_core::{BuildLoader, Catalog, DeploymentActor, LoadedBuild};
 use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_wasm_host::GuestSettings;
@@ -28,10 +28,16 @@ impl SimBuilder {
     }
 
     /// Lets the nodes store large objects, as real nodes always do. This is off by default, because it slows the
-    /// simulation down and most tests do not need it. It has no effect together with [`Self::builds`].
+    /// simulation down and most tests do not need it.
     #[must_use]
     pub fn large_objects(self) -> Self {
-        self.register::<Catalog>()
+        self.register_once::<Catalog>()
+    }
+
+    /// Registers a type of Gritmesh itself, which several options need.
+    fn register_once<A: Actor>(self) -> Self {
+        let is_registered = self.registry.names().any(|name| name == A::TYPE);
+        if is_registered { self } else { self.register::<A>() }
     }
 
     /// Lets the nodes run code that is deployed while they run. A bundle contains only the name of one of `builds`.
@@ -40,7 +46,7 @@ impl SimBuilder {
     pub fn deployable<'a>(mut self, builds: impl IntoIterator<Item = (&'a str, Registry)>) -> Self {
         let builds = builds.into_iter().map(|(name, types)| (name.to_owned(), types)).collect();
         self.options.build_loader = Some(Arc::new(NamedBuilds(builds)));
-        self.register::<Catalog>().register::<DeploymentActor>()
+        self.large_objects().register_once::<DeploymentActor>()
     }
 
     /// Like [`Self::deployable`], but the content of a bundle is a WebAssembly module. Its actors run in the same sandbox
@@ -48,11 +54,12 @@ impl SimBuilder {
     #[must_use]
     pub fn sandboxed(mut self) -> Self {
         self.options.build_loader = Some(Arc::new(ModuleLoader::new(GuestSettings::default())));
-        self.register::<Catalog>().register::<DeploymentActor>()
+        self.large_objects().register_once::<DeploymentActor>()
     }
 
     /// Sets the builds of an application, each with its own actor types. All nodes start with the first
-    /// build. [`Sim::roll`] gives a node another one.
+    /// build. [`Sim::roll`] gives a node another one. Every build also has the types and resources that other methods
+    /// give to all nodes.
     ///
     /// # Panics
     /// If `builds` is empty.

@@ -67,6 +67,14 @@ fn a_reference_does_not_keep_an_actor_of_a_crashed_node_alive() {
 }
 
 #[test]
+fn builds_have_the_types_of_all_nodes() {
+    let builder = Sim::new(1).nodes(1).register::<Counter>().large_objects().deployable([]);
+    let mut sim = builder.builds([gritmesh_actor::Registry::new()]).start();
+    let alice = sim.actor::<Counter>("alice");
+    assert_eq!(sim.block_on(async { alice.add(1).await }).unwrap(), Ok(1));
+}
+
+#[test]
 fn a_dead_node_is_replaced() {
     let mut sim = Sim::new(2).nodes(3).register::<Counter>().start();
     let address = "counter/alice".parse().unwrap();
