@@ -57,7 +57,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        let value = self.contents.get(&key::encode(key)?)?;
+        let value = self.contents.get(&Self::encode(key)?)?;
         value.map(|value| self.contents.values().decode(&value)).transpose()
     }
 
@@ -69,7 +69,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        Ok(self.contents.get(&key::encode(key)?)?.is_some())
+        Ok(self.contents.get(&Self::encode(key)?)?.is_some())
     }
 
     /// Sets the value of a key. Fields of the old value that `V` does not know are preserved, because a newer
@@ -81,7 +81,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        self.contents.set(key::encode(key)?, value)
+        self.contents.set(Self::encode(key)?, value)
     }
 
     /// Removes a key, and returns its value if it has one.
@@ -95,7 +95,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     {
         let value = self.get(key)?;
         if value.is_some() {
-            self.contents.remove(&key::encode(key)?);
+            self.contents.remove(&Self::encode(key)?);
         }
         Ok(value)
     }
@@ -125,7 +125,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        let key = key::encode(key)?;
+        let key = Self::encode(key)?;
         let old = self.contents.get(&key)?;
         let mut value = old.as_deref().map(|old| self.contents.values().decode(old)).transpose()?;
         let result = change(&mut value);
@@ -155,7 +155,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         self.read(&from, to.as_deref(), limit)
     }
 
-    /// At most `limit` entries, in order, from the start or after a key.
+    /// At most `limit` entries, in order, from the start or after a key. If the keys are strings, the first page
+    /// needs a type: `page(None::<&str>, 100)`.
     ///
     /// # Errors
     /// If the key cannot be encoded, if the store fails, or if an entry is of another type.
@@ -167,7 +168,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        let from = after_key.map_or_else(|| Ok(Vec::new()), |key| key::encode(key).map(after))?;
+        let from = after_key.map_or_else(|| Ok(Vec::new()), |key| Self::encode(key).map(after))?;
         self.read(&from, None, limit)
     }
 
@@ -177,6 +178,18 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// If the store fails.
     pub fn clear(&mut self) -> Result<(), StateError> {
         self.contents.clear()
+    }
+
+    /// Encodes a key or a borrowed form of it. A slice is encoded differently from the array that it borrows from.
+    /// So a borrowed form without a fixed size must decode as a key.
+    fn encode<Q: Serialize + ?Sized>(key: &Q) -> Result<Vec<u8>, StateError> {
+        let bytes = key::encode(key)?;
+        if size_of::<&Q>() > size_of::<&()>() && key::decode::<K>(&bytes).is_err() {
+            let detail =
+                "the borrowed key is no valid key of this map; for an array, pass the array and not a slice";
+            return Err(StateError::InvalidData { detail: detail.into() });
+        }
+        Ok(bytes)
     }
 
     fn read(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<(K, V)>, StateError> {

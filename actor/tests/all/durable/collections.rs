@@ -123,3 +123,14 @@ fn values_without_an_order_cannot_be_map_keys() {
     let mut wrong: Map<String, f32> = Map::default();
     assert!(matches!(wrong.insert("x".repeat(5_000).as_str(), &1.0), Err(StateError::InvalidData { .. })));
 }
+
+#[test]
+fn a_slice_is_refused_for_a_key_that_is_an_array() {
+    let (mut arrays, mut vectors) = (Map::<[u8; 2], u8>::default(), Map::<Vec<u8>, u8>::default());
+    arrays.insert(&[1, 2], &3).unwrap();
+    assert!(matches!(arrays.get([1, 2].as_slice()), Err(StateError::InvalidData { .. })));
+    assert!(matches!(arrays.insert([4, 5].as_slice(), &6), Err(StateError::InvalidData { .. })));
+    assert_eq!(arrays.range(.., 10), Ok(vec![([1, 2], 3)]));
+    vectors.insert(&vec![1, 2], &3).unwrap();
+    assert_eq!(vectors.get([1, 2].as_slice()), Ok(Some(3)));
+}

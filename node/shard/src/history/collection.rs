@@ -22,19 +22,29 @@ const _: () = assert!(gritmesh_actor::MAP_KEY_BYTES_MAX == gritmesh_store::KEY_B
 pub(super) struct TreeCollection {
     pool: Arc<ObjectPool>,
     root: Option<ObjectId>,
-    /// The number of entries in the tree, without the changes.
-    written: u64,
+    /// The number of entries, including the changes. A list asks for it at each push.
+    len: u64,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
 }
 
 impl TreeCollection {
     pub(super) fn open(pool: Arc<ObjectPool>, root: Option<ObjectId>) -> Result<Self, Failure> {
-        let written = SortedMap::tree(&*pool, root).len().map_err(|error| pool.read_failed(error))?;
-        Ok(Self { pool, root, written, changes: BTreeMap::new() })
+        let len = SortedMap::tree(&*pool, root).len().map_err(|error| pool.read_failed(error))?;
+        Ok(Self { pool, root, len, changes: BTreeMap::new() })
     }
 
     fn tree(&self) -> SortedMap<'_> {
         SortedMap::tree(&*self.pool, self.root)
+    }
+
+    fn change(&mut self, key: &[u8], value: Option<Vec<u8>>) {
+        let exists = value.is_some();
+        let existed = match self.changes.insert(key.to_vec(), value) {
+            Some(earlier) => earlier.is_some(),
+            // If a tree node cannot be read here, the flush fails too, so a wrong length is never stored.
+            None => self.tree().get(key).map_or(exists, |stored| stored.is_some()),
+        };
+        self.len = (self.len + u64::from(exists)).saturating_sub(u64::from(existed));
     }
 
     fn entries(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, GritError> {
@@ -117,23 +127,15 @@ impl Collection for TreeCollection {
     }
 
     fn put(&mut self, key: &[u8], value: Vec<u8>) {
-        self.changes.insert(key.to_vec(), Some(value));
+        self.change(key, Some(value));
     }
 
     fn remove(&mut self, key: &[u8]) {
-        self.changes.insert(key.to_vec(), None);
+        self.change(key, None);
     }
 
     fn len(&self) -> u64 {
-        let tree = self.tree();
-        self.changes.iter().fold(self.written, |len, (key, change)| {
-            // If a tree node cannot be read here, the flush fails too, so a wrong length is never stored.
-            match (tree.get(key), change) {
-                (Ok(Some(_)), None) => len.saturating_sub(1),
-                (Ok(None), Some(_)) => len + 1,
-                _ => len,
-            }
-        })
+        self.len
     }
 
     fn range(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, Failure> {
@@ -149,9 +151,9 @@ impl Collection for TreeCollection {
         self.pool.add_flushed(&edited.new);
         self.root = edited.root;
         self.changes.clear();
-        self.written = self.tree().len().map_err(|error| self.pool.read_failed(error))?;
+        self.len = self.tree().len().map_err(|error| self.pool.read_failed(error))?;
         let root = self.root.map(|id| *id.as_bytes());
-        Ok(Flushed { root, entries: self.written, objects: edited.new.iter().map(flushed).collect() })
+        Ok(Flushed { root, entries: self.len, objects: edited.new.iter().map(flushed).collect() })
     }
 }
 
