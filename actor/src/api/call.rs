@@ -64,8 +64,8 @@ impl<'a, A: Handler<M>, M: Message> Call<'a, A, M> {
     }
 
     /// Sends the message without waiting for the handler. If the sender or the receiver is not a durable
-    /// actor, the message runs at most once, and the sender does not learn whether the message was lost or
-    /// refused.
+    /// actor, or if a query sends it, the message runs at most once. Then the sender does not learn whether the
+    /// message was lost or refused.
     ///
     /// # Errors
     /// If the actor's mailbox is full, or if the idempotency key is too long. For a message of a durable

@@ -115,12 +115,13 @@ pub enum CallError<E = NoError> {
         /// Which limit the handler exceeded, or the message with which it aborted.
         detail: String,
     },
-    /// The handler ran, but its answer could not be delivered.
+    /// The caller has no usable answer, and the call may or may not have changed something. The answer cannot be
+    /// decoded, or the call, its step or its answer is too large.
     #[error("{}: {detail}", code.as_str())]
     AnswerLost {
-        /// The reason: the answer was too large, or could not be decoded.
+        /// The stable code of the reason.
         code: FailureCode,
-        /// Why the answer could not be delivered.
+        /// What is too large, or cannot be decoded.
         detail: String,
     },
 }
@@ -147,6 +148,8 @@ impl<E> CallError<E> {
 
     /// Whether the call definitely changed nothing and may succeed on a retry. If a call may have changed
     /// something, only an [idempotency key](crate::Call::key) makes a retry safe.
+    ///
+    /// Limit the number of retries. In a handler, all calls fail once the deadline of its own caller has passed.
     pub const fn is_retryable(&self) -> bool {
         self.code().is_retryable()
     }
@@ -264,6 +267,8 @@ mod tests {
             let failure = Failure::new(code, "why");
             let error = CallError::<NoError>::from(failure.clone());
             assert_eq!((error.code(), error.to_failure()), (code, failure));
+            let bytes = crate::call::codec::encode(&error).unwrap();
+            assert_eq!(crate::call::codec::decode::<CallError>(&bytes).unwrap(), error);
         }
     }
 }
