@@ -25,12 +25,14 @@ pub(super) struct TreeCollection {
     /// The number of entries, including the changes. A list asks for it at each push.
     len: u64,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// A failed read that has left `len` wrong. It fails the flush, because the changes may depend on `len`.
+    failure: Option<Failure>,
 }
 
 impl TreeCollection {
     pub(super) fn open(pool: Arc<ObjectPool>, root: Option<ObjectId>) -> Result<Self, Failure> {
         let len = SortedMap::tree(&*pool, root).len().map_err(|error| pool.read_failed(error))?;
-        Ok(Self { pool, root, len, changes: BTreeMap::new() })
+        Ok(Self { pool, root, len, changes: BTreeMap::new(), failure: None })
     }
 
     fn tree(&self) -> SortedMap<'_> {
@@ -41,8 +43,13 @@ impl TreeCollection {
         let exists = value.is_some();
         let existed = match self.changes.insert(key.to_vec(), value) {
             Some(earlier) => earlier.is_some(),
-            // If a tree node cannot be read here, the flush fails too, so a wrong length is never stored.
-            None => self.tree().get(key).map_or(exists, |stored| stored.is_some()),
+            None => match self.tree().get(key) {
+                Ok(stored) => stored.is_some(),
+                Err(error) => {
+                    self.failure = Some(self.pool.read_failed(error));
+                    return;
+                }
+            },
         };
         self.len = (self.len + u64::from(exists)).saturating_sub(u64::from(existed));
     }
@@ -147,6 +154,9 @@ impl Collection for TreeCollection {
     }
 
     fn flush(&mut self) -> Result<Flushed, Failure> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
         let edited = self.edit().map_err(|error| self.pool.read_failed(error))?;
         self.pool.add_flushed(&edited.new);
         self.root = edited.root;
