@@ -325,9 +325,9 @@ impl<S> Activation<S> {
         Some(Start { chain, here, turns })
     }
 
-    /// Closes the activation after the current turn, if `allowed` permits it. A `rolled_back` state is
-    /// dropped without `deactivate`. Returns the next action of the caller, or `None` if the activation stays
-    /// in memory.
+    /// Closes the activation after the current turn, if `allowed` permits it. If `rolled_back` is true, the
+    /// state is dropped without `deactivate`. Returns the next action of the caller, or `None` if the
+    /// activation stays in memory.
     pub(crate) fn begin_to_close(
         &self,
         guard: Option<Arc<ReleaseGuard>>,

@@ -50,12 +50,12 @@ pub(crate) fn run(arguments: Vec<String>) -> Result<ExitCode> {
     Ok(app.run(arguments.into_iter().map(OsString::from)))
 }
 
-/// The counts of a till.
+/// The counters in the state of a `Till` actor (a cash register).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Counts {
-    /// The number of sales. Each sale sends a message to the journal.
+    /// The number of sales. Each sale sends a message to the till's `Journal` actor.
     pub(crate) sales: u64,
-    /// The number of sales that also sent a message to the receipts. Only the next build does that.
+    /// The number of sales that also sent a message to a `Receipts` actor. Only the next build does that.
     pub(crate) receipts: u64,
     /// The number of reminders that were set.
     pub(crate) reminders: u64,

@@ -1,5 +1,5 @@
-//! Checks whether Gritmesh became slower. Measures again how Gritmesh compares with the limits of the machine
-//! (floors) and with other systems (peers), and compares these ratios with those on the page of figures.
+//! Checks whether Gritmesh became slower. Measures the ratios of its figures to the limits of the machine
+//! (floors) and to other systems (peers). Then compares these ratios with those on the page of figures.
 //!
 //! The check compares ratios, never single figures, because the machine may be different or busier than
 //! before. The two sides of a ratio are measured alternately.

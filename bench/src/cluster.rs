@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     /// Stops a node as an operator does, and starts it again with another command. Returns when every node is
-    /// ready and sees this number of members, all of them alive.
+    /// ready and sees `members` members, all of them alive.
     pub(crate) fn restart(&mut self, node: usize, up: Command, members: usize) -> Result<()> {
         self.signal(node, "-TERM")?;
         let status = self.nodes[node].wait()?;

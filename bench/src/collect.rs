@@ -23,7 +23,7 @@ use crate::transfer::quiet;
 
 /// The number of uploads. Each has stored equally many pieces.
 const UPLOADS: usize = 100;
-/// The age of the uploads. A node asks the catalog whether an upload is still needed only if it is a day old.
+/// The age of the uploads. An upload must be a day old before a node asks the catalog whether it is still needed.
 const AGE_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 /// The first byte of the key of a piece, and of a claim on a piece. `docs/format.md` describes these rows.
 const PIECE: u8 = 0;
@@ -43,7 +43,7 @@ pub(crate) fn measure(pieces: usize) -> Result<Figures> {
     let data = directory.path().join("data");
     let mut figures = Figures::default();
     figures.add("collect_pieces", "pieces", pieces as f64);
-    // The runtime ends with this statement, and with it all tasks that use the disk.
+    // The runtime is dropped at the end of this statement. That ends all tasks that use the disk.
     let uploads = load::runtime()?.block_on(list_objects(&data))?;
     fill(&data, pieces, &uploads)?;
     figures.add("floor_claims_read", "s", read_claims(&data)?);

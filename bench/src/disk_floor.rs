@@ -27,9 +27,9 @@ const WRITES_WAITING: usize = 2;
 const STORE: u8 = 0;
 const LOAD: u8 = 1;
 
-/// Stores `content`, which consists of whole blocks, on three disks at once: one of this process, and those
-/// of two child processes. Each write is synced. Then reads the content from one child process. Returns the
-/// bytes per second of storing and of reading.
+/// Stores `content`, which consists of whole blocks, on three disks at once: the disks of this process and of
+/// two child processes. Each write is synced. Then reads the content from one child process. Returns the bytes
+/// per second of storing and of reading.
 pub(crate) fn measure(link: Link, content: &[u8]) -> Result<[f64; 2]> {
     let directory = tempfile::tempdir()?;
     let start = |name: &str| {

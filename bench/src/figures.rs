@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Samples by name, in the order of their first sample.
+/// The samples of each figure, by the figure's name. The figures keep the order in which they were first added.
 #[derive(Debug, Default)]
 pub(crate) struct Figures {
     order: Vec<(String, &'static str)>,

@@ -1,5 +1,5 @@
-//! The floors for network traffic: what one long-lived libp2p stream can do without Gritmesh. It carries only
-//! numbered, length-prefixed frames, or as many bytes as possible.
+//! The floors for network traffic: what one long-lived libp2p stream can do without Gritmesh. The stream
+//! carries either numbered, length-prefixed frames, or raw bytes at full speed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -108,7 +108,7 @@ pub(crate) async fn bandwidth(line: &str, bytes: usize, sink: &mut dyn FnMut(&[u
     Ok(bytes as f64 / started.elapsed().as_secs_f64())
 }
 
-/// Connects to the child that printed this line. Keeps the connection open.
+/// Connects to a child process, and keeps the connection open. `line` is the line with the child's address.
 pub(crate) async fn dial(line: &str) -> Result<(libp2p_stream::Control, PeerId)> {
     let (address, peer) = line.trim().split_once(' ').context("the child prints its address")?;
     let (address, peer): (Multiaddr, PeerId) = (address.parse()?, peer.parse()?);

@@ -20,7 +20,7 @@ use crate::peers;
 use crate::transfer::quiet;
 
 const NODES: usize = 3;
-/// The nodes through which the client stores the object, and reads it.
+/// The client stores the object through node `WRITER`, and reads it through node `READER`.
 const WRITER: usize = 0;
 const READER: usize = 1;
 /// The number of parts that the client reads, and the size of each.
@@ -73,7 +73,7 @@ pub(crate) fn measure(runs: usize, mib: usize, blobs: Option<&Path>) -> Result<F
 /// A client with persistent connections to the nodes.
 struct Client {
     agent: ureq::Agent,
-    /// The address of the objects on each node.
+    /// For each node, the URL of its HTTP endpoint for large objects.
     objects: Vec<String>,
     processes: Vec<u32>,
 }

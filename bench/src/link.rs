@@ -34,7 +34,7 @@ impl Link {
         }
     }
 
-    /// Connects to the child process that has printed this line.
+    /// Connects to a child process. `line` is the line in which the child printed its address.
     pub(crate) fn connect(self, line: &str) -> Result<Box<dyn Connection>> {
         match self {
             Self::Tcp => Ok(Box::new(without_delay(TcpStream::connect(line)?)?)),

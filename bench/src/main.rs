@@ -85,7 +85,7 @@ const OBJECT_MIB: usize = 256;
 /// The default number of calls in `mixed`.
 const MIXED_CALLS: usize = 100_000;
 
-/// The default number of pieces in `collect`, and the number in a report, which should take only minutes.
+/// The default number of pieces in `collect`. A report uses fewer pieces, so that this part takes only minutes.
 const PIECES: usize = 10_000_000;
 const PIECES_IN_REPORT: usize = 1_000_000;
 

@@ -1,5 +1,5 @@
-//! Measures a mixed load on three processes, each with a replica of every shard, and what they write: the number of
-//! bytes for each step, and what these bytes consist of.
+//! Measures a mixed load on three processes, each with a replica of every shard. Also measures how many bytes
+//! the processes write for each step, and what these bytes consist of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -70,7 +70,7 @@ async fn run(figures: &mut Figures, calls: usize) -> Result<()> {
     Ok(())
 }
 
-/// One load, and the numbers of its calls.
+/// One load: its name, its number of callers, and the range of call numbers that it uses.
 struct Phase {
     name: String,
     callers: usize,

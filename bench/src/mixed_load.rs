@@ -1,7 +1,7 @@
 //! The mixed load: changes with and without an idempotency key, transfers between accounts, and reads.
 //!
-//! Of ten calls, three add to a counter, three do so with a key, two transfer money, and two read. A transfer makes
-//! a step of both accounts. So on average, each call makes one step.
+//! Of ten calls, three add to a counter, three do so with a key, two transfer money, and two read. A transfer
+//! makes two steps, one for each account, and a read makes none. So on average, each call makes one step.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -75,7 +75,7 @@ impl MixedLoad {
         Ok(())
     }
 
-    /// Waits until all transfers have arrived. Then the accounts have all the money again.
+    /// Waits until all transfers have arrived. The balances then add up to the deposited money again.
     pub(crate) async fn settled(&self) -> Result<()> {
         let started = Instant::now();
         loop {

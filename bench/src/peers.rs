@@ -1,8 +1,8 @@
 //! Measures the peers. Each has its own processes, and the same load as Gritmesh.
 //!
-//! The actor libraries and the client of etcd are a separate workspace (`bench/peers`), so that no other
-//! package depends on them. So is iroh-blobs (`bench/blobs`). The etcd server comes from the Linux distribution's package.
-//! workerd is measured together with the [sandboxed actors](crate::guests).
+//! The actor libraries and the client of etcd are in a separate workspace (`bench/peers`), so that no other
+//! package depends on them. iroh-blobs also has its own workspace (`bench/blobs`). The etcd server comes from
+//! the Linux distribution's package. workerd is measured together with the [sandboxed actors](crate::guests).
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -57,7 +57,7 @@ impl Peers {
     }
 }
 
-/// Measures iroh-blobs with a file of this content. `program` is that of `bench/blobs`.
+/// Measures iroh-blobs with a file of this content. `program` is the executable built from `bench/blobs`.
 pub(crate) fn blobs(figures: &mut Figures, program: &Path, content: &[u8]) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("content");

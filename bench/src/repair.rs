@@ -32,10 +32,10 @@ const CALLERS: usize = 64;
 const CALLS: usize = 320 * CALLERS;
 /// The time under load before the disk is lost.
 const BEFORE: Duration = Duration::from_secs(10);
-/// Once all pieces are copied, the copying counts as ended after this time without a further copy.
+/// Once all pieces are copied, the repair counts as finished when no further piece is copied for this long.
 const QUIET: Duration = Duration::from_secs(2);
-/// If not all pieces were copied, the copying counts as ended when none was copied for this long. The nodes
-/// pause for up to 40 s after an incomplete round.
+/// While pieces are still missing, the measurement ends when no piece is copied for this long. The nodes pause
+/// for up to 40 s after an incomplete round.
 const STUCK: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -119,8 +119,8 @@ async fn under_load(
     Ok(())
 }
 
-/// Makes one call, with an idempotency key derived from `number`. A call that was on its way to the killed node has
-/// an unknown outcome. Such a call is repeated once, which the key makes safe.
+/// Makes one call, with an idempotency key derived from `number`. A call that was on its way to the killed node
+/// has an unknown outcome. Such a call is repeated once. The key makes the repetition safe.
 async fn call(client: &Node, number: usize) -> Result<()> {
     let counter = client.actor::<Counter>(&format!("c{}", number % COUNTERS));
     let key = format!("call {number}");

@@ -38,7 +38,7 @@ const FILLED_AFTER_S: f64 = 120.0;
 const MINUTES_MIN: u32 = 3;
 const MB: f64 = 1e6;
 
-/// Figures and the values that they must stay below. Growth compares the last third of the time with the first one.
+/// Figures and the values that they must stay below. Growth compares the last third of the run with the first third.
 pub(crate) const GOALS: [(&str, f64); 4] = [
     ("retention_disk_to_live_max", 2.0),
     ("retention_disk_growth", 1.1),
@@ -168,7 +168,7 @@ impl Nodes {
         Ok(Self { caller, nodes, _directory: directory })
     }
 
-    /// Measures the nodes. The fields for the calls stay 0.
+    /// Takes a sample of the nodes. The sample's fields about calls are left at 0.
     fn sample(&mut self) -> Result<Sample> {
         let (mut disk, mut live, mut memory, mut files) = (0.0, 0.0, 0.0, 0.0);
         for (process, data) in &mut self.nodes {

@@ -27,14 +27,14 @@ const CHAOS_RUNS: u64 = 10;
 /// The number of clusters that are started for one sample.
 const STARTS: u64 = 100;
 
-/// The virtual time in which all processes of a cluster must run.
+/// All processes of a cluster must have started within this virtual time.
 const START_LIMIT: Duration = Duration::from_secs(1);
 
 /// The sizes of the clusters whose gossip is measured, each with the virtual duration of the measurement. A
 /// thousand whole nodes would take too long for a benchmark; `gritmesh sim scale` covers that size.
 const SIZES: [(u16, Duration); 2] = [(10, Duration::from_secs(60)), (100, Duration::from_secs(30))];
 
-/// The virtual time in which nodes stall. No healthy node should be declared dead in this hour.
+/// The virtual duration of the run with stalling nodes. No healthy node should be declared dead in this hour.
 const STALLS_OVER: Duration = Duration::from_secs(3600);
 
 pub(crate) fn measure(runs: usize) -> Result<Figures> {

@@ -109,8 +109,8 @@ fn make_letters(cluster: &Cluster) -> Result<()> {
     })
 }
 
-/// Gives each account the money that its dead letters withdraw, and replays all dead letters. Each message
-/// must run once.
+/// Deposits enough money for the refused withdrawals in each account, and then replays all dead letters. Each
+/// message must run once.
 fn replay(figures: &mut Figures, cluster: &Cluster, operator: &Operator) -> Result<()> {
     let each = LETTERS / ACCOUNTS;
     for account in 0..ACCOUNTS {

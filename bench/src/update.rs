@@ -1,6 +1,6 @@
-//! Updates three real nodes to another build, back to the first build, and to the other build again.
-//! Meanwhile, a client makes half as many calls as the nodes can serve with the slower build. Checks that no call
-//! fails, and that every message and every reminder runs once.
+//! Updates three real nodes to another build, back to the first build, and to the other build again. Meanwhile,
+//! a client loads the nodes with half of the capacity of the slower build. Checks that no call fails, and that
+//! every message and every reminder runs once.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::retries::retried;
 const NODES: usize = 3;
 /// The number of members: the nodes, and the client in this process.
 const MEMBERS: usize = NODES + 1;
-/// The builds that all nodes get, one after the other. The last build can run all messages and reminders of
-/// the earlier ones, so none may remain at the end.
+/// The builds that all nodes get, one after the other. The last build can run all messages and reminders of the
+/// earlier builds, so no message or reminder may remain at the end.
 const UPDATES: [Build; 3] = [Build::Next, Build::First, Build::Next];
 /// The number of tills that are called. It is high enough that every shard has some. Each till has its own
 /// journal.
@@ -200,7 +200,7 @@ struct Sent {
 }
 
 impl Sent {
-    /// The counts of each till after the measurement of the capacity and these calls.
+    /// The expected counts of each till. They include the calls that measured the capacity, and the calls in `ended`.
     fn of_tills(ended: &[Ended]) -> Vec<Self> {
         let mut tills = vec![Self { sales: 0..=0, reminders: 0..=0 }; TILLS];
         let acknowledged =

@@ -20,7 +20,7 @@ pub struct BuildTable {
     builds: Vec<DeployedBuild>,
 }
 
-/// A build with the decisions about it.
+/// A build, together with the deployment decisions that concern it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployedBuild {
     /// The description of the build that operators see.
@@ -31,7 +31,7 @@ pub struct DeployedBuild {
     pub take_over: bool,
     /// The build that must be current when this one gets its first actors.
     expected: Option<String>,
-    /// The last decision in which an operator requested that the build runs actors.
+    /// The number of the decision that recorded an operator's last request to run this build.
     requested: u64,
     /// The last decision that made the build the current one; 0 if there is none.
     promoted: u64,
@@ -69,8 +69,8 @@ impl BuildTable {
         self.decision
     }
 
-    /// The number of the last decision that gave actors to another build. A node that does not know it would run some
-    /// actors on the wrong build.
+    /// The number of the last decision that moved actors between builds. A node that has not learned this
+    /// decision would run some actors on the wrong build.
     pub const fn assigned(&self) -> u64 {
         self.assigned
     }
@@ -224,7 +224,7 @@ impl BuildTable {
         } else {
             match percent {
                 0 => self.set(at, BuildState::Inactive, String::new()),
-                // A ramp leaves the other actors to the code that it replaces. If there is none, this build gets all.
+                // Actors outside the ramp stay on the old code. If there is no old code, this build gets all actors.
                 1..=99 if replaces_code => {
                     self.end_ramp(at);
                     self.assign(at, BuildState::Ramping, String::new());
@@ -243,8 +243,8 @@ impl BuildTable {
         })
     }
 
-    /// Refuses a ramp that is smaller than the ramp of another build that it would replace. Actors that are only in
-    /// the larger ramp would return to the current build, which may not know their state.
+    /// Refuses a ramp if it would replace another build's larger ramp. Actors that are only in the larger ramp
+    /// would return to the current build, which may not know their state.
     fn check_share(&self, build: &Build, percent: u8) -> Result<(), DeploymentError> {
         let is_larger = |other: &&Build| {
             let shares_actors =

@@ -38,8 +38,7 @@ limits! {
         /// large enough for a node that joins a cluster of a thousand, because it hears of all members at
         /// once.
         unmet: usize = 1024, small ["1", "3"];
-        /// If two processes with the same identity meet, the process that started less than this time ago
-        /// stops.
+        /// The time after its start during which a process stops if it finds another process with the same identity.
         young: Duration = Duration::from_secs(30), small ["2s"];
         /// How long a broadcast suppresses earlier versions. The time is longer than an earlier version can be in
         /// flight. It is limited, because otherwise a false broadcast with the highest version would suppress all

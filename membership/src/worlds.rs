@@ -22,8 +22,8 @@ const AGREES: Duration = Duration::from_secs(8);
 /// Time after which all nodes must know of a crashed one.
 const DETECTED: Duration = Duration::from_secs(4);
 
-/// A node that is isolated for this long must not declare others down. The time is short, because before the
-/// isolation the node may not have heard from some of them for a whole round of probes.
+/// How long a node may be isolated without declaring others down. The time is short, because before the isolation the
+/// node may not have heard from some members for a whole round of probes.
 const UNNOTICED: Duration = Duration::from_millis(600);
 
 /// Like `UNNOTICED`, but for a cluster of three nodes, which hear from each other more often.

@@ -34,8 +34,8 @@ pub trait Spawn: Send + Sync {
         work();
     }
 
-    /// Runs a function of the application that should take microseconds, but may hang. A function that hangs delays
-    /// no task. An implementation without threads runs the function at once.
+    /// Runs a function of the application that should take microseconds, but may hang. If the function hangs,
+    /// all tasks still continue. An implementation without threads runs the function at once.
     fn spawn_isolated(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }

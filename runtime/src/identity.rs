@@ -19,7 +19,7 @@ pub const WIRE_VERSION_MIN: u16 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Archive, Serialize, Deserialize)]
 pub struct NodeId(pub [u8; 32]);
 
-/// The order of the bytes. Ids are the keys of many maps, and a derived comparison would call `memcmp` each time.
+/// Sorts ids by their bytes. Ids are the keys of many maps, and a derived comparison would call `memcmp` each time.
 impl Ord for NodeId {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {

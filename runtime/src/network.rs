@@ -55,7 +55,7 @@ pub trait Network: Send + Sync {
     /// If the envelope was not queued. It will not arrive.
     fn send(&self, to: NodeId, class: TrafficClass, tag: Tag, body: &[u8]) -> Result<(), SendError>;
 
-    /// Removes the queued envelopes of this class for whose tags `chosen` returns true, and returns these
+    /// Removes each queued envelope of this class if `chosen` returns true for its tag. Returns the removed
     /// tags. The removed envelopes will not arrive and are not reported again. An envelope whose tag is not
     /// returned may be in flight.
     fn withdraw(&self, to: NodeId, class: TrafficClass, chosen: &dyn Fn(Tag) -> bool) -> Vec<Tag>;

@@ -162,8 +162,8 @@ impl Placement {
         self.reports.table()
     }
 
-    /// Whether there is no move that this node waits for. Moves for which `is_impossible` holds are ignored,
-    /// because they will never happen.
+    /// Whether all moves that this node waits for are complete. Moves for which `is_impossible` holds are
+    /// ignored, because they will never happen.
     pub fn is_settled(&self, is_impossible: impl Fn(&Move) -> bool) -> bool {
         let has_targets = self.table().is_some() && self.targets.are_known();
         has_targets && self.awaited().all(|awaited| is_impossible(&awaited))
@@ -308,8 +308,8 @@ impl Placement {
     fn led_shard(&self, shard: &Shard) -> Option<LedShard> {
         let target = self.targets.of(shard, true, &self.members)?;
         let alive = || shard.replicas.iter().filter(|voter| self.members.is_alive(voter));
-        // Adding a voter is urgent, because calls may wait for the build on its node. Replacing a voter that drains or
-        // stops is urgent too, because that node may soon be killed.
+        // Adding a voter is urgent, because calls may need the build that the new voter runs. Replacing a
+        // voter that drains or stops is urgent too, because that node may soon be killed.
         let replaces_voter = target.voters.len() == shard.replicas.len() && target.voters != shard.replicas;
         Some(LedShard {
             id: shard.id,

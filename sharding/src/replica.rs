@@ -282,7 +282,7 @@ impl Replica {
         if proposed.is_ok() { Reconfigured::Proposed } else { Reconfigured::Waiting }
     }
 
-    /// Leaves an applied joint configuration. Returns false if this leader must transfer leadership first.
+    /// Proposes to leave an applied joint configuration. Returns false if this leader must transfer leadership first.
     fn leave_joint(&mut self) -> bool {
         let (consensus, config) = (&self.consensus, self.consensus.config());
         let is_busy = consensus.raft().has_pending_conf() || consensus.is_transferring();

@@ -3,12 +3,12 @@
 //! **Problem.** All nodes and all releases must map a point to the same node. Each node must own a share of
 //! the ring that follows its weight. When a node joins or leaves, only its own share may move.
 //!
-//! **Design.** Every member owns points on a 64-bit circle, in proportion to its weight. A point belongs to
-//! the member that owns the next point clockwise. The crate `hashring` stores the circle. The positions of a
-//! member's points are the words of a BLAKE3 stream that follows from the node's id. `hashring` hashes each
-//! point, but the input that `derive(Hash)` passes to a hasher may differ between compilers. So this module
-//! has its own hasher, which returns the position unchanged. If a member gets fewer points, it keeps the
-//! first ones of its stream, so only the arcs of the dropped points get a new owner.
+//! **Design.** Every member owns points on a 64-bit circle, in proportion to its weight. Any other position
+//! belongs to the owner of the next point clockwise. The crate `hashring` stores the circle. The positions
+//! of a member's points are the words of a BLAKE3 stream that follows from the node's id. `hashring` hashes
+//! each point, but the input that `derive(Hash)` passes to a hasher may differ between compilers. So this
+//! module has its own hasher, which returns the position unchanged. If a member gets fewer points, it keeps
+//! the first ones of its stream, so only the arcs of the dropped points get a new owner.
 //!
 //! **How many points.** The share of a member with `v` points deviates by about `1/sqrt(v)` from its fair share.
 //! Even the worst of 50 members must stay within 10 %, which is about five standard deviations and needs a `v` of

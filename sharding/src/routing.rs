@@ -13,9 +13,9 @@
 //! lookup uses a ring that contains only the hosts of the type: leaving out the other nodes does not change
 //! the order of the hosts.
 //!
-//! If a leader's types are not known yet, it is assumed to host every type. The assumption is true in a
-//! cluster that runs one application. If it is wrong, the leader refuses the call and names the right node.
-//! Other nodes whose types are unknown get the call only if no node is known to host the type.
+//! If a leader's types are not known yet, routing assumes that the leader hosts every type. The assumption is
+//! true in a cluster that runs one application. If it is wrong, the leader refuses the call and names the right
+//! node. Other nodes whose types are unknown get the call only if no node is known to host the type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl Hosting {
             name: String::new(),
             hosted_by: (0..lists.len()).map(|class| class == usize::from(UNKNOWN)).collect(),
             // After a start, the types of half of the cluster may be unknown for a moment. This ring is
-            // needed only in that moment, so it is not worth the time to build one with even shares.
+            // needed only in that moment, so a coarse ring is enough, and it is faster to build.
             ring: Some(rings.of(&unknown, Ring::coarse)),
             nodes: Arc::new([]),
         };

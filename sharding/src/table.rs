@@ -6,9 +6,9 @@
 //! **Design.** Each token belongs to exactly one range. The mutable part of a range, its [`Descriptor`],
 //! comes from the shard's own log: the term counts elections, the epoch counts changes of the voters. Of two
 //! descriptors of a shard, every node considers the one with the greater `(term, epoch, leader, replicas)`
-//! newer. So updates are commutative, associative and idempotent. A term and an epoch have only one leader
-//! and one set of replicas, unless a report is false. The order includes them, so copies converge even after
-//! false reports.
+//! newer. So updates are commutative, associative and idempotent. Two descriptors with the same term
+//! and epoch name the same leader and replicas, unless one of them is false. The comparison includes
+//! the leader and the replicas, so copies converge even after false reports.
 //!
 //! **False reports.** A peer may claim any term. So one report can raise an entry's term and epoch only by a
 //! bounded amount. The placement machine of the shard's real leader can then always correct the entry with a

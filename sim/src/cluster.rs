@@ -344,7 +344,7 @@ impl Sim {
         self.stop_node(node);
     }
 
-    /// Stops a node if it runs, because its process ends. From then on, clients use other nodes.
+    /// Stops a node whose process ends. From then on, clients use other nodes. Does nothing if the node does not run.
     fn stop_node(&mut self, node: u16) {
         if let Some(node) = self.members[usize::from(node)].node.take() {
             node.stop();

@@ -7,8 +7,8 @@
 //!    12.000951  ├╌╌╌╳           │     calls 96 B has not arrived yet
 //! ```
 //!
-//! The diagram omits events that do not help a reader: polls of tasks, sends of messages whose arrival it
-//! shows, and gossip unless requested.
+//! The diagram omits events that do not help a reader: polls of tasks, and gossip unless requested. It
+//! also omits the sending of a message if it shows the message's arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};

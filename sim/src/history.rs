@@ -50,7 +50,7 @@ pub struct History {
     pub stopped: Vec<Duration>,
     /// Actors that were active on several nodes while all nodes agreed on the placement.
     pub double_activations: Vec<(Instant, String)>,
-    /// When the wait for the cluster's recovery timed out, and why the cluster did not recover.
+    /// Set if the cluster did not recover in time: the time at which the run gave up, and the reason.
     pub not_recovered: Option<(Instant, String)>,
     /// What failed although all faults had ended: calls that did not succeed, and work that did not complete.
     pub not_served: Vec<(Instant, String)>,
@@ -109,7 +109,7 @@ pub struct History {
     pub object_marks: BTreeMap<ObjectMark, u64>,
     /// Whether a node has lost its disk in this run.
     pub disk_is_replaced: bool,
-    /// When the wait for the repair of lost and damaged copies timed out, and a copy that was still missing.
+    /// Set if lost or damaged copies were not repaired in time: the time at which the run gave up, and a missing copy.
     pub not_restored: Option<(Instant, String)>,
     /// The actors that are deleted again and again. `None` if the run has none.
     pub sessions: Option<Sessions>,

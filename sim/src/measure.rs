@@ -76,10 +76,10 @@ pub fn gossip(nodes: u16, duration: Duration) -> Gossip {
 pub struct Deaths {
     /// How many times a node was stalled.
     pub stalls: u64,
-    /// How often any node declared a node dead that was not stalled. Must be 0.
+    /// How often any node declared a healthy node dead. Must be 0.
     pub healthy: u64,
-    /// How often any node declared the stalled node dead. That is correct if the stall is longer than the
-    /// silence after which nodes declare a member dead.
+    /// How often any node declared the stalled node dead. That is not an error if the stall is longer
+    /// than the timeout of failure detection.
     pub stalled: u64,
     /// The longest time from the end of a stall until all nodes saw each other again.
     pub rejoined_after_max: Duration,

@@ -1,4 +1,4 @@
-//! Draws lines side by side in panels, as SVG, for the pages with measurements.
+//! Draws line charts as SVG, in panels side by side, for the pages with measurements.
 
 use std::fmt::Write;
 

@@ -322,8 +322,8 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
     if clocks_jump || plan.classes.deployments {
         limits.objects.kept = NodeLimits::default().objects.kept;
     }
-    // Wide-area links need the production values. With small limits, a node would always give up before a round
-    // trip or the transfer of a chunk completes.
+    // Runs with wide-area links use the production values of these two limits. With small limits, a
+    // node would always give up before a round trip or the transfer of a chunk completes.
     if plan.classes.wide_area {
         let production = NodeLimits::default();
         (limits.builds.answer, limits.pulls.asks) = (production.builds.answer, production.pulls.asks);

@@ -37,14 +37,14 @@ const SCRIPTS: [&str; 3] = [
     include_str!("space_time/controls.js"),
 ];
 
-/// A page about a run and the lines of its trace.
+/// A page that shows a run, made from its report and its trace.
 #[derive(Clone, Copy, Debug)]
 pub struct SpaceTime<'a> {
     /// The result of the run.
     pub report: &'a Report,
     /// The lines of the trace, oldest first.
     pub lines: &'a [Line],
-    /// The end of the page. Later lines only show whether the last messages arrived.
+    /// The time at which the page ends. Later lines only show whether the last messages arrived.
     pub until: Instant,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Subject<'a> {
     pub(crate) nodes: u16,
     pub(crate) findings: &'a [RunFinding],
     pub(crate) plan: &'a Plan,
-    /// The virtual time from which the plan counts.
+    /// The virtual time at which the fault plan starts.
     pub(crate) faults_begin: Instant,
 }
 

@@ -98,7 +98,7 @@ pub(crate) fn split_class_and_size(number: u64) -> (Option<TrafficClass>, u64) {
     (TrafficClass::ALL.get((number >> 56) as usize).copied(), number & ((1 << 56) - 1))
 }
 
-/// A fast digest of content, enough to tell two runs apart. The hash over the whole trace is cryptographic.
+/// A fast digest that is good enough to tell two runs apart. Only the hash over the whole trace is cryptographic.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
     let mut words = bytes.chunks_exact(8);

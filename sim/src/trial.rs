@@ -231,7 +231,7 @@ fn wait(ended: &Receiver<(usize, Ended)>, running: &mut BTreeMap<usize, Running>
 struct Results {
     /// The failed runs, in the order in which they started.
     failures: BTreeMap<usize, (RunOptions, Failure)>,
-    /// The non-deterministic functions that handlers used, each with the first run that used it, and its seed.
+    /// The non-deterministic functions that handlers used. The value is the number and seed of the first run to use it.
     uses: BTreeMap<String, (usize, String)>,
 }
 

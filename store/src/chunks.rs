@@ -238,8 +238,8 @@ fn view<'b>(id: &ObjectId, bytes: &'b [u8]) -> Result<BlobView<'b>, GritError> {
     Blob::view(bytes).map_err(|error| GritError::Object { id: *id, error })
 }
 
-/// The properties of a piece according to the index above it. Each piece is one level below its index, so
-/// cycles are impossible.
+/// The level and length that a piece must have according to the index above it. Each piece is one level below its
+/// index, so cycles are impossible.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     /// `None` for the blob itself.

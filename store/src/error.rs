@@ -25,7 +25,7 @@ pub enum ObjectError {
         /// The kind of the object.
         kind: ObjectKind,
     },
-    /// The bytes match the requested id, but only as an object of another kind.
+    /// The id belongs to these bytes, but the object is of another kind than the reader expects.
     #[error("the object is a {found}, not a {expected}")]
     WrongKind {
         /// The kind of object that the reader needs.

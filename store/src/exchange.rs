@@ -14,8 +14,8 @@
 //!
 //! [`Exchange`] runs the operations of one node as a machine. A node may also ask itself.
 //!
-//! **Deliberately absent.** The node chooses the holders, accesses the disk, and encodes requests and answers for
-//! the wire.
+//! **Deliberately absent.** The choice of holders, disk access, and the wire encoding of requests and answers. The node
+//! provides them.
 
 mod context;
 mod event;

@@ -5,10 +5,10 @@
 //! still contain the object at another place, for example as the value of another key. And a step can remove
 //! millions of objects, for example when it empties a collection.
 //!
-//! **Design.** [`occurrence_changes`] computes how the number of occurrences of each object changes from one
-//! state to another. An object whose number of occurrences falls to 0 is no longer in the state. The function
-//! reads only the objects that are new, and a few next to them. It returns each part that has disappeared as a whole, and
-//! [`OccurrenceChanges::subtract_next`] then counts the objects in these parts, one by one.
+//! **Design.** [`occurrence_changes`] computes how the number of occurrences of each object changes from one state to
+//! another. An object whose number of occurrences falls to 0 is no longer in the state. The function reads only the
+//! objects that are new, and a few next to them. If a whole subtree has disappeared, it returns the subtree unread.
+//! [`OccurrenceChanges::subtract_next`] then counts the objects of these subtrees, one by one.
 
 use std::collections::BTreeMap;
 
@@ -168,7 +168,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Whether the tree `old` contains every node that the tree `new` reuses, at the same position.
+    /// Whether the tree `new` derives from `old`: every node that `new` reuses is at the same position in `old`.
     fn is_made_from(&self, new: ObjectId, old: Option<&Value>) -> Result<bool, GritError> {
         let old = old.and_then(|value| if let Value::Tree(root) = value { Some(*root) } else { None });
         if old == Some(new) {

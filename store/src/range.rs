@@ -8,7 +8,7 @@ use crate::id::{ObjectId, ObjectKind};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlobRange {
     id: ObjectId,
-    /// The level and the length that the index above the object states. `None` for the blob itself.
+    /// The level and length that the object must have according to the index above it. `None` for the blob's root.
     expected: Option<(u8, u64)>,
     /// The offset of the first byte of the range. Like `to`, it is relative to the start of the object.
     from: u64,
@@ -40,8 +40,8 @@ impl BlobRange {
         matches!(self.expected, Some((0, _)))
     }
 
-    /// Takes the range from the bytes of its object. The caller has checked the hash of the bytes. This
-    /// function checks that the object has the level and the length that the index above it states.
+    /// Takes the range from the bytes of its object. The caller has checked the hash of the bytes. This function checks
+    /// the object's level and length against the index above it.
     ///
     /// # Errors
     /// If the bytes are not a blob, if they do not match the index above, or if the blob has more index

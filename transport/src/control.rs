@@ -48,8 +48,8 @@ pub(crate) struct HandshakeStart {
 pub(crate) enum Decision {
     /// The node with the higher id agrees to the connection. Now the node with the lower id decides.
     Ready,
-    /// The node with the lower id keeps this connection. That node numbers its decisions, so that the other node can
-    /// tell which of two connections is newer. Contains this number.
+    /// The node with the lower id keeps this connection. The value is the sequence number of that node's decision. It
+    /// tells the other node which of two connections is newer.
     Admitted(u64),
     /// The two nodes already have another connection, so this one is closed.
     Redundant,

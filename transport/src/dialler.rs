@@ -98,7 +98,7 @@ pub(crate) fn connect_if_queued(shared: &Arc<Shared>, peer: &Arc<Peer>) {
     }
 }
 
-/// Connects to a peer in the background, unless a connection is already in progress.
+/// Connects to a peer in the background, unless an attempt to connect is already in progress.
 pub(crate) fn start_connecting(shared: &Arc<Shared>, peer: &Arc<Peer>) {
     if !shared.state.is_closed() && !peer.connecting.swap(true, SeqCst) {
         shared.runtime.spawn(connect_on_demand(shared.clone(), peer.clone()));

@@ -29,8 +29,8 @@ const PENDING_INBOUND_MAX: u32 = 128;
 /// `connections_max` is lower, that is the limit. Beyond the limit, a new connection evicts an old one.
 const ADMISSIONS_MAX: u32 = 256;
 
-/// Maximum number of connections to peers with the same key. Each side may open two: an admitted connection,
-/// and a new one that replaces it.
+/// Maximum number of connections to one peer, which is identified by its key. Each side may open two: an admitted
+/// connection, and a new one that replaces it.
 pub(crate) const CONNECTIONS_PER_PEER_MAX: u32 = 4;
 
 /// Maximum number of connections. It is enough for every node of a large cluster, and low enough to stop a

@@ -37,8 +37,8 @@ impl PeerTable {
 
     /// Returns the peer, and adds it to the table if it is new. `None` if the table is full.
     ///
-    /// If there is an `address`, stores it and marks the peer as known while the table is still locked. So a
-    /// removal that began earlier and is still in progress leaves the peer in the table.
+    /// If there is an `address`, stores it and marks the peer as known while the table is still locked. So a concurrent
+    /// removal, even one that began earlier, finds the peer known and leaves it in the table.
     pub(crate) fn enter(&self, id: NodeId, address: Option<SocketAddr>) -> Option<Arc<Peer>> {
         let _change = self.change.lock();
         let peer = self.find_or_insert(id)?;

@@ -52,8 +52,8 @@ pub fn decode_arguments<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecErr
 pub type EncodedDefault = fn() -> Result<Vec<u8>, CodecError>;
 
 /// Appends defaults for arguments that an older caller does not send. `required` is the number of parameters
-/// without a default. The method's other parameters follow them, and `defaults` contains one function for
-/// each. Arguments that are complete, or that lack a required argument, stay unchanged.
+/// without a default. `defaults` has one function for each parameter after those. Returns `bytes` unchanged if
+/// no argument is missing, or if a required argument is missing.
 ///
 /// # Errors
 /// If a default cannot be encoded.

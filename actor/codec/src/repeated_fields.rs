@@ -24,8 +24,8 @@ pub fn decode_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     })
 }
 
-/// Encodes a struct again without repeated empty fields: of those that name the same field of the type, only the
-/// first stays. `None` if no field has to be removed.
+/// Encodes a struct again without repeated empty fields. If an empty field occurs under several of its names,
+/// only the first occurrence stays. `None` if no field has to be removed.
 fn without_repeated(of: KnownFields, bytes: &[u8]) -> Option<Vec<u8>> {
     let (known, mut fields) = (of.at(&[], &Structs::default())?, encoded_fields(bytes)?);
     let count = fields.len();

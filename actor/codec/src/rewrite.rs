@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 
 use super::value::{DEPTH_MAX, decode, encode};
 
-/// The most bytes of a text or of binary data that [`abridged`] keeps.
+/// The maximum number of bytes that [`abridged`] keeps of a text or of binary data.
 const KEPT_BYTES: u8 = 64;
 
 /// A list or map with more parts than this is neither a tuple nor a struct, so [`abridged`] can shorten it.
@@ -24,8 +24,8 @@ pub fn canonical(bytes: &[u8]) -> Cow<'_, [u8]> {
     sorted.map_or(Cow::Borrowed(bytes), Cow::Owned)
 }
 
-/// A value of the same shape with only the beginning of long texts, lists and maps. Most types that read the value
-/// also read the result. `None` if the bytes are malformed.
+/// Shortens the long texts, lists and maps in a value to their beginning. The value keeps its shape, so most
+/// types that can decode the original can also decode the result. `None` if the bytes are malformed.
 pub fn abridged(bytes: &[u8]) -> Option<Vec<u8>> {
     rewrite_whole(bytes, Rewrite::Abridge)
 }

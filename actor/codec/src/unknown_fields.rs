@@ -100,8 +100,8 @@ pub struct UnknownFields {
 }
 
 impl UnknownFields {
-    /// The fields of an encoded `T` that `T` and the `structs` inside it do not know, except for those in
-    /// `removed`. Empty if `T` is not a struct, or if it accepts any field.
+    /// Finds the unknown fields in an encoded `T`, and in those of its inner structs that `structs` lists.
+    /// Ignores the fields in `removed`. Empty if `T` is not a struct, or if it accepts any field.
     pub fn of<T: DeserializeOwned>(bytes: &[u8], structs: &Structs, removed: &[&str]) -> Self {
         Self::inside(KnownFields::of::<T>(), &[], bytes, structs, removed)
     }
@@ -230,7 +230,7 @@ struct PlaceReader<'a> {
     structs: &'a Structs,
     /// Whether the reader is inside the outermost struct.
     is_inner: bool,
-    /// Whether the reader is inside an `Option`. It enters only one, because a type may contain itself.
+    /// Whether the reader is inside an `Option`. It enters no nested `Option`, because a type may contain itself.
     is_optional: bool,
     place: &'a mut Place,
 }

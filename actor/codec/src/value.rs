@@ -9,7 +9,7 @@ use super::error::CodecError;
 /// Maximum nesting depth of a value. Deeper input is refused before it can exhaust the stack.
 pub(super) const DEPTH_MAX: usize = 128;
 
-/// Maximum nesting depth if enum variants count as levels, too. Stored states may exceed [`DEPTH_MAX`] by this count.
+/// Maximum nesting depth if enum variants count as levels. By this measure, stored states may exceed [`DEPTH_MAX`].
 const VARIANT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 
 /// Encodes a value.

@@ -75,8 +75,8 @@ pub(crate) fn refuse_inner_collections(library: &Path, fields: &Fields) -> Token
     }
 }
 
-/// Generates a statement as [`refuse_inner_collections`] does, for fields that must not be collections
-/// themselves.
+/// Like [`refuse_inner_collections`], but the generated statement also reports each field that is itself a
+/// collection.
 pub(crate) fn refuse_collections(library: &Path, fields: &Fields) -> TokenStream {
     let checks = stored(fields).map(|field| {
         let (conditions, of) = (conditions(&field.attrs), &field.ty);
@@ -92,8 +92,8 @@ fn stored(fields: &Fields) -> impl Iterator<Item = &Field> {
     fields.iter().filter(|field| is_stored(&field.attrs))
 }
 
-/// Returns the fields of a struct. Refuses a struct whose `Deserialize` accepts other fields than the struct
-/// declares.
+/// Returns the fields of a struct. Refuses the struct if its `Deserialize` accepts fields that the struct does
+/// not declare.
 fn checked_fields(input: &DeriveInput) -> Result<&Fields> {
     let Data::Struct(DataStruct { fields: fields @ Fields::Named(_), .. }) = &input.data else {
         let reason = "`Fields` is derived for structs with named fields";

@@ -21,7 +21,7 @@ pub(crate) enum OnError {
     Accept,
 }
 
-/// The declared fields of `RetryPolicy` in the actor crate.
+/// The arguments of `retry`. They become the fields of a `RetryPolicy` of the actor crate.
 #[derive(Default)]
 pub(crate) struct Retry {
     attempts: Option<LitInt>,

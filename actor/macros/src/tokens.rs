@@ -56,7 +56,7 @@ pub(crate) fn mentions(attribute: &Attribute, name: &str) -> bool {
     list.tokens.clone().into_iter().any(is_name)
 }
 
-/// The `#[cfg(..)]` attributes among those of a field or a variant. The compiler evaluates them only after an
+/// Selects the `#[cfg(..)]` attributes of a field or a variant. The compiler evaluates them only after an
 /// attribute macro has run, so generated code that names the field or the variant needs them, too.
 pub(crate) fn conditions(attributes: &[Attribute]) -> Vec<Attribute> {
     attributes.iter().filter(|attribute| attribute.path().is_ident("cfg")).cloned().collect()

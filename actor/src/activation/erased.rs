@@ -57,7 +57,7 @@ pub struct ActivationStatus {
 /// What an activation is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ActivationPhase {
-    /// Nothing. The actor can be passivated.
+    /// The activation does nothing, so the actor can be passivated.
     Idle,
     /// The activation runs a turn or is being loaded.
     Busy,

@@ -99,7 +99,7 @@ pub trait Host: Send + Sync + 'static {
     /// Called when a durable actor's handler refuses a message or reminder, or panics, and a retry will follow.
     fn refused(&self, _address: &ActorAddress, _method: &str, _failure: &Failure) {}
 
-    /// Whether an operator has decided to skip a message that a durable actor has received. Its handler then
+    /// Whether an operator has decided to skip this message to a durable actor. If so, the message's handler
     /// does not run, and [`Self::cannot_run`] is called.
     fn is_skipped(&self, _message: &Header) -> bool {
         false
@@ -114,9 +114,9 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Called when a call or message to a durable actor cannot run on this node: the method is unknown, the
-    /// arguments do not fit, or the actor does not load. If another node may have a build that can run it,
-    /// this node passes it on and returns `None`. Otherwise, this function returns the message and its
-    /// failure, and the caller must refuse the message.
+    /// arguments do not fit, or the actor does not load. If the build of another node may be able to run the
+    /// message, this node forwards the message and returns `None`. Otherwise, this function returns the message
+    /// and its failure, and the caller must refuse the message.
     fn find_build(self: Arc<Self>, message: Envelope, failure: Failure) -> Option<(Envelope, Failure)> {
         Some((message, failure))
     }

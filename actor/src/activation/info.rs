@@ -16,7 +16,7 @@ pub(crate) struct ActivationInfo {
     pub(crate) host: Arc<dyn Host>,
 }
 
-/// An activation as the turns of its actor see it, without the type of the state.
+/// The interface through which a turn uses its activation. It hides the type of the actor's state.
 pub(crate) trait TurnOwner: AnyActivation {
     /// The constant data of the activation.
     fn details(&self) -> &ActivationInfo;

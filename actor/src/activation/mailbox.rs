@@ -40,8 +40,8 @@ pub(crate) struct Mailbox<S, J: ?Sized> {
     /// The pending commits, shared with every answer that waits for a commit. Created when the first answer
     /// has to wait.
     commits: Option<Arc<PendingCommits>>,
-    /// When the task of the current turn checks deadlines next, and the waker that makes the task check
-    /// earlier.
+    /// The time at which the task of the current turn next checks deadlines, and the task's waker. Waking the
+    /// task makes it check earlier.
     alarm: Option<(Instant, Waker)>,
 }
 

@@ -19,8 +19,8 @@ const PAUSES_MIN: u32 = 32;
 /// Maximum number of pauses between two checks.
 const PAUSES_MAX: u32 = 128;
 
-/// Total number of pauses before a caller stops waiting and queues its call. They take a few microseconds, as
-/// much as queueing costs.
+/// Total number of pauses before a caller stops waiting and queues its call. Together, the pauses take a few
+/// microseconds, which is also the cost of queueing a call.
 const PAUSES_TOTAL: u32 = 512;
 
 /// Hints that an actor is likely to be idle very soon. The hint may be wrong, so callers check again under

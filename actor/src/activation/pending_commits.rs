@@ -9,8 +9,8 @@ use gritmesh_runtime::sync::Mutex;
 
 /// Answers of one activation that wait for a commit.
 ///
-/// A node that waits for the actor to leave memory also waits for these answers. Until then, the node does
-/// not know whether the actor's newest step is committed.
+/// A node that waits for the actor to leave memory also waits for these answers. While an answer waits, the
+/// node does not know whether the actor's newest step is committed.
 #[derive(Default)]
 pub(crate) struct PendingCommits {
     /// The guards that report that the activation has left memory. They are dropped with the last pending

@@ -20,7 +20,7 @@ pub(crate) struct TurnRunner<S> {
     /// The running turn. `None` until the first turn starts.
     turn: Option<Box<dyn Turn<S>>>,
     /// What the runner does at its next poll, such as starting a queued job. That poll may be much later, so
-    /// it first checks the deadline of the job.
+    /// the runner first checks the deadline of the job.
     next: Option<Next<S>>,
     /// The queries that run while the turn waits.
     queries: Queries<S>,

@@ -275,7 +275,7 @@ impl Attachments {
         self.turn.as_ref().ok_or(AttachmentError::NotDurable)
     }
 
-    /// The turn, if it can change the actor's objects.
+    /// Returns the handler's turn. Fails if the turn may not change the actor's objects.
     fn changing_turn(&self) -> Result<&Arc<TurnContext>, AttachmentError> {
         let turn = self.turn()?;
         if turn.is_query() { Err(AttachmentError::Query) } else { Ok(turn) }
@@ -286,7 +286,7 @@ impl Attachments {
         Ok(LargeBlobWriter::new(access.upload()?, access, turn))
     }
 
-    /// Checks that the handler may add an object with this name, which is empty for a large blob. Then waits until all
+    /// Checks that the handler may add an object. `name` is empty for a large blob. Then waits until all
     /// earlier steps of the actor are committed. The wait is needed because a new object is visible before the
     /// handler's step is committed, so its content could reveal uncommitted steps.
     async fn begin_change(

@@ -15,8 +15,8 @@
 //! | [`Value<T>`] | pieces of one value | a large value that few handlers need |
 //! | [`Blob`] | pieces of 64 KiB | bytes |
 //!
-//! A collection must be a field of the actor's own struct. The compiler refuses one in a struct inside it.
-//! Without a store, as in a unit test of the struct, a collection works in memory.
+//! A collection must be a field of the actor's own struct. The compiler refuses a collection in a nested
+//! struct. Without a store, as in a unit test of the struct, a collection works in memory.
 //!
 //! ```
 //! use gritmesh_actor::{Map, StateError, actor, handlers};

@@ -208,9 +208,9 @@ impl<A: Send + 'static> ActorRef<A> {
     /// caller can run the call itself. If the actor is busy, queues the job that `make` returns. `None` if
     /// this process has no activation of the actor.
     ///
-    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue. This helps
-    /// only an awaited call to a volatile actor, because all other calls and messages need a `Job` even if the actor is
-    /// idle.
+    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue.
+    /// Spinning helps only an awaited call to a volatile actor. All other calls and messages need a `Job` even
+    /// if the actor is idle.
     #[inline]
     pub(crate) fn enter(
         &self,

@@ -173,8 +173,8 @@ impl<A: Actor> TestActor<A> {
     /// Runs a handler to its end, and returns its answer.
     ///
     /// # Errors
-    /// The error that a caller gets from a node. If the handler has failed, a durable actor has the same
-    /// state as before the call. A volatile actor keeps its changes. After a panic, it is activated again.
+    /// The error that a caller gets from a node. If the handler has failed, a durable actor has the same state
+    /// as before the call. A volatile actor keeps its changes. After a panic, the actor is activated again.
     ///
     /// # Panics
     /// If the handler calls an actor without a prepared answer, or waits for something that does not happen.

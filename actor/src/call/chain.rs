@@ -31,7 +31,7 @@ struct Link {
 }
 
 impl Chain {
-    /// The empty chain of a call that application code next to a node makes.
+    /// The empty chain of a call from application code that runs in a node's process.
     pub const EMPTY: Self = Self { last: None, sender: Caller::Node };
 
     /// The chain of a call or a message for which no actor waits.
@@ -78,7 +78,7 @@ impl Chain {
         self.last.is_none()
     }
 
-    /// The waiting actors, the first caller first.
+    /// The waiting actors in call order, beginning with the first caller.
     pub fn to_vec(&self) -> Vec<ActorAddress> {
         let mut links: Vec<ActorAddress> = self.newest_first().cloned().collect();
         links.reverse();
@@ -117,8 +117,8 @@ impl Chain {
     }
 }
 
-/// Builds a chain from the waiting actors, the first caller first. Ignores actors beyond the maximum length,
-/// because the list may come from a faulty node.
+/// Builds a chain from the waiting actors, beginning with the first caller. Ignores actors beyond the maximum
+/// length, because the list may come from a faulty node.
 impl FromIterator<ActorAddress> for Chain {
     fn from_iter<I: IntoIterator<Item = ActorAddress>>(addresses: I) -> Self {
         addresses.into_iter().take(CHAIN_LINKS_MAX).fold(Self::EMPTY, |chain, address| chain.then(address))

@@ -33,8 +33,8 @@ pub struct Header {
 }
 
 impl Header {
-    /// The header of a call from code next to a node, without an idempotency key, whose caller waits for the
-    /// answer.
+    /// Creates the header of a call from code in a node's process. The call has no idempotency key, and its
+    /// caller waits for the answer.
     pub fn new(address: ActorAddress, method: Cow<'static, str>, deadline: Instant) -> Self {
         // Routing reads the token several times, so the address must store it.
         let token = address.token();
@@ -49,7 +49,7 @@ impl Header {
         }
     }
 
-    /// The same header with the chain of actors that wait for the call, or with its sender.
+    /// The same header with another call chain. The chain names the waiting actors or, if no actor waits, the sender.
     #[must_use]
     pub fn with_chain(self, chain: Chain) -> Self {
         Self { chain, ..self }
@@ -61,8 +61,8 @@ impl Header {
         Self { one_way, ..self }
     }
 
-    /// The same header with another origin. For a message, the caller becomes the message's sender. For a
-    /// reminder, the caller becomes the actor itself.
+    /// The same header with another origin. Also sets the caller: to the sender for a message, and to the actor
+    /// itself for a reminder.
     #[must_use]
     pub fn with_origin(self, origin: InvocationSource) -> Self {
         let chain = match &origin {

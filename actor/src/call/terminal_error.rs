@@ -26,8 +26,8 @@ use std::error::Error;
 /// # assert!(PaymentError::Blocked.is_terminal() && !PaymentError::NoAnswer.is_terminal());
 /// ```
 pub trait TerminalError: Error {
-    /// Whether a retry is useless after this error. By default, a retry is useless after every value of the
-    /// type.
+    /// Whether a retry is useless after this error. The default implementation returns true for every error of
+    /// the type.
     fn is_terminal(&self) -> bool {
         true
     }

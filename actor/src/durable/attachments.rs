@@ -115,7 +115,7 @@ impl AttachmentList {
         known.append(&mut self.new);
         removed.iter().for_each(|(name, _)| self.stored.remove(name.as_bytes()));
         for (name, key) in added {
-            // A blob without an attachment may come from a caller. Refuse the turn, or a message is retried forever.
+            // A caller may pass a blob without an attachment. Refuse the turn, so the message is not retried forever.
             let foreign = || SaveError::Refused(Failure::new(FailureCode::Panicked, FOREIGN_BLOB));
             let attachment = known.get(key).ok_or_else(foreign)?;
             let encoded = codec::encode(attachment).map_err(|error| SaveError::Store(malformed(&error)))?;

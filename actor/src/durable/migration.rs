@@ -1,10 +1,10 @@
 //! The calls that every durable actor answers without a handler. With [`MIGRATE`] and [`DELETE`], an operator migrates
 //! or deletes the actor. With [`ATTACHMENTS`], a node asks which large objects the actor needs.
 //!
-//! A state of an older version is migrated whenever its actor loads, and the next step stores the result.
-//! Until then, every build must be able to read the old state. A call to [`MIGRATE`] makes this step at once,
-//! without running a handler. It also migrates some values in collections, and the caller repeats the call
-//! until all of them are migrated.
+//! A state of an older version is migrated whenever its actor loads, and the next step stores the result. Until
+//! that step, every build must be able to read the old state. A call to [`MIGRATE`] makes the step at once,
+//! without running a handler. Each call also migrates some values in collections. The caller repeats the call
+//! until all values are migrated.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -45,8 +45,8 @@ pub(crate) fn is_built_in(method: &str) -> bool {
     [MIGRATE, DELETE, ATTACHMENTS].contains(&method)
 }
 
-/// Whether `header` is a call to a method that every durable actor has. A message or a reminder cannot use these
-/// methods, because their steps would not record the message or reminder as processed.
+/// Whether `header` is a call to a method that every durable actor has. A message or a reminder cannot use
+/// these methods, because the methods' steps would not record the message or reminder as processed.
 pub(crate) fn is_requested(header: &Header) -> bool {
     is_built_in(&header.method) && matches!(header.origin, InvocationSource::Call)
 }

@@ -1,7 +1,7 @@
 //! How much data one step of a migration contains.
 //!
-//! A node refuses a step of more than 1 MiB. If a migration made such a step, its next attempt would make the same
-//! step again, and it would never end. So the limits apply to the whole step, and not to each collection.
+//! A node refuses a step of more than 1 MiB. If a migration made such a step, its next attempt would make the same step
+//! again, and the migration would never end. So the limits apply to the whole step, and not to each collection.
 
 /// Number of values that one step reads.
 const VALUES: usize = 100;
@@ -28,8 +28,8 @@ impl MigrationBudget {
         self.values <= VALUES
     }
 
-    /// Adds data to the step. Returns false if the data must wait for the next step. The first data always fits,
-    /// so that data larger than the limit gets a step of its own.
+    /// Adds data to the step. Returns false if the data must wait for the next step. An empty step accepts data
+    /// of any size, so that data larger than the limit gets a step of its own.
     pub(crate) const fn add_bytes(&mut self, bytes: usize) -> bool {
         let fits = self.bytes == 0 || self.bytes + bytes <= BYTES;
         if fits {

@@ -6,7 +6,8 @@
 //!
 //! **Design.** Each migration first runs as a trial on a separate thread, with a time limit. The function is pure, so
 //! if the trial returns, the function also returns whenever the activation decodes this state. A trial that exceeds the
-//! limit still blocks its thread. To bound such threads, a type runs one trial at a time and allows few overdue trials.
+//! limit still blocks its thread. To limit the number of blocked threads, a type runs one trial at a time and allows
+//! only a few overdue trials.
 //!
 //! **Deliberately absent.** Trials for the values of collections. A handler migrates them when it reads them.
 

@@ -143,7 +143,7 @@ impl DurableState {
         &self.commits
     }
 
-    /// The failure of a method that an operator has paused.
+    /// The failure that calls to a paused method get. `None` if no operator has paused the method.
     pub(crate) fn why_paused(&self, method: &str) -> Option<Failure> {
         self.persistence.why_paused(method)
     }
@@ -364,8 +364,8 @@ impl DurableState {
             self.initial = None;
         }
         let known = stored.as_deref().or(self.initial.as_deref());
-        // Plain fields with their initial values are stored in two cases. If a collection of a versioned type changes,
-        // older builds must see the new version. If a collection is emptied, its default entries must not return.
+        // Plain fields that still have their initial values are stored only if a collection of a versioned type changes
+        // (older builds must see the new version), or if a collection is emptied (its default entries must not return).
         let needs_fields = stored.is_none()
             && collections.iter().any(|(_, flushed)| codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);

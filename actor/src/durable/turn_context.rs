@@ -46,7 +46,7 @@ pub(crate) struct TurnEffects {
     pub(crate) deletes: bool,
     /// The collection with the actor's attachments, if the turn has changed it. Set when the turn ends.
     pub(crate) attached: Option<(&'static str, Flushed)>,
-    /// The first failure that fails the turn: a store error for the attachments, or a failure of the guest program.
+    /// The first error that makes the turn fail: a store error for the attachments, or a failure of the guest program.
     pub(crate) failure: Option<Failure>,
     /// The points that the handler has used, see [`Draft::cost`](crate::Draft::cost).
     pub(crate) cost: u64,

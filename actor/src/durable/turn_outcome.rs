@@ -32,7 +32,7 @@ pub(crate) enum TurnOutcome {
 }
 
 impl TurnOutcome {
-    /// What happens to a message that its handler refuses: a waiting caller receives the error. Without a
+    /// Decides the outcome when a handler has returned an error. A waiting caller receives the error. Without a
     /// waiting caller, the method's `policy` applies. `refused_for` is the time since the first refusal.
     /// `no_retry` says that the handler considers a retry useless.
     pub(crate) fn of_refusal(

@@ -22,7 +22,7 @@ use crate::call::header::Header;
 use crate::durable::pending_reply::{EarlyReply, submit};
 use crate::durable::state::{DurableState, StateCell};
 
-/// The reason why a message of a durable actor does not run, if an operator has skipped it.
+/// Returns a failure if an operator has skipped this message to a durable actor, so that the message must not run.
 pub(crate) fn why_skipped<A>(activation: &Activation<StateCell<A>>, message: &Header) -> Option<Failure> {
     let is_delivered = activation.behaviour.info().durable && message.origin.is_delivery();
     let is_skipped = is_delivered && activation.info.host.is_skipped(message);
@@ -156,8 +156,8 @@ fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>,
     }
 }
 
-/// Returns the reason why a message that does not run becomes a dead letter. `None` for a reminder that is too
-/// late.
+/// Decides whether a message that does not run becomes a dead letter, and returns the reason for the dead
+/// letter. `None` for a reminder that is too late.
 ///
 /// # Errors
 /// If the message must wait, because no operator has skipped it or there is no room for its dead letter.

@@ -82,8 +82,8 @@ impl ValueCodec {
         self.migrate.is_some() && self.oldest < self.version
     }
 
-    /// Re-encodes a value that moves to a collection with the codec `to`. Applies this codec's migration, which `to`
-    /// lacks, and adds the version of `to`, so that `to` does not migrate the value. `None` if no change is needed.
+    /// Re-encodes a value that moves to a collection with the codec `to`. First applies this codec's migration, which
+    /// `to` lacks. Then adds the version of `to`, so that `to` does not migrate it. `None` if no change is needed.
     pub(crate) fn moved(&self, stored: &[u8], to: &Self) -> Result<Option<Vec<u8>>, StateError> {
         let (version, value) = to.split(stored);
         let current = self.migrated(stored)?.or_else(|| to.migration_from(version).map(|_| value.to_vec()));

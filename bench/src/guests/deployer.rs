@@ -33,7 +33,7 @@ pub(super) const COUNTS_TWICE: CounterBuild =
 pub(super) struct Deployer {
     pub(super) cluster: Cluster,
     binary: PathBuf,
-    /// The modules that the command reads.
+    /// The directory with the module files that `gritmesh deploy push` reads.
     modules: tempfile::TempDir,
     /// The number of builds of `wcounter`, which is also the version of the latest one.
     builds: u8,

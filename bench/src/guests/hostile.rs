@@ -47,7 +47,7 @@ const HOSTILE: &[HostileType] = &[
     },
 ];
 
-/// `capacity` is the number of steps per second that the nodes can make.
+/// Measures native calls without and with hostile actors. `capacity` is the steps per second that the nodes can make.
 pub(super) async fn run(
     figures: &mut Figures,
     deployer: &Deployer,

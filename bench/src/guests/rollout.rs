@@ -1,5 +1,5 @@
-//! Pushes a new build to three nodes that serve half as many calls as they can, and compares the latencies
-//! around the push with those before it.
+//! Pushes a new build to three nodes that run at half of their capacity. Compares the latencies after the start
+//! of the push with those before it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const AROUND_PUSH: Duration = Duration::from_secs(10);
 /// The maximum number of failures that are printed.
 const NAMED: usize = 5;
 
-/// `actors` has an actor for each node. `capacity` is the number of steps per second that the nodes can make.
+/// Measures a push under load. `actors` has one actor per node. `capacity` is the nodes' maximum steps per second.
 pub(super) async fn run(
     figures: &mut Figures,
     deployer: &mut Deployer,

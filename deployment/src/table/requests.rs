@@ -8,8 +8,8 @@ use crate::event::{DeploymentRequest, DeploymentSurvey};
 /// The maximum number of builds. Every node loads each of them, and each decision sends the whole table.
 const BUILDS_MAX: usize = 100;
 
-/// The maximum number of consecutive rollbacks of a bundle. The cluster keeps the bundle of each build to which a
-/// rollback can return, and each may have 64 MiB.
+/// The maximum number of consecutive rollbacks of a bundle. The cluster keeps the bundle of each build to which
+/// a rollback can return, and each bundle can take up to 64 MiB.
 const RETURNS_MAX: usize = 3;
 
 /// The maximum length of a name or a version in bytes. Both are part of build ids, which people type.
@@ -109,7 +109,7 @@ impl BuildTable {
             self.activate_again(at, new);
             return Ok(at);
         }
-        // A pruned build is only kept for rollbacks, so other content can get its name and version.
+        // A pruned build is only kept for rollbacks, so a different bundle may reuse its name and version.
         let stays = |old: &DeployedBuild| !(old.pruned && is_same(old));
         let builds = self.builds().count();
         if builds >= BUILDS_MAX {
@@ -283,8 +283,8 @@ impl BuildTable {
         self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
     }
 
-    /// Refuses types that belong to another bundle or to the nodes themselves, unless the build may take them
-    /// over, or a running build of its bundle has done so.
+    /// Refuses types that belong to another bundle or to the nodes themselves, unless the new build may take
+    /// them over, or a running build of the same bundle has already taken them over.
     fn check_types(&self, new: &DeployedBuild, survey: &DeploymentSurvey) -> Result<(), DeploymentError> {
         if new.take_over {
             return Ok(());

@@ -95,8 +95,8 @@ impl Context {
         self.send(to, &Message::Introduce { cluster: self.cluster, asks, member });
     }
 
-    /// Tells a member what this node believes about it, so that the member can refute a wrong belief. Does nothing if
-    /// this node knows the member's incarnation only from reports of peers.
+    /// Sends a member this node's record of it, so that the member can refute a wrong record. Does nothing if this node
+    /// knows the member's incarnation only from reports of peers.
     pub(super) fn notify_member(&mut self, believed: SwimMember) {
         let node = believed.id().node_id();
         if !self.is_unverified(node, believed.id().info().incarnation) {

@@ -260,8 +260,8 @@ impl Members {
         others
     }
 
-    /// The members that are down, sorted by id. The result includes members that were reported to have left,
-    /// but are still connected long after that, because such a report was false.
+    /// The members that are down, sorted by id. The result also includes a member that is still connected long after it
+    /// was reported to have left, because that report must be false.
     pub(super) fn down(&self, is_connected: impl Fn(&NodeId) -> bool, context: &Context) -> Vec<Identity> {
         let shared = context.swim.shared().lock();
         let stays = |node: &NodeId| {

@@ -98,9 +98,9 @@ impl Membership {
         }
     }
 
-    /// Forwards a peer's record of a member to that member, because the peer may not reach it. This node does
-    /// not apply the record. It forwards nothing if the member has another identity by now. If the record is a
-    /// suspicion that the member has refuted, the peer gets the refutation instead.
+    /// Forwards a peer's record of a member to that member, because the peer may not reach the member. This node does
+    /// not apply the record, and forwards nothing if the member has another identity by now. If the record is a
+    /// suspicion that the member has refuted, this node sends the refutation to the peer instead.
     fn handle_forward(&mut self, from: NodeId, member: SwimMember) {
         let context = &mut self.context;
         let node = member.id().node_id();

@@ -144,8 +144,8 @@ impl Seeds {
         name.addresses().filter(|address| !self.own.contains(address)).collect()
     }
 
-    /// Whether the condition holds for every seed address, except those of this node. It never holds for a
-    /// host name.
+    /// Whether `holds` is true for every seed address except this node's own. The result is false if one of these
+    /// addresses is a host name.
     pub(super) fn all_others(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
         self.list.iter().filter(|seed| !seed.own).all(|seed| match seed.kind {
             Kind::Address(address) => holds(address),

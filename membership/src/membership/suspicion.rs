@@ -18,11 +18,11 @@ use crate::identity::Identity;
 use crate::message::{Member as SwimMember, Message, is_active};
 use crate::swim::SwimTimer;
 
-/// The tolerated difference between two nodes' reports of when they last heard from a member. If another
-/// node's report is older by more than this, this node corrects it.
+/// The tolerated difference between the times at which two nodes last heard from a member. If a peer reports a time
+/// that is earlier by more than this, this node answers with its own time.
 const HEARD_SLACK: Duration = Duration::from_millis(20);
 
-/// Minimum time between two messages that send a member this node's record of it.
+/// Minimum time between two notifications to the same member. A notification contains this node's record of the member.
 const NOTIFY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Number of peers that this node asks if a refutation is overdue. A single peer may have missed the refutation too.
@@ -76,8 +76,7 @@ impl Suspicions {
         }
     }
 
-    /// Whether this node may tell a member again what it believes about that member. If so, `NOTIFY_PAUSE` starts
-    /// again.
+    /// Whether this node may send a member its record again. If so, `NOTIFY_PAUSE` starts again.
     pub(super) fn may_notify(&mut self, node: NodeId, now: Instant) -> bool {
         let Some(heard) = self.heard.get_mut(&node) else { return true };
         let may = now - heard.notified >= NOTIFY_PAUSE;
@@ -121,7 +120,7 @@ impl Suspicions {
     pub(super) fn begin(&self, timer: SwimTimer, node: NodeId, context: &mut Context) {
         let began = context.now;
         let due = self.due(began, node, context);
-        // If the link to the member is cut, only peers can bring its refutation.
+        // If the link to the member is cut, this node can get the refutation only from peers.
         if let SwimTimer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
             schedule_questions(member_id, *incarnation, due - began, context);
         }
@@ -181,8 +180,8 @@ pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mu
     context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
 }
 
-/// Schedules two questions to peers within the time `wait`. The member may learn of the suspicion only through the first
-/// question. The second one then fetches its refutation.
+/// Schedules two questions to peers about a suspected member, both within the time `wait`. The first question may be
+/// how the member learns of the suspicion. The second question then fetches the member's refutation.
 fn schedule_questions(identity: &Identity, incarnation: Incarnation, wait: Duration, context: &mut Context) {
     for after in [wait / 2, wait * 3 / 4] {
         context.set_alarm(after, Alarm::RefutationLate { identity: identity.clone(), incarnation });

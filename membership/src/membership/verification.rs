@@ -184,8 +184,8 @@ pub(super) fn handle_self_report(member: SwimMember, context: &mut Context) {
     let identity = member.id().clone();
     let known = context.known(identity.node_id());
     if known.as_ref().is_some_and(|known| *known.id() == identity && !is_active(known.state())) {
-        // This node considers the member dead, and the member does not know that. `announce` contacts the member, and
-        // foca then tells it.
+        // This node considers the member dead, and the member does not know that. `announce` contacts the member, so
+        // that foca reports the death to it.
         context.swim.announce(identity);
     } else if known.is_some_and(|known| known.id().win_addr_conflict(&identity)) {
         // This node knows a newer identity of the member, perhaps only from reports. If that identity is

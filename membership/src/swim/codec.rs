@@ -21,8 +21,8 @@ use crate::wire::{Reader, WireError, put_number};
 /// largest cluster in the tests.
 pub const MEMBERS_MAX: usize = 4096;
 
-/// Maximum number of broadcast keys that a node remembers. Each shard uses one, so true broadcasts stay far
-/// below this limit.
+/// Maximum number of broadcast keys that a node remembers. Each shard uses one key, so only false broadcasts can come
+/// close to this limit.
 pub const BROADCAST_KEYS_MAX: usize = 16 * 1024;
 
 /// Largest broadcast in bytes. Several of them fit into a packet.
@@ -35,8 +35,7 @@ pub(crate) struct SharedState {
     pub(crate) own: Identity,
     /// The sender of the packet that is being read.
     pub(crate) sender: NodeId,
-    /// The receiver of the packet that is being written. `None` if the written members may go to any
-    /// receiver.
+    /// The receiver of the packet that is being written. `None` if foca encodes members without a specific receiver.
     pub(super) receiver: Option<NodeId>,
     /// Foca's record of every member, as of the last update of the view.
     pub(crate) known: BTreeMap<NodeId, Member>,

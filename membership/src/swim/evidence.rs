@@ -69,8 +69,8 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Marks the incarnation that foca has recorded for a member as unverified, if the member is connected with another
-    /// incarnation. This happens if foca restores a falsely reported identity after a failed probe.
+    /// Marks `believed`, the incarnation in foca's record of a member, as unverified if the member's connection proves
+    /// another incarnation. This happens if foca restores a falsely reported identity after a failed probe.
     pub(crate) fn note_unverified(&mut self, node: NodeId, believed: Incarnation) {
         if self.contacts.get(&node).is_some_and(|contact| contact.incarnation != believed) {
             self.unverified.insert(node, believed);

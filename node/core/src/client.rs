@@ -86,7 +86,8 @@ impl Client {
         Tenant::new(self, name)
     }
 
-    /// The large objects of a tenant. All operations of the result use one node, so take a new one for each attempt.
+    /// The large objects of a tenant. The returned handle always uses the same node, so get a new handle for each
+    /// attempt.
     ///
     /// # Errors
     /// If the tenant is not a valid name.

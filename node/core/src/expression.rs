@@ -236,9 +236,9 @@ fn malformed(errors: &[ParseError]) -> ExpressionError {
 struct Check<'a> {
     text: &'a str,
     program: &'a Program,
-    /// The variables of the loops around the current part.
+    /// The variables of the loops that enclose the current part of the expression.
     variables: Vec<&'a str>,
-    /// The number of parts around the current part.
+    /// The nesting depth of the current part of the expression.
     depth: u32,
     reads_state: bool,
     reads: usize,

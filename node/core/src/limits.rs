@@ -142,8 +142,9 @@ limits! {
         /// The maximum size of a log entry with several commands, in bytes. Larger entries would hardly lower
         /// the cost of each command, and would delay other entries. A larger command gets an entry of its own.
         entry_bytes: usize = 256 * 1024, small ["1", "2000"];
-        /// The maximum number of refused steps that a shard's leader remembers, one for each actor. The leader
-        /// refuses the steps that build on a remembered step. For a forgotten step, the replicas do so instead.
+        /// The maximum number of refused steps that a shard's leader remembers, one for each actor. The leader refuses
+        /// a step that builds on a remembered step. If it has forgotten the refused step, the replicas refuse the new
+        /// one.
         refused: usize = 1024, small ["1"];
         /// The maximum number of keys in write-behind. Above it, the changes are written early, which limits
         /// memory to some megabytes.
@@ -174,11 +175,11 @@ limits! {
         /// The interval between the starts of two slices in which an engine reads pending messages and reminders after
         /// a change of leader. A slice takes about half of this interval, so that a long backlog leaves time for calls.
         turn_every: Duration = Duration::from_millis(5), small ["20ms", "100ms"];
-        /// After a change of leader, the maximum number of reminders that an engine gets from one read of the
-        /// disk. The same limit applies to pairs of a sender and a receiver with pending messages.
+        /// The maximum number of reminders in one read from the disk after a change of leader. It also limits how many
+        /// pairs of a sender and a receiver with pending messages one read returns.
         portion: usize = 256, small ["1", "2"];
-        /// An engine reads no more of a backlog from the disk while this many of the messages that it has read have no
-        /// answer. So calls queue behind about this many. The number is enough to fill the batches of the receivers.
+        /// The maximum number of unanswered messages from a backlog. At the limit, an engine stops reading the backlog.
+        /// So a call waits behind about this many messages. The number is enough to fill the batches of the receivers.
         backlog_window: u64 = 256, small ["4", "20"];
         /// How long an unanswered message counts for `backlog_window`. Busy receivers answer sooner. Slow or
         /// unreachable receivers delay the backlog of others by this time for each window that they fill.
@@ -204,8 +205,8 @@ limits! {
         /// The maximum time for which a node keeps the leadership of a shard that it received because of its build,
         /// even if placement prefers another leader. It is several times the downtime of a node in a rolling update.
         kept: Duration = Duration::from_secs(60), small ["2s"];
-        /// How long a node assumes that another node keeps a shard whose work this node's build cannot run. The
-        /// other node renews this period every second, when it asks whether it can return the shard.
+        /// How long a node assumes that another node still keeps a shard because of its build. The period restarts
+        /// every second, when the other node asks whether this node's build can now run the shard's work.
         kept_heard_for: Duration = Duration::from_secs(5), small ["2s"];
         /// How long a node waits for a replica to answer whether its build can run a call.
         answer: Duration = Duration::from_millis(500), small ["100ms"];
@@ -234,8 +235,9 @@ limits! {
 limits! {
     /// Limits of snapshot transfers between replicas.
     pub struct PullLimits in "pulls" {
-        /// The maximum number of chunks of a stream that are in flight or wait to be checked: one is read, one is
-        /// sent, one is checked, and one more evens out their different sizes. Together they have about 1 MiB.
+        /// The maximum number of chunks of a stream that are in flight or wait to be checked. With four, reading,
+        /// sending and checking overlap, and a spare chunk makes up for differences in size. Together they have about 1
+        /// MiB.
         parts: u32 = 4, small ["2"];
         /// How long a leader keeps a snapshot that no follower fetches, and how long a follower keeps the received
         /// parts of a snapshot that no longer exists. Snapshots prevent the disk from reclaiming space.
@@ -283,8 +285,8 @@ limits! {
         write_bytes: usize = 4 << 20, small ["1"];
         /// The maximum number of unfinished writes of pieces: while one is synced, the next one is prepared.
         writes: usize = 2, small ["1"];
-        /// The maximum number of pieces that a node has asked other nodes to send. The other nodes offer
-        /// further pieces again later.
+        /// The maximum number of pieces that a node has requested from other nodes and still expects. At the limit, it
+        /// requests no more, and the other nodes offer their pieces again later.
         expected: usize = 4096, small ["1"];
         /// How long a node waits for a piece that it has asked another node to send. After that, it asks the
         /// next node that offers the piece.
@@ -295,8 +297,9 @@ limits! {
         others: usize = 16, small ["1"];
         /// The maximum number of claims in one offer of pieces to another node. The receiver looks each of them up.
         offered: usize = 256, small ["1", "5"];
-        /// The maximum number of old uploads for which a round caches whether they are still needed. A full cache takes
-        /// about 15 MB. For any other upload, the round asks the catalog on each page with one of the upload's claims.
+        /// The maximum size of a round's cache of old uploads. An entry says whether an upload is still needed. A full
+        /// cache takes about 15 MB. Without an entry, the round asks the catalog again on each page with a claim of the
+        /// upload.
         needed: usize = 500_000, small ["1"];
         /// How often a node checks whether the holders of its pieces have changed.
         check_every: Duration = Duration::from_secs(2), small ["500ms"];
@@ -309,8 +312,8 @@ limits! {
         /// How long all shards must have had the same replicas before a node deletes pieces that it no longer has
         /// to hold. After a restart, a node gets its shards back within this time, and needs the pieces again.
         settled_after: Duration = Duration::from_secs(2 * 60), small ["1s"];
-        /// How long a round works between two pauses, and how long it pauses. The pauses leave time for uploads and
-        /// downloads.
+        /// The length of a round's pauses, and also of the work between two pauses. The pauses leave time for uploads
+        /// and downloads.
         round_pause: Duration = Duration::from_millis(5), small ["1ms"];
     }
 }

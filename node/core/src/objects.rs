@@ -52,7 +52,7 @@ use crate::limits::NodeLimits;
 use crate::machine::{self, Machine};
 use holder::{Done, Holder};
 
-/// The number of low bits in an operation's number that count the operations of one incarnation.
+/// An operation's number has the incarnation in its high bits, and a counter in this many low bits.
 const OPERATION_BITS: u32 = 40;
 
 /// Events of the machine.

@@ -54,7 +54,7 @@ pub struct NodeOptions {
     /// The maximum number of bytes of stored data that the scrubber checks in a second. `None` disables it.
     /// Default 1 MiB, which is a terabyte in twelve days.
     pub scrub_bytes_per_second: Option<u64>,
-    /// How fast the node copies replicas and pieces of large objects to other nodes, and replicas from them.
+    /// How fast the node sends replicas and pieces of large objects to other nodes, and how fast it fetches replicas.
     pub copy_rate: CopyRate,
     /// The maximum size of all large objects of one tenant together. `None`, the default: no limit.
     pub tenant_objects_bytes: Option<u64>,
@@ -93,8 +93,8 @@ pub struct NodeOptions {
     pub sabotage: Sabotage,
 }
 
-/// The maximum number of bytes per second that a node copies when replicas or pieces of large objects are missing or
-/// move. The rate applies to each direction.
+/// The maximum number of bytes per second that a node copies to restore or move replicas and pieces of large objects.
+/// The rate applies separately to sending and to receiving.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CopyRate {
     /// At most 8 MiB in a second while the node serves calls. There is no limit while it is idle.
@@ -181,7 +181,7 @@ impl NodeOptions {
         self.tables_pause * 3 / 2
     }
 
-    /// The options of sharding, with the limits of placement and the deliberate bug that placement can have.
+    /// The options of sharding, including the limits of placement and any deliberate bug for placement.
     pub(crate) fn sharding_options(&self) -> sharding::Options {
         let sabotage = self.sabotage.of_sharding();
         sharding::Options { sabotage, limits: self.limits.placement, ..self.sharding.clone() }

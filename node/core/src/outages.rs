@@ -46,8 +46,8 @@ const LEADER_CHANGES_TIME: Duration = Duration::from_secs(2);
 /// The minimum time between two lines of the same kind about leaders.
 const LEADER_CHANGES_PAUSE: Duration = Duration::from_secs(10);
 
-/// The minimum number of leader changes to log. If there are few shards, changes in a quarter of them are
-/// enough.
+/// Leader changes are logged only if there are at least this many. In a cluster with few shards, changes in a quarter
+/// of the shards are enough.
 const LEADER_CHANGES_MIN: usize = 4;
 
 /// The maximum number of shards that a line lists. The line also has their total number.
@@ -187,9 +187,9 @@ impl Outages {
         }
     }
 
-    /// Logs the shards whose leadership this node has lost without a successor, regained, or taken over from a
-    /// node that is gone. A takeover from a dead node is a `WARN` line, and a takeover from a node that left is
-    /// an `INFO` line. An orderly handover has a new leader at once and is not logged.
+    /// Logs three kinds of changes: this node loses a leadership without a successor, regains it, or takes it over from
+    /// a node that is gone. A takeover from a dead node is a `WARN` line, and a takeover from a node that left is an
+    /// `INFO` line. An orderly handover has a new leader at once and is not logged.
     fn check_leaders(&mut self, now: Instant, observation: &Observation, out: &mut Vec<Record>) {
         let (mut won, mut inherited, mut regained, mut lost) = (0, 0, 0, 0);
         for shard in &observation.shards {

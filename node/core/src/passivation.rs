@@ -45,8 +45,8 @@ pub(crate) struct Memory {
 
 impl Sweep {
     /// Sweeps the next part of the directory. Must be called every second. Passivates the actors in this part that have
-    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. Returns how many calls
-    /// have found an actor of this part idle since the last pass.
+    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. For the metrics, returns
+    /// the number of calls to this part since the last pass that ran at once because their actor was idle.
     pub(crate) async fn step(
         &mut self,
         directory: &Directory,

@@ -96,8 +96,8 @@ pub enum NodeRequest {
     Runs {
         /// The shard of the actor.
         shard: u32,
-        /// Whether the addressed node will receive the shard if it can run the work. That node then keeps the
-        /// shard for a while. It may have no replica of the shard yet.
+        /// Whether the shard moves to the addressed node if that node can run the work. The node then keeps the shard
+        /// for a while. The node may have no replica of the shard yet.
         takes_over: bool,
         /// The actor type and the method that the build must be able to run.
         work: Work,
@@ -189,7 +189,7 @@ pub struct Work {
     pub actor_type: String,
     /// The method that the type must have in this build.
     pub method: String,
-    /// The arguments, a MessagePack array, if they decide whether a build can run the method.
+    /// The arguments as a MessagePack array. Present only if they determine whether a build can run the method.
     pub arguments: Option<Vec<u8>>,
     /// The state version of the requesting build, if the stored state is too new for that build. The answering
     /// build must have a later version.

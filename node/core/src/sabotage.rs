@@ -71,7 +71,7 @@ impl Sabotage {
         matches!(self, Self::NeverRelay)
     }
 
-    /// The bug that placement gets.
+    /// The deliberate bug to plant in placement, if any.
     pub(crate) const fn of_sharding(self) -> ShardingSabotage {
         if matches!(self, Self::NeverContradict) {
             ShardingSabotage::NeverContradict
@@ -80,7 +80,7 @@ impl Sabotage {
         }
     }
 
-    /// The bug that the state machine of each shard gets.
+    /// The deliberate bug to plant in the state machine of each shard, if any.
     pub(crate) const fn of_state(self) -> StateSabotage {
         if self.skips_compare_and_set() { StateSabotage::SkipCompareAndSet } else { StateSabotage::None }
     }

@@ -50,7 +50,7 @@ mod archive {
         /// The caller's engine, which assigns the numbers.
         pub(crate) engine: u8,
         pub(crate) token: u64,
-        /// The shard. `term` and `epoch` are those that the caller knows for it.
+        /// The actor's shard. `term` and `epoch` are the shard's term and epoch as the caller knows them.
         pub(crate) shard: u32,
         pub(crate) term: u64,
         pub(crate) epoch: u64,
@@ -88,7 +88,7 @@ mod archive {
             id: [u8; 32],
             refusals: u32,
         },
-        /// A message from outside, by its name in the receiver's shard.
+        /// A message from outside. The receiver's shard stores it under `name`.
         Outside {
             #[rkyv(with = InlineAsBox)]
             name: &'a str,

@@ -11,7 +11,7 @@ use std::ffi::{c_int, c_long};
 // The crate is only linked if the code names it.
 use mimalloc as _;
 
-/// Other systems do not let a static library replace `malloc` reliably.
+/// A static library can replace `malloc` reliably only on Linux, so other systems use the type `MiMalloc`.
 #[cfg(not(target_os = "linux"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -19,8 +19,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The number of `mi_option_purge_delay`, for which the Rust bindings have no name.
 const PURGE_DELAY: c_int = 15;
 
-/// How long free memory stays in the process. With the default of a second, most of a node's growth during an
-/// upload is free memory.
+/// How long mimalloc keeps freed memory before it returns the memory to the system. With the default of a second, freed
+/// memory makes up most of a node's growth during an upload.
 const PURGE_DELAY_MS: c_long = 10;
 
 // SAFETY: these are the signatures in `mimalloc.h`. The functions for options only access a table of numbers, and

@@ -1,9 +1,9 @@
 //! The addresses in a node's settings, and the address that the node advertises.
 //!
-//! A node that listens on all addresses must still advertise a single one. It advertises the source address
-//! of its connections to its seed addresses. This works without a default route and on a machine with several
-//! networks. Such a node advertises a loopback address only if the machine has no other address and all seed
-//! addresses are on loopback. A node on another machine that gets a loopback address would connect to itself.
+//! A node that listens on all addresses must still advertise a single one. It advertises the source address of its
+//! connections to its seed addresses. This works without a default route and on a machine with several networks. The
+//! node advertises a loopback address only if the machine has no other address and all seed addresses are on loopback.
+//! Otherwise a node on another machine could dial that address and reach itself.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

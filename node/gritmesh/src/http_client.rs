@@ -213,8 +213,8 @@ impl HttpClient {
         Err(RequestError::Unreached(unreached.join("; ")).into_api_error())
     }
 
-    /// Completes the error for a wrong token. A node reports a missing and a wrong token in the same way, but
-    /// the client knows whether it sent one.
+    /// Adds to an `unauthorized` error that the token is wrong, if the client sent a token. A node reports a
+    /// missing and a wrong token in the same way.
     fn explain_token(&self, mut api_error: ApiError) -> ApiError {
         let by_user = self.headers.iter().any(|given| given.name == AUTHORIZATION);
         if api_error.code() == "unauthorized" && (self.token.is_some() || by_user) {

@@ -10,8 +10,8 @@ limits! {
         /// Wait before the second attempt. It covers an election or a restart of an actor, the usual reasons
         /// for a refusal.
         min: Duration = Duration::from_millis(500), small ["5ms", "50ms"];
-        /// Maximum wait between two attempts, plus up to an eighth as jitter. This is also the longest delay after
-        /// the problem is solved. A thousand receivers that are down still cost only about sixteen calls a second.
+        /// Maximum wait between two attempts. Jitter adds up to an eighth. Once the problem is solved, a retry follows
+        /// within this time. A thousand receivers that are down still cost only about sixteen calls a second.
         max: Duration = Duration::from_secs(60), small ["1s"];
         /// Maximum wait if the receiver cannot be reached. An attempt already waits for a route for up to
         /// half a minute, so a longer pause between attempts has no benefit.

@@ -8,10 +8,10 @@
 //! node may have to send the entries to other replicas. Neither function decodes a whole entry: the fields that they
 //! need are at the beginning of each step.
 //!
-//! A step may be cut from its history while its entry is still in the log. Then [`attach_packs`] puts the mark
-//! [`CUT`] into the entry instead of the pack. A replica that gets the marked entry also gets the entry with the cut,
-//! and after that it needs no object of the step. Until then it cannot lead, because a leader has applied its whole
-//! log.
+//! A step may be cut from its history while its entry is still in the log. Then [`attach_packs`] puts the
+//! mark [`CUT`] into the entry instead of the pack. A replica that gets the marked entry also gets the entry
+//! with the cut, and after that it needs no object of the step. The replica cannot lead before it has applied
+//! the cut, because a leader must have applied its whole log.
 //!
 //! A pack that was appended but never committed stays on disk as an unreferenced object.
 

@@ -50,10 +50,10 @@ pub const COMMANDS_MAX: usize = 16 * 1024;
 /// Maximum number of idempotency records that one command deletes. Such a command costs about as much as a
 /// large step.
 pub const EXPIRED_RECORDS_MAX: usize = 512;
-/// Maximum number of reminder changes in one step: enough to replace all reminders of an actor, and to delete a
-/// message from outside, which is stored among them.
+/// Maximum number of reminder changes in one step: enough to replace all reminders of an actor, and to delete
+/// a message from outside, which is stored as a reminder.
 pub const REMINDER_CHANGES_MAX: usize = 2 * REMINDERS_MAX + 1;
-/// Maximum length of [`StepCommand::located`]: about the number of objects in a pack if all have the smallest size.
+/// Maximum length of [`StepCommand::located`]: about the number of objects of minimum size that fit into a pack.
 pub const LOCATED_MAX: usize = u16::MAX as usize;
 
 /// One change of a shard's state. The state may refuse it.

@@ -79,8 +79,8 @@ limits! {
         /// Size limit of the command that cuts a short history. If the command is larger, the history counts as long.
         /// So the commands for all short histories together are no larger than those for the long histories.
         short_bytes: usize = 8 * 1024, small ["0", "600"];
-        /// Maximum number of steps that an actor makes while a cut of its history is planned. With more, the plan is
-        /// discarded, because the lists of their objects need memory.
+        /// Maximum number of steps that an actor makes while a cut of its history is planned. The leader keeps the
+        /// object ids of these steps in memory, so it discards the plan if the actor makes more steps.
         steps_meanwhile: usize = 10_000, small ["0", "3"];
         /// How often a node checks the next histories for due cuts.
         look_every: Duration = Duration::from_secs(1), small ["300ms"];
@@ -94,8 +94,8 @@ limits! {
         looked_at: usize = 1_000, small ["5"];
         /// Number of histories that a node checks before other tasks can run.
         looked_at_once: usize = 20, small ["1"];
-        /// Maximum number of deleted actors that a node purges at the same time. Each may wait for the answer of another
-        /// node. Further ones are found again in the next round.
+        /// Maximum number of deleted actors that a node purges at the same time. Each purge may wait for the
+        /// answer of another node. The next round finds the other deleted actors again.
         purges: usize = 1_000, small ["1", "2"];
         /// Maximum number of steps that an actor keeps, whatever its type and the settings say. Only simulated clusters
         /// have such a maximum, so that short runs have cuts.
@@ -104,7 +104,7 @@ limits! {
 }
 
 const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "the index of a history" };
-/// Number of packs that are read to estimate the size of all deleted ones.
+/// Number of packs that the planner samples to estimate the total size of the packs that a cut deletes.
 const SAMPLED_PACKS: usize = 16;
 /// Size limit of the mailboxes in a command that deletes the state of a deleted actor. A pack has at most 1 MiB,
 /// so this limit leaves enough room for the other parts of the command.
@@ -114,8 +114,8 @@ const MAILBOXES_BYTES: usize = COMMANDS_BYTES_MAX / 4;
 #[derive(Debug)]
 pub struct CutPlanner {
     command: CutCommand,
-    /// The objects of the deleted steps that have a location row, each with a kept step whose pack also has
-    /// it, if one was found.
+    /// The deleted steps' objects that have a location row. Each maps to a kept step whose pack also contains
+    /// the object, or to `None` if the search has found no such step.
     located: BTreeMap<ObjectId, Option<ObjectId>>,
     /// The next kept step to search.
     next: u64,
@@ -236,8 +236,8 @@ impl CutPlanner {
     }
 }
 
-/// The time from which the history of an actor should be cut, in milliseconds since 1970. It is 0 if a cut is due
-/// at any time, and `None` if no cut becomes due without further steps.
+/// The time from which the history of an actor should be cut, in milliseconds since 1970. It is 0 if a cut is
+/// due regardless of the time, and `None` if no cut becomes due without further steps.
 ///
 /// A cut waits until the history exceeds its limits by some margin, so that it deletes many steps at once. The history
 /// of a deleted actor is always cut. A cut is also always due if earlier cuts have left objects to delete.
@@ -257,7 +257,7 @@ pub fn cut_due_unix_ms(
         steps: kept.steps.map(|steps| steps.saturating_add(steps / 4)),
         age: kept.age.map(|age| age.saturating_add(age / 8)),
     };
-    // If the age of steps is not limited, the head alone shows whether there are too many.
+    // Without an age limit, only the number of steps matters, and the head alone shows that number.
     if late.age.is_none() && late.steps.is_none_or(|steps| head.steps() <= steps) {
         return Ok(None);
     }

@@ -113,7 +113,7 @@ impl Delivery {
         (!self.contains(pair)).then(|| self.outbox.log_index())
     }
 
-    /// Reports that the log is applied up to this entry, after all its messages and prunes were reported.
+    /// Reports that the log is applied up to this entry. The caller first reports the entry's messages and prunes.
     pub const fn handle_applied(&mut self, index: u64) {
         self.outbox.handle_applied(index);
     }

@@ -221,9 +221,9 @@ pub fn read_outbox(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), ShardStateE
     read_numbered(key)
 }
 
-/// The sequence number of the dead letter that step number `step` makes for a reminder. The letter names the actor
-/// itself as its sender. To avoid a collision, the number is higher than those of the actor's messages to itself. It is
-/// still small enough for programs that read numbers as 64-bit floats.
+/// The sequence number of a reminder's dead letter. `step` is the number of the step that makes the letter.
+/// The letter names the actor itself as its sender, so the result must exceed the sequence numbers of the
+/// actor's messages to itself. It is still small enough for programs that read numbers as 64-bit floats.
 pub(crate) const fn letter_of_reminder(step: u64) -> u64 {
     (1 << 52) + step
 }

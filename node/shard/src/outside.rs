@@ -39,12 +39,13 @@ use row::{AT_ONCE, MARK, NO_STEP, ORDER_DIGITS, client_and_key, key_of, split_pr
 /// Limit of pending messages from outside for one actor: the default size of its mailbox.
 pub const OUTSIDE_MAX: usize = 1000;
 
-/// Limit of dead letters from outside for one actor. A leader that runs the previous release counts these letters
-/// towards `OUTSIDE_MAX`, as if they were waiting messages. This limit leaves the other half for new messages.
+/// Limit of dead letters from outside for one actor. A leader that runs the previous release counts these
+/// letters towards `OUTSIDE_MAX`, as if they were waiting messages. So the letters may use only half of
+/// `OUTSIDE_MAX`, which leaves room for new messages.
 pub const OUTSIDE_LETTERS_MAX: usize = OUTSIDE_MAX / 2;
 
-/// How long a message that does not run is retried after its due time. If no build can run it, a suitable one may be
-/// deployed within days.
+/// How long the leader retries a message that fails to run, counted from the due time. If no build can run
+/// the message, it may take days to deploy a suitable build.
 const TRIED_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A message from a client to a durable actor.
@@ -161,10 +162,10 @@ impl PendingReminder {
         Some(StoredDeadLetter { receiver: self.actor.clone(), sender: None, sequence, row })
     }
 
-    /// Whether the leader stops retrying a message from outside after this failure. It stops if the key belongs to
-    /// another message, or if the message has been due for more than a week. Two failures are always retried. After
-    /// a refusal by the handler, the method's policy has already decided on a retry. After an unknown outcome, only
-    /// another attempt can tell whether the message has run.
+    /// Whether the leader stops retrying a message from outside after this failure. It stops if the key
+    /// belongs to another message, or if the message has been due for more than a week. It never stops after
+    /// `ActorError`, because the method's retry policy has already chosen to retry. It never stops after
+    /// `Unknown` either, because only another attempt can tell whether the message has run.
     pub fn is_given_up_after(&self, code: FailureCode, now_unix_ms: u64) -> bool {
         let waited_ms = u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms));
         match code {

@@ -18,8 +18,8 @@ limits! {
     }
 }
 
-/// Maximum number of rows in one read. Even if all earlier rows were small, each row of the next read may
-/// have a mebibyte.
+/// Maximum number of rows in one read. The limit is low, because each row may be as large as a mebibyte, even
+/// if all earlier rows were small.
 const ROWS_AT_ONCE_MAX: usize = 64;
 
 /// Reads the first rows of a range, at most `limit`. Returns the key to continue from, or `None` at the end.

@@ -209,7 +209,7 @@ impl ReminderEntry {
 
 fn reminder(actor: &ActorKey, name: &Bytes, row: Bytes) -> Result<PendingReminder, ShardStateError> {
     let mut row = without_arguments(ReminderRow::decode(row)?, name)?;
-    // A slice would keep the whole log entry in memory.
+    // The arguments are copied, because a slice would keep the whole log entry in memory.
     row.arguments = Bytes::copy_from_slice(&row.arguments);
     Ok(PendingReminder { actor: actor.address()?, name: text(name)?, row })
 }

@@ -8,8 +8,9 @@
 //! time.
 //!
 //! * *The actor has no other rows:* no unacknowledged message, reminder, stored answer or dead letter, and no pause.
-//! * *No sender holds a message that the actor has processed.* The leader asks the shard of each sender in the inbox.
-//!   A later message needs no cursor, because it names the first message that its sender still holds.
+//! * *No sender holds a message that the actor has processed.* The leader asks the shard of each sender in
+//!   the inbox. The inbox's cursor for that sender is then unnecessary: each later delivery names the first
+//!   unacknowledged message.
 //! * *Duplicates that are still in flight do not run.* Each delivery names the last log entry that the sender's shard
 //!   had applied, and so does that shard's answer to the leader. The answers become *fences* in the purging shard's
 //!   [`PurgeRecord`](crate::PurgeRecord). An actor without a cursor for a sender refuses deliveries from before the
@@ -92,7 +93,7 @@ pub fn plan_purge(
     let objects = StepObjects::of_head(reads, actor, &head)?;
     let step = objects.step();
     let core: Result<Vec<_>, _> = SortedMap::tree(&objects, Some(step.core())).iter().collect();
-    // The head says that the actor was deleted. A purge cannot be undone, so the state is checked too.
+    // The head says that the actor was deleted. A purge cannot be undone, so also check that the state is empty.
     if core.map_err(|error| objects.explain(error))? != [(STATE.to_vec(), Value::Bytes(Vec::new()))] {
         return Ok(None);
     }

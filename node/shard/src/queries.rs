@@ -38,7 +38,7 @@ pub use listing::{
 };
 pub use proof::{HistoryProof, Verification, verify_actor};
 
-/// Limit of steps, dead letters or messages in one answer. Only [`log`] can continue after the last one.
+/// Limit of steps, dead letters or messages in one answer. Only [`log`] can list further pages.
 pub const LISTED_MAX: usize = 1000;
 
 /// One step, as `log` lists it in an actor's history.
@@ -58,7 +58,7 @@ pub struct LoggedStep {
     pub method: String,
     /// The shard's epoch at which the step was made.
     pub epoch: u64,
-    /// The points that deployed code used for the handler. 0 if the code belonged to the node itself.
+    /// The points (units of work) that the handler used in deployed code. 0 if the code is compiled into the node.
     pub cost: u64,
     /// The size of the step's pack in bytes.
     pub bytes: usize,

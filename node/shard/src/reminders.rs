@@ -193,8 +193,8 @@ impl Reminders {
         has_letters && !self.has_room_for_letter(actor)
     }
 
-    /// Whether the actor may get another dead letter from outside. The letters of one actor and those of the
-    /// shard are limited.
+    /// Whether the actor may get another dead letter from outside. There is one limit for each actor, and one
+    /// for the whole shard.
     pub fn has_room_for_letter(&self, actor: &ActorAddress) -> bool {
         let letters = self.index.outside_messages(actor).filter(|message| message.is_dead_letter());
         self.index.has_room_for_letter() && letters.take(OUTSIDE_LETTERS_MAX).count() < OUTSIDE_LETTERS_MAX

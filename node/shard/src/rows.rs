@@ -238,7 +238,7 @@ impl IdempotencyRow {
         if self.answers(request) { self.answer } else { Err(key_reused()) }
     }
 
-    /// Whether this row answers a call with the same key and this request hash. A missing hash matches any other.
+    /// Whether this row answers a call with the same key and this request hash. If either hash is missing, they match.
     pub(crate) fn answers(&self, request: Option<&RequestHash>) -> bool {
         self.request.as_ref().zip(request).is_none_or(|(first, request)| first == request)
     }

@@ -3,11 +3,11 @@
 //! **Problem.** All replicas apply the same commands and must end with the same rows, although each writes to its
 //! disk at its own pace. A command must also see the effects of earlier commands that are not on disk yet.
 //!
-//! **Design.** [`ShardStateMachine`] turns an entry into changes of tables and reports the outcomes. A command
-//! depends on one thing only, the head of an actor: a step is a compare-and-set, and so are a cut and a purge. Heads
-//! stay in memory until the engine reports that they are on disk. A bounded cache then keeps some, to save reads.
-//! A purge also adds to the shard's [`PurgeRecord`], which a snapshot replaces in one batch with the heads.
-//! No command may read another table, because an interrupted snapshot transfer leaves newer rows there.
+//! **Design.** [`ShardStateMachine`] turns an entry into changes of tables and reports the outcomes. A command depends
+//! on one thing only, the head of an actor: a step is a compare-and-set, and so are a cut and a purge. Heads stay in
+//! memory until the engine reports that they are on disk. A bounded cache then keeps some, to save reads. A purge also
+//! updates the shard's [`PurgeRecord`]. A snapshot replaces that record and the heads in the same batch. No command may
+//! read another table, because an interrupted snapshot transfer leaves newer rows there.
 //!
 //! **Deliberately absent.** Writing. The caller puts the changes of an entry into one batch with the index of the
 //! last applied entry. That batch needs no sync of its own, because lost entries are applied again.
@@ -33,11 +33,11 @@ pub use outcome::Outcome;
 limits! {
     /// Limits of a shard's state.
     pub struct StateLimits in "state" {
-        /// Number of heads that a shard keeps in memory. Heads that are not on disk yet stay in any case. At about
-        /// 200 bytes each, 64 shards keep 13 MB.
+        /// Number of heads that a shard keeps in memory. Heads that are not on disk yet stay in any case. A
+        /// head takes about 200 bytes, so 64 shards need 13 MB.
         heads_kept: usize = 1024, small ["0", "1", "3"];
-        /// Number of pairs whose last acknowledgement stays in memory. With it, the next acknowledgement can
-        /// delete single rows instead of a range.
+        /// Number of pairs whose last acknowledgement stays in memory. If the last one is known, the next
+        /// acknowledgement can delete single outbox rows instead of a range.
         pairs_kept: usize = 1024, small ["1", "2"];
         /// Maximum number of rows that an acknowledgement deletes one by one. More rows are deleted as a range,
         /// which slows down later reads.

@@ -30,10 +30,10 @@
 //! command reads these rows, so that entry has the same effect as on every other replica. And a replica applies all
 //! committed entries before it serves its shard or sends a snapshot.
 //!
-//! If the replica still has steps of an actor that were [cut](crate::Horizon) meanwhile, it gets the actor's
-//! whole history again with its loose objects, and deletes its other rows of the actor at the end. The same
-//! happens if the actor was [purged](crate::PurgeRecord) and has begun a new history. The module `leftovers` deletes
-//! the objects of purged actors without a new history.
+//! The replica may still have steps that the leader has [cut](crate::Horizon) meanwhile. It then gets the
+//! actor's whole history again, including the loose objects, and deletes the actor's outdated rows at the
+//! end. The same happens if the actor was [purged](crate::PurgeRecord) and has begun a new history. The
+//! module `leftovers` deletes the objects of purged actors without a new history.
 //!
 //! **Deliberately absent.** Trust in the leader's data: the replica checks every pack, key and row before it
 //! stores them.

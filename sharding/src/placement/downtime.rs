@@ -47,7 +47,7 @@ impl Downtimes {
         before: &BTreeMap<NodeId, Candidate>,
         after: &BTreeMap<NodeId, Candidate>,
     ) {
-        // A failed member that disappears from the view was only forgotten. It does not count as having left.
+        // A member counts as having left only if it was alive or stopped on purpose. A failed one was just forgotten.
         let left =
             before.values().filter(|last| (last.alive || last.stops) && !after.contains_key(&last.node));
         self.left.extend(left.map(|last| (last.node, now)));
@@ -88,7 +88,7 @@ impl Downtimes {
         }
     }
 
-    /// When the first running grace period of a missing node ends. `None` if there is none.
+    /// The next time at which the grace period of a down node ends. `None` if no node is in its grace period.
     pub(super) fn next_due(&self, now: Instant) -> Option<Instant> {
         self.since.values().map(|since| *since + self.replace_after).filter(|due| *due > now).min()
     }

@@ -63,8 +63,8 @@ pub enum Event {
     /// The local leader of this shard cannot move the shard for now. Moves of other shards need not wait for
     /// it.
     Declined(ShardId),
-    /// The local leader of this shard has a learner for which no move was requested, usually from an earlier leader.
-    /// The learner already copies the shard's state, so the shard's move does not wait for other moves.
+    /// The local leader of this shard has a learner, but no move was requested. Usually an earlier leader added it. The
+    /// learner already copies the shard's state, so the shard's move does not wait for other moves.
     HasLearner(ShardId),
     /// Whether this node serves so many calls that it starts copies of shards only at
     /// [intervals](super::PlacementLimits::busy_copy_interval).

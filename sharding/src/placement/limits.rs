@@ -17,12 +17,12 @@ limits! {
         /// A pending move is requested again after this time: the replica may have abandoned it when a transfer
         /// failed.
         repeat_after: Duration = Duration::from_secs(1), small ["50ms"];
-        /// If a node knows at most this many living peers, it notifies the deposed leader whenever it learns of a
-        /// new leader. In a larger cluster, it saves messages and does so only if the new term is implausibly high.
+        /// If a node knows at most this many living peers, it notifies the deposed leader whenever it learns of a new
+        /// leader. In a larger cluster, the node does so only if the new term is implausibly high, to save messages.
         asked_by_all: usize = 16, small ["0"];
         /// Maximum number of newly appeared peers to which this node immediately sends the hash of its shard
-        /// table. After a partition heals, three on each side suffice: the other nodes receive newer tables
-        /// from them within seconds.
+        /// table. After a partition heals, three peers on each side suffice: they pass the newer tables to
+        /// the other nodes within seconds.
         greeted: usize = 3, small ["0", "1"];
         /// Minimum time between two shard tables sent to the same peer. A table is a thousand times as large
         /// as the message that requests it, so without this limit a peer could cause much traffic with few
@@ -31,8 +31,8 @@ limits! {
         /// Maximum number of departed nodes that are remembered. The node that left first is forgotten first. A
         /// forgotten node is treated as if it had just died, which only delays its replacement.
         left: usize = 1024, small ["0"];
-        /// How long a shard keeps a node as an additional voter after the node's build was last needed. A node that is
-        /// removed too early needs another copy of the shard, so the time covers most rolling updates.
+        /// How long a shard keeps a node as an additional voter after the node's build was last needed. If the node is
+        /// removed too early, the shard must be copied to it again. So this time is longer than most rolling updates.
         needed_for: Duration = Duration::from_secs(600), small ["5s"];
         /// Maximum number of additional voters that this node remembers, over all shards. At the limit, no shard
         /// gets an additional voter until an existing one is no longer needed. Until then, work that needs a certain

@@ -149,7 +149,7 @@ impl Members {
         self.downtimes.watch(now, voters, &self.candidates);
     }
 
-    /// When the first running grace period of a missing node ends. `None` if there is none.
+    /// The next time at which the grace period of a down node ends. `None` if no node is in its grace period.
     pub(super) fn next_due(&self, now: Instant) -> Option<Instant> {
         self.downtimes.next_due(now)
     }

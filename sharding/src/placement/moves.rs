@@ -157,8 +157,8 @@ impl Moves {
                     }
                 }
                 None if shard.has_reached_target => {}
-                // An earlier leader has added a learner for this move, so the move does not queue. Otherwise this
-                // leader would remove the learner, and lose the data copied so far.
+                // An earlier leader has added a learner for this move, so the move skips the queue. If it
+                // waited, this leader would remove the learner, and lose the data copied so far.
                 None if is_begun => self.request_move(now, shard.id, shard.target, out),
                 None => waiting.push(shard),
                 Some(_) => {}

@@ -15,7 +15,7 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    /// Records that a shard needs a node from now on. Returns whether this was not recorded yet.
+    /// Records or renews a shard's need for a node. Returns true if the need is new and the limit has room for it.
     pub(super) fn add(
         &mut self,
         now: Instant,

@@ -7,9 +7,9 @@
 //! table's term for the shard is greater than the term in the shard's log. Later leaders also use terms
 //! above the table's in their reports, so every node still recognizes the newest report.
 //!
-//! A leader may also have been deposed without knowing it yet. So it keeps its own report in the table, and
-//! contradicts the peer only if it still leads after [`DISPUTE_TIME`]. By then a deposed leader has heard
-//! from its successor or lost its lease.
+//! A leader may also have been deposed without knowing it yet. So the table keeps the leader's own
+//! report for now, and the leader contradicts the peer only if it still leads after [`DISPUTE_TIME`].
+//! By then a deposed leader has heard from its successor or lost its lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,14 +26,13 @@ use crate::table::{Descriptor, Shard, ShardTable, UpdateResult, Version};
 /// contradicts the report: the leader may have been deposed without knowing it yet.
 const DISPUTE_TIME: Duration = Duration::from_millis(1500);
 
-/// The maximum number of terms by which a real new leader can be ahead of a deposed leader that still believes
-/// that it leads. If a report's term is further ahead, the report is false, or a leader had to raise its term
-/// above that of a false report.
+/// Maximum plausible difference in terms between a new leader and a deposed leader that has not noticed
+/// its successor yet. If a report's term is further ahead, then either the report is false, or a leader
+/// has raised its term to override a false report.
 const PLAUSIBLE_MAX: u64 = 1024;
 
-/// The number of terms by which a contradiction exceeds the contradicted report. It is greater than
-/// [`PLAUSIBLE_MAX`], so the next leader sees immediately that the table's term does not come from the
-/// shard's log.
+/// To contradict a report, a leader repeats its own report with a term that is higher by this step. The step exceeds
+/// [`PLAUSIBLE_MAX`], so the next leader sees immediately that the table's term does not come from the shard's log.
 const STEP: u64 = 2 * PLAUSIBLE_MAX;
 
 /// Minimum time between two contradictions by a shard's leader, regardless of the number of false reports.
@@ -215,8 +214,8 @@ impl Reports {
         updated
     }
 
-    /// Sends a report that names a new leader to the previous leader. If the report is false, the previous leader
-    /// contradicts it with a broadcast.
+    /// If a report names a new leader, forwards the report to the previous leader. If the report is
+    /// false, the previous leader contradicts it with a broadcast.
     fn notify_deposed(
         &self,
         known: &Descriptor,
@@ -264,8 +263,8 @@ impl Reports {
         let Some(own) = self.own.get(&known.shard) else { return };
         let ahead = known.version.term.saturating_sub(own.version.term);
         if known.leader == Some(self.me) && led {
-            // The entry is the leader's own earlier report, whose term had to exceed that of a false report.
-            // The new report must count as newer than this entry.
+            // The entry is an earlier report of this leader, with a term that was raised to override a
+            // false report. The new report must count as newer than this entry.
             let term = known.version.term + u64::from(own.version.epoch <= known.version.epoch);
             self.republish_own(known.shard, term, out);
         } else if ahead > PLAUSIBLE_MAX {

@@ -11,7 +11,7 @@ use super::options::Options;
 use crate::proposal::propose_replicas;
 use crate::table::{REPLICAS_MAX, Shard, ShardTable};
 
-/// The ring's proposal, and the additional voters that a shard needs because their builds can run its work.
+/// The ring's proposal, and the additional voters that each shard needs for work that only their builds can run.
 #[derive(Debug)]
 pub(super) struct Targets {
     replication: usize,
@@ -26,8 +26,8 @@ pub(super) struct Targets {
 struct Proposal {
     at: Instant,
     voters: BTreeMap<ShardId, Vec<NodeId>>,
-    /// The proposal without the stopping nodes, for shards that have no majority without them. `None` if no
-    /// node stops.
+    /// A second proposal that leaves out the stopping nodes. A shard uses it if its other voters are
+    /// not a majority. `None` if no node stops.
     without_stopping: Option<BTreeMap<ShardId, Vec<NodeId>>>,
 }
 
@@ -81,7 +81,7 @@ impl Targets {
         self.needs.next_due()
     }
 
-    /// Forgets the needs for nodes that stop or drain, because these nodes may return with another build.
+    /// Forgets that shards need a stopping or draining node as a voter, because the node may return with another build.
     pub(super) fn retain_needed(&mut self, takes_shards: impl Fn(&NodeId) -> bool) {
         self.needs.retain(takes_shards);
     }

@@ -48,7 +48,7 @@ struct Zones {
     weights: Vec<u64>,
     /// Every zone holds this many replicas of each shard, or as many as it has members.
     base: usize,
-    /// In addition to `base`, each shard has this many replicas, in different zones.
+    /// The number of replicas of a shard that remain after every zone has got `base`. Each goes to a different zone.
     extras: usize,
 }
 
@@ -135,8 +135,8 @@ impl Placing<'_> {
         self.sets[shard].push(far(chosen));
     }
 
-    /// Finds an exchange: another shard that can take `member`, and the index of a replica that it can give
-    /// to `shard`.
+    /// Finds another shard that can give one of its replicas to `shard` and take `member` instead.
+    /// Returns that shard and the index of the replica.
     fn swap(&self, shard: usize, member: usize) -> Option<(usize, usize)> {
         (0..self.sets.len()).filter(|giver| *giver != shard).find_map(|giver| {
             let fits = |place: &usize| {

@@ -185,8 +185,8 @@ impl Consensus {
     pub(super) fn has_caught_up(&self, replica: ReplicaId) -> bool {
         let last = self.raw.raft.raft_log.last_index();
         self.raw.raft.prs().get(replica.0).is_some_and(|progress| {
-            // A follower in the state `Probe` counts too. It may have all entries, because the `raft` library leaves
-            // this state only when there is a new entry.
+            // A follower in the state `Probe` counts too. It may already have all entries: the `raft`
+            // library keeps a follower in this state until there is a new entry.
             let has_most =
                 progress.matched > 0 && progress.matched + self.setup.limits.caught_up_entries >= last;
             // A follower that lacks a truncated entry needs a snapshot, even if none was offered yet.

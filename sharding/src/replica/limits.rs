@@ -25,7 +25,8 @@ limits! {
         /// and only while followers lag.
         kept_bytes: usize = 4 * 1024 * 1024, small ["400000"];
         /// Until a follower has fetched a snapshot and caught up, `kept_bytes` is multiplied by this number, and
-        /// `kept_entries` does not apply. Otherwise the follower would need a new snapshot each time.
+        /// `kept_entries` does not apply. Otherwise the log could be truncated meanwhile, and the
+        /// follower would need yet another snapshot.
         kept_while_pulling: usize = 8, small ["1"];
         /// A log is truncated by at least this many entries at a time, because each truncation writes a
         /// record.
@@ -38,9 +39,9 @@ limits! {
         /// one vote request to each voter. Otherwise the requests to the same voters would be dropped in
         /// every election.
         parked: usize = 1024, small ["8", "20"];
-        /// Maximum number of replicas outside the configuration whose nodes are remembered, so that this
-        /// replica can answer them. New members may send messages before this replica has applied the change
-        /// that adds them. The limit allows two full sets of replicas.
+        /// Maximum number of senders outside the configuration that a replica remembers, so that it can
+        /// answer them. New members may send messages before this replica has applied the change that
+        /// adds them. The limit allows two full sets of replicas.
         learned: usize = 16, small ["1"];
         /// Number of heartbeat rounds whose sending time is remembered. At ten rounds a second, they cover
         /// more time than a lease.
@@ -58,7 +59,7 @@ limits! {
 
 impl ReplicaLimits {
     /// The most entries and bytes that a log keeps for followers. While a follower fetches a snapshot (`is_fetched`),
-    /// only memory limits the log: if the entries after the snapshot are truncated, the follower needs a new snapshot.
+    /// only a larger byte limit applies. If the entries after the snapshot were truncated, it would need a new one.
     pub(super) const fn kept(&self, is_fetched: bool) -> (usize, usize) {
         if is_fetched {
             (usize::MAX, self.kept_bytes * self.kept_while_pulling)

@@ -124,8 +124,8 @@ impl Config {
     }
 
     /// The greatest value that a majority has reached. In a joint configuration, majorities of both sets of
-    /// voters must have reached it. Quarantined voters do not count, but then half of an even number of
-    /// voters is enough. The module `consensus::reduced_quorum` explains why this is safe.
+    /// voters must have reached it. Quarantined voters do not count. If there is one, half of an even
+    /// number of voters is enough. The module `consensus::reduced_quorum` explains why this is safe.
     pub(super) fn majority<T: Ord + Copy>(
         &self,
         quarantined: &BTreeSet<ReplicaId>,

@@ -101,9 +101,9 @@ impl Members {
         }
     }
 
-    /// Nodes that hold the shard according to the shard table, but are not in the configuration. Empty while
-    /// this replica knows no configuration. Such a replica may just have been added, and a member that has not
-    /// learned of the addition would wrongly report the replica as removed.
+    /// Nodes that hold the shard according to the shard table, but are not in the configuration. Empty
+    /// while this replica knows no configuration: it may just have been added. If it asked a member that
+    /// has not learned of the addition, that member would wrongly answer that the replica was removed.
     pub(super) fn unknown_holders(&self) -> impl Iterator<Item = NodeId> {
         let is_unknown = |node: &NodeId| self.epoch() > Epoch(0) && self.config.on(*node).is_none();
         self.holders.iter().copied().filter(is_unknown)

@@ -39,8 +39,8 @@ impl Offers {
             return;
         }
         // A snapshot is useless to a follower if the snapshot ends before the change that added the follower, or before
-        // the log begins. The leader then requests a new snapshot when the follower next answers. A request now would
-        // return the same snapshot again, until newer writes are on disk.
+        // the log begins. The leader then requests a new snapshot, but only when the follower next
+        // answers: until newer writes are on disk, a request would return the same snapshot.
         let reaches = meta.index >= consensus.log().base().0;
         let is_of_use = |replica: &ReplicaId| reaches && meta.config.member(*replica).is_some();
         let helped: Vec<ReplicaId> = wanted.into_iter().filter(is_of_use).collect();
@@ -122,7 +122,7 @@ impl Offers {
     }
 }
 
-/// Whether the `raft` library waits until a follower has installed a snapshot.
+/// Whether the `raft` library is waiting for this follower to install a snapshot.
 fn is_offered(replica: ReplicaId, consensus: &Consensus) -> bool {
     let progress = consensus.raft().prs().get(replica.0);
     progress.is_some_and(|progress| progress.state == ProgressState::Snapshot)
@@ -139,7 +139,7 @@ fn is_any_member_behind_log(consensus: &Consensus) -> bool {
     consensus.config().members.iter().any(|member| is_behind_log(member.replica, consensus))
 }
 
-/// The followers for which the `raft` library waits until they have installed a snapshot.
+/// The followers that must install a snapshot before the `raft` library sends them further entries.
 fn offered(consensus: &Consensus) -> impl Iterator<Item = ReplicaId> {
     let members = consensus.config().members.iter().map(|member| member.replica);
     members.filter(|replica| is_offered(*replica, consensus))

@@ -6,8 +6,8 @@
 //!
 //! A leader's messages wait until its term is durable, but not for its log. If they did not wait for the
 //! term, a sole voter that crashes could start the same term twice, because it needs no other vote. A
-//! follower's messages wait for the state that they acknowledge: heartbeat answers for the term, all others
-//! also for the log.
+//! follower's messages wait until the state that they acknowledge is durable. Heartbeat answers wait
+//! only for the term, and all other messages also wait for the log.
 
 use std::collections::VecDeque;
 
@@ -122,7 +122,7 @@ impl Outbox {
     }
 }
 
-/// The write of the commit index, if the new entries contain a configuration change.
+/// Returns a write that stores the commit index, if the new entries contain a configuration change.
 ///
 /// A replica that catches up may get several configuration changes at once, and crash before it has applied them.
 /// Without the commit index, it would start an election among voters that are several configurations old. Their

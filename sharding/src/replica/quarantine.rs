@@ -86,8 +86,8 @@ pub enum QuarantineAction {
 
 impl QuarantinedReplica {
     /// Reads the intact records of a replica after [`Stored::read`](super::Stored::read) has found damage.
-    /// Returns `None` if a replica has started, and both its id and the tombstone are unreadable. Then the node
-    /// cannot tell which messages are for the damaged replica, and the shard needs a replica on another node.
+    /// Returns `None` if the node has started a replica, and can read neither that replica's id nor the tombstone. Then
+    /// the node cannot tell which messages are for the damaged replica, and the shard needs a replica on another node.
     ///
     /// # Errors
     /// If the disk returned an error.
@@ -184,8 +184,8 @@ impl QuarantinedReplica {
             return QuarantineAction::Answer(report.encode());
         }
         match later(replica).filter(|_| leads) {
-            // The tombstone gets the epoch before the new replica was added, so that messages to the new
-            // replica count as newer.
+            // The tombstone's epoch is one less than the epoch that added the new replica. So messages
+            // to the new replica count as newer than the tombstone.
             Some(added) => {
                 let epoch = Epoch(added.0.saturating_sub(1));
                 QuarantineAction::Replace(Tombstone { replica, epoch, applied: (0, 0) })
@@ -211,9 +211,9 @@ impl QuarantinedReplica {
         receivers.into_iter().map(|(node, to, epoch)| (node, report(to, epoch))).collect()
     }
 
-    /// The epoch that added `replica`, if `other` was added earlier. The search goes back from `newest`, the
-    /// epoch of the message that names `replica`. If a deposed leader sent that message, `other` may have been
-    /// added after `newest`, and then the search does not find it.
+    /// Returns the epoch in which `replica` was added, if it was added after `other`. The search goes
+    /// back from `newest`, the epoch of the message that names `replica`. If a deposed leader sent that
+    /// message, `other` may have been added after `newest`, and then the search does not find it.
     fn added_later(&self, replica: ReplicaId, other: ReplicaId, newest: Epoch) -> Option<Epoch> {
         let oldest = newest.0.saturating_sub(EPOCHS_BACK_MAX);
         let mut added = (oldest..=newest.0).rev().map(|epoch| (Epoch(epoch), self.added_by(Epoch(epoch))));

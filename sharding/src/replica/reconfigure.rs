@@ -15,7 +15,7 @@ pub(super) enum Next {
     Step(ReconfigureStep),
     /// The learners on these nodes must catch up first.
     CatchingUp(Vec<NodeId>),
-    /// The voters stay until a majority of the desired ones answers.
+    /// Too few of the desired voters answer the leader. The voters do not change until a majority of them answers.
     Unanswered,
     /// The voters are the desired ones.
     Done,

@@ -39,12 +39,12 @@ impl Removal {
         self.removed = true;
     }
 
-    /// Whether the removal must still be reported to the caller. It then counts as reported.
+    /// Returns whether the removal must still be reported to the caller, and marks it as reported.
     pub(super) const fn take_unreported(&mut self) -> bool {
         std::mem::replace(&mut self.unreported, false)
     }
 
-    /// Restarts the time without a leader: the replica has heard from a leader, or was just woken.
+    /// Resets the timer for removal queries, because the replica has heard from a leader or was just woken.
     pub(super) const fn note_leader_contact(&mut self, now: Instant) {
         self.last_contact = now;
     }

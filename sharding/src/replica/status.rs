@@ -149,8 +149,8 @@ pub enum TransferError {
     /// This replica does not lead.
     #[error("this replica does not lead")]
     NotLeader,
-    /// The other replica is on this node, or may not lead: it is not a voter, is being removed, or is in
-    /// quarantine.
+    /// The target is the leader's own node, or its replica may not lead: it is not a voter, is being
+    /// removed, or is in quarantine.
     #[error("node {node:?} cannot take leadership")]
     NotVoter {
         /// The node to which leadership cannot be transferred.

@@ -1,4 +1,4 @@
-//! The time that the target of a leadership transfer has for its election.
+//! Gives the target of a leadership transfer enough time to win its election.
 //!
 //! The `raft` library gives up a transfer one election timeout after its start. If the target catches up late, the
 //! leader sends `TimeoutNow` just before that deadline. The leader would then accept commands again, and lose them

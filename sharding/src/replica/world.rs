@@ -140,7 +140,7 @@ pub(super) enum WorldEvent {
     Reconnect {
         node: usize,
     },
-    /// The node crashes and soon restarts. Nothing happens if another crash has already ended this `life`.
+    /// The node crashes and soon restarts. Nothing happens if the process with the number `life` has already crashed.
     CrashBriefly {
         node: usize,
         life: u64,

@@ -79,7 +79,7 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
 // fills the buffer itself.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
-    // Only the standard library uses these arguments, and only for the keys of hash maps.
+    // Only the standard library asks for 16 bytes with `GRND_INSECURE`, and only for the keys of hash maps.
     let is_for_hash_keys = flags & libc::GRND_INSECURE != 0 && length == 16;
     if is_for_hash_keys && let (Some(one), Some(other)) = (next_hash_key(), next_hash_key()) {
         let keys = u128::from(one) << 64 | u128::from(other);

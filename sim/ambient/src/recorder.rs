@@ -25,7 +25,7 @@ thread_local! {
 /// because the standard library creates the keys only once for each thread.
 pub fn prepare(seed: u64) {
     NOTED.with_borrow_mut(|noted| noted.reserve_exact(USES_MAX));
-    // The first backtrace of a process allocates, so it must not happen inside an allocator.
+    // The first backtrace of a process allocates. It is taken here, so that it never happens inside an allocator.
     backtrace::trace(|_| false);
     HASH_SEED.set(Some(seed));
     #[cfg(all(target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")))]

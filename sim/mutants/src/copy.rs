@@ -110,7 +110,7 @@ impl SourceCopy {
         fs::write(&to, new).with_context(|| to.display().to_string())
     }
 
-    /// The lines of a bug in its file, if the copy has exactly the given bugs. Counted from 1.
+    /// The line numbers of `bug` in the copy of its file, counted from 1. `bugs` must be exactly the planted bugs.
     pub(crate) fn lines(&self, bug: &Bug, bugs: &[Bug]) -> RangeInclusive<usize> {
         edit::lines(&self.original[&bug.file], bug, bugs)
     }
@@ -133,7 +133,7 @@ impl SourceCopy {
     pub(crate) fn program(&self, path: &Path, bug: usize, processor_time: Duration) -> Command {
         let mut command = limited(path, processor_time);
         command.env(CHOSEN, bug.to_string()).env_remove("RUST_BACKTRACE");
-        // A property test must reach the same code with a bug as without one.
+        // The seed is fixed, because a property test must reach the same code with a bug as without one.
         command.env("PROPTEST_RNG_SEED", "1");
         // Shrinking and saving are off, because nobody reads the input that made a property test fail.
         command.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");

@@ -29,8 +29,8 @@ pub(crate) struct Output {
 pub(crate) fn limited(program: impl AsRef<std::ffi::OsStr>, processor_time: Duration) -> Command {
     let mut command = Command::new("prlimit");
     let seconds = processor_time.as_secs().max(1);
-    // At the first limit the kernel sends `SIGXCPU`, which `run` recognises. At the second limit the kernel
-    // kills the program.
+    // At the soft limit the kernel sends `SIGXCPU`, which `run` recognises. At the hard limit the
+    // kernel kills the program.
     command.arg(format!("--cpu={seconds}:{}", seconds + 5));
     // The address space has no limit, because each instance of a guest reserves some GiB of it.
     command.arg(format!("--data={MEMORY_LIMIT_BYTES}")).arg(program);

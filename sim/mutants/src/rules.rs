@@ -160,8 +160,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         visit::visit_arm(self, arm);
     }
 
-    // The length of an array is a constant, and constants cannot read the switch of a change. So it is not
-    // changed.
+    // Array types are skipped: the length of an array is a constant, and constants cannot read the switch of a change.
     fn visit_type_array(&mut self, _: &'ast syn::TypeArray) {}
 
     fn visit_expr_repeat(&mut self, repeat: &'ast syn::ExprRepeat) {

@@ -15,7 +15,7 @@ use crate::rules;
 /// The folders of the machines.
 pub(crate) const FOLDERS: [&str; 4] = ["membership/", "sharding/", "store/", "node/shard/"];
 
-/// Parts of the paths of tests, and of test environments that only tests and the simulator use.
+/// Path fragments that identify test code, including the test environments that only tests and the simulator use.
 const FOR_TESTS: [&str; 6] = ["tests.rs", "/tests/", "/testing/", "world", "scenario", "measure.rs"];
 
 /// Changes that no test needs to find.

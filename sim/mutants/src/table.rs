@@ -24,7 +24,7 @@ the tests of the other packages. The last table lists each change that no test f
 `sim/mutants/harmless.toml` names are not tried again, and unit tests that take ten seconds or more are left out.
 ";
 
-/// The number of bugs, by the tests that found them.
+/// How many bugs the simulator found, how many the unit tests found, and how many no test found.
 struct Counts {
     all: usize,
     by_simulator: usize,

@@ -11,7 +11,7 @@ use crate::copy::SourceCopy;
 use crate::process::on_all_cores;
 use crate::programs;
 
-/// A unit test that takes longer is not tried on generated changes. A few such tests would take most of the time.
+/// Unit tests that take longer than this do not run on generated changes. A few of them would take most of the time.
 const SLOW_TEST: Duration = Duration::from_secs(10);
 
 /// A bug, and the test that found it.

@@ -11,7 +11,7 @@ use crate::workload::{REFUSES, SENDS_REFUSED_EVERY};
 
 const CODE: &str = "dead_letters_kept";
 
-/// The first letter of the ids of the actors that send messages which their receiver always refuses.
+/// Some actors send messages that the receiver always refuses. The ids of these actors begin with this character.
 const SENDERS: char = 'f';
 
 pub(crate) fn check(history: &History, found: Found<'_>) {

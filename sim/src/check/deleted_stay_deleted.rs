@@ -26,7 +26,7 @@ fn new_incarnations_are_empty(sessions: &Sessions, found: Found<'_>) {
         let Some(at) = visit.by else { continue };
         for earlier in &visit.earlier {
             let Some(before) = sessions.visits.get(*earlier as usize) else { continue };
-            // A visit with `is_last` deletes the session, so no other visit may see it, regardless of their timing.
+            // A visit with `is_last` deletes the session, so no answer may list that visit, regardless of timing.
             if before.is_last || deletions.iter().any(|deletion| is_between(deletion, before, visit)) {
                 let session = &visit.session;
                 let detail = format!("visit {number} finds visit {earlier}, although {session} was deleted");

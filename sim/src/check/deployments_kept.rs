@@ -49,7 +49,7 @@ fn may_return(carts: &DeployedCarts, (newer, older): (u64, u64), by: Instant) ->
         // the one for the newer build, however long the older build took to load.
         BuildAction::Activate { build, .. } if build == older => activation(older) != Some(at),
         BuildAction::Ramp { build, .. } if build == older => true,
-        // If a third build gets a share of the actors, another build loses its own share.
+        // If a third build gets a share of the actors, the newer build may lose its share, which explains a return.
         BuildAction::Activate { build, percent } => {
             build != newer && percent < 100 && !carts.successions.contains(&(build, newer))
         }

@@ -1,8 +1,8 @@
 //! Every errand has the outcome that its variant of `Errand` describes. An *errand* is a message that a *courier*
 //! sends, or a reminder that it sets. Couriers are actors of the load.
 //!
-//! All attempts of a message have one identifier, and the calls that they make run once. A refused attempt changes
-//! nothing. A message becomes a dead letter only after the number of attempts that its method declares.
+//! All attempts of a message share one identifier, so each call that its handler makes runs only once. A refused
+//! attempt changes nothing. A message becomes a dead letter only after the number of attempts that its method declares.
 
 use std::collections::BTreeSet;
 

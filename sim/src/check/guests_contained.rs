@@ -1,5 +1,6 @@
-//! The sandbox holds. A handler ends when its points are used up. No handler reuses the WebAssembly instance in which
-//! a query or a stopped handler has run. The changes of a guest are kept or undone like those of any actor.
+//! Guests cannot escape the limits of their sandbox. A handler ends when its points are used up. No
+//! handler reuses the WebAssembly instance in which a query or a stopped handler has run. The changes
+//! of a guest are kept or undone like those of any actor.
 
 use gritmesh_runtime::{FailureCode, Instant};
 

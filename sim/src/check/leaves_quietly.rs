@@ -2,8 +2,8 @@
 //! ends as `Unknown`.
 //!
 //! After an unknown outcome, a client must find out whether its call ran. Nodes are replaced at every
-//! deployment, so a planned departure must not cause this work. A call may still be refused, because the client can
-//! simply retry it.
+//! deployment, so a planned departure must not force clients to do that. A call may still be refused,
+//! because the client can simply retry it.
 
 use gritmesh_runtime::FailureCode;
 

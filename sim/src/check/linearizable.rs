@@ -118,7 +118,7 @@ impl Event {
         }
     }
 
-    /// Whether the event can write `value` again. An increment cannot: a sum never has a value twice.
+    /// Whether the event can restore the earlier value `value`. An increment cannot, because a counter only grows.
     const fn may_write(&self, value: u64) -> bool {
         match self.effect {
             Effect::Reads | Effect::Increments => false,
@@ -126,7 +126,7 @@ impl Event {
         }
     }
 
-    /// Whether the event replaces any value, and its answer does not reveal the old one.
+    /// Whether the event overwrites the cell unconditionally, and its answer does not reveal the old value.
     const fn is_blind_write(&self) -> bool {
         matches!(self.effect, Effect::Writes(_)) && self.returned.is_none()
     }
@@ -224,8 +224,8 @@ fn candidates<'a>(
     unknown.into_iter().chain(answered)
 }
 
-/// Whether one of these events returned `value`, and none of them can write it. If the value is overwritten
-/// now, no order can explain that event.
+/// Whether the cell must keep `value` for now: one of these events returned the value, and none of them
+/// can write it again. If the value is overwritten now, no order can explain that event's answer.
 fn is_awaited<'a, I: Iterator<Item = &'a Event>>(events: impl Fn() -> I, value: u64) -> bool {
     events().any(|event| event.returned == Some(value)) && !events().any(|event| event.may_write(value))
 }

@@ -1,7 +1,7 @@
-//! Calls to an actor succeed if the caller can reach a node that can reach the actor's leader.
+//! Calls to an actor succeed if the caller reaches the leader of the actor's shard, directly or through another node.
 //!
-//! The check applies while one pair of nodes is cut, in one or both directions, and no other fault is active. After
-//! both nodes have had time to detect the cut, every call through them must succeed, wherever the actor is.
+//! The check applies while the link between two nodes is cut, in one or both directions, and no other fault is active.
+//! After both nodes have had time to detect the cut, every call through them must succeed, wherever the actor is.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
         else {
             continue;
         };
-        // An operation has the shard `NO_SHARD` if the client's node did not know the shards yet. It is not checked.
+        // The check skips operations with the shard `NO_SHARD`, whose client's node did not know the shards yet.
         let is_known = history.leads.iter().any(|lead| lead.shard == operation.shard);
         let mut leases =
             history.leases.iter().filter(|span| (span.shard, span.node) == (operation.shard, call.through));

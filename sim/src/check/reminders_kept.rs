@@ -91,7 +91,7 @@ fn kept(
     let silenced_late = fault_free_ms > LATE_MS + ring.every_ms.unwrap_or(0);
     let rang_lately = ring.last_unix_ms + LATE_MS + ring.every_ms.unwrap_or(0) >= until;
     match ring.every_ms {
-        // A one-shot reminder that was cancelled during faults may never have fired, so it is not reported.
+        // A cancelled one-shot reminder is not reported: faults may have delayed it until its cancellation.
         None if !is_over && !is_skipped && certain > 0 => wrong("did not ring".into()),
         Some(_)
             if silenced_late && certain > 0 && !rang_lately && is_fault_free(final_state, alarm, until) =>

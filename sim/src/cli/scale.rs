@@ -42,7 +42,7 @@ pub(super) fn scale(arguments: &ScaleArgs, context: &mut CliContext<'_>) -> io::
         writeln!(context.log, "error: --nodes must name each size once, the smallest first")?;
         return Ok(USAGE);
     }
-    // Detects an unwritable file before minutes of measurement.
+    // The measurement takes minutes, so the command first checks that it can write the file.
     if let Some(path) = &arguments.report
         && let Err(error) = fs::OpenOptions::new().create(true).append(true).open(path)
     {

@@ -24,8 +24,8 @@ use crate::run::{Report, RunOptions, Verdict, run};
 /// order of the seeds, so those after a slow seed wait in memory. At this limit, the workers begin no further seed.
 const BEGUN_PER_JOB: usize = 16;
 
-/// The time without any report after which the sweep names the seed that it waits for. Most runs take a second. A run
-/// whose node has a deadlock never ends, and its thread cannot be stopped.
+/// If no report arrives for this long, the sweep prints which seed it is waiting for. Most runs take a
+/// second. But if a node has a deadlock, the run never ends, and its thread cannot be stopped.
 const HANG_AFTER: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]

@@ -91,7 +91,7 @@ impl Sim {
         result
     }
 
-    /// Gives clients the nodes that are running now.
+    /// Updates the list of running nodes through which clients make their calls.
     pub(super) fn update_clients(&self) {
         self.reachable.update(self.running().map(|(_, node)| Arc::clone(node)).collect());
     }

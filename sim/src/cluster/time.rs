@@ -87,8 +87,8 @@ impl Sim {
         }
     }
 
-    /// Lets time pass, and only starts and ends processes meanwhile. The caller injects planned faults and
-    /// checks invariants.
+    /// Lets time pass, and starts and ends processes meanwhile. It does not inject planned faults or
+    /// check invariants: the caller does that.
     fn pass(&mut self, until: Instant) {
         self.manage_processes();
         while self.members.iter().any(Member::changes) && self.now() < until && !self.world.is_interrupted() {

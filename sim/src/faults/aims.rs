@@ -21,13 +21,13 @@ const AIMS_MAX: u64 = 4;
 /// later. They use other generators, so that an existing seed keeps its aims.
 const FIRST_MARKS: u8 = 32;
 
-/// The probability that a run with aims gets one more, at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
+/// The probability that a run with aimed faults gets one more aim, at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
 const LATER_SHARE: f64 = 0.5;
 
 /// The first two random generators draw from the marks below this index. Each further mark has its own generator.
 const LATER_MARKS: u8 = 35;
 
-/// For each mark from `LATER_MARKS` on: the probability that it triggers a fault, in a run with aimed faults.
+/// The probability that a run with aimed faults gets an aim at a given mark, for each mark from `LATER_MARKS` on.
 const FURTHER_SHARE: f64 = 0.25;
 
 /// Longest duration of an aimed fault, in microseconds.

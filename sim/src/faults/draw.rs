@@ -5,8 +5,8 @@ use gritmesh_runtime::Rng;
 use super::classes::Classes;
 use crate::options::{DiskFaults, NetworkFaults, SchedulingFaults};
 
-/// Draws the greatest drift of the clocks: either the drift of a bad quartz clock, or almost the greatest drift
-/// that leases tolerate. Leases tolerate a difference of one percent between two clocks.
+/// Draws the greatest drift of the clocks: either up to the drift of a bad quartz clock, or up to almost
+/// the greatest drift that leases tolerate. Leases tolerate a difference of one percent between two clocks.
 pub(super) fn drift_ppm_max(rng: &mut Rng) -> u32 {
     let quartz = 1 + rng.below(500) as u32;
     if rng.chance(0.5) { 9 * quartz } else { quartz }

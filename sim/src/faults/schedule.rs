@@ -205,8 +205,8 @@ fn draw_clock_jumps(draw: &mut Draw<'_>) {
     }
 }
 
-/// Draws clock jumps by hours, days or years, beyond all retention times, and to before 1970. Some are
-/// reverted a little later, some stay, and some affect all nodes at once.
+/// Draws clock jumps of hours, days or years. A jump may exceed all retention times, or end before
+/// 1970. Some are reverted a little later, some stay, and some affect all nodes at once.
 fn draw_great_clock_jumps(draw: &mut Draw<'_>) {
     for span in draw.spans(Duration::from_secs(15)) {
         let longest = [DAY_MS, 30 * DAY_MS, 100 * 365 * DAY_MS][draw.rng.below(3) as usize];
@@ -250,8 +250,8 @@ fn draw_flipped_bits(draw: &mut Draw<'_>) {
     let mut first = FLIPS_AFTER.as_micros() as u64;
     for span in draw.spans(Duration::from_secs(10)) {
         let start = span.start.max(first);
-        // A node reads little of the data that it writes in a very short span, so the damage would stay
-        // unnoticed. Therefore each span has a minimum length.
+        // Each span has a minimum length. After a very short span, the node would hardly read any of
+        // the damaged data, so the damage would stay unnoticed.
         let end = span.end.max(start + FLIPS_FOR_MIN.as_micros() as u64).min(draw.micros);
         let span = Span { start, end };
         if span.start >= span.end {
@@ -332,9 +332,9 @@ fn draw_lies(draw: &mut Draw<'_>) {
     }
 }
 
-/// Draws to which nodes the seed nodes' host name resolves, and when. At first the name resolves to no node,
-/// then to more nodes over time. It never resolves to fewer: if the name no longer included the nodes that
-/// founded the cluster, new nodes could not find that cluster.
+/// Draws how the DNS entry of the seed host name changes over time. At first the name resolves to no
+/// node, then to more nodes over time. It never resolves to fewer: if the name no longer included the
+/// nodes that founded the cluster, new nodes could not find that cluster.
 fn draw_names(draw: &mut Draw<'_>) {
     let mut all: Vec<NodeIndex> = (0..draw.nodes).map(NodeIndex).collect();
     draw.rng.shuffle(&mut all);

@@ -186,7 +186,7 @@ impl Plan {
             lost_since =
                 if outages.leave_majority(nodes) { None } else { lost_since.or_else(|| Some(planned.at())) };
         }
-        // If the majority is lost only at the very end of the plan, it was available during the whole plan.
+        // A loss of the majority at the last instant of the plan is accepted, because it lasts for no time.
         let end = Duration::from_micros(self.duration_micros);
         let Some(since) = lost_since.filter(|since| *since < end) else { return Ok(()) };
         Err(PlanError::NoMajority { since, nodes, away: outages.reasons().join(", ") })

@@ -4,10 +4,9 @@
 /// actors and clients of the load report them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BuildMark {
-    /// The old build changes a state with fields that only the new build knows.
+    /// The old build changes an actor's state, which contains fields that only the new build knows.
     KeepsNewFields,
-    /// The new build changes a state that it has changed before, and that the old build has changed in
-    /// between.
+    /// An actor's state is changed by the new build, then by the old build, and now by the new build again.
     FindsNewFields,
     /// The message of a dead letter has run again, and the letter is deleted.
     ReplaysLetter,

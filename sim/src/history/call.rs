@@ -28,11 +28,11 @@ pub struct RecordedCall {
     pub abandoned: bool,
     /// For how long the node had been stalled in total before the call.
     pub stopped_before: Duration,
-    /// The ends of the call. More than one is a bug.
+    /// The results that the client got for the call. More than one is a bug.
     pub ends: Vec<End>,
 }
 
-/// One end of a call. A correct call has exactly one.
+/// How and when a call ended. A correct call ends exactly once.
 #[derive(Clone, Debug)]
 pub struct End {
     /// The time at which the call ended.

@@ -27,7 +27,7 @@ pub enum Errand {
 pub struct Errands {
     /// The number of errands so far. Each has its own number.
     pub count: u64,
-    /// The errands whose beginning a courier has acknowledged.
+    /// The errands that a courier has begun and acknowledged.
     pub acknowledged: BTreeSet<u64>,
     /// For each errand, the values of `Context::invocation` that its handler saw, oldest first. All attempts of one
     /// message or firing see the same value. Each value comes with its number of attempts.

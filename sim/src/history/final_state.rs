@@ -67,10 +67,10 @@ pub enum Deferred {
 /// The state of a notebook, an actor whose code differs between the old and the new build of the application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct NotebookState {
-    /// The operations that the new build has run, in a field that both builds know.
+    /// The operations that the new build has run, as recorded in a field that both builds know.
     pub by_new: BTreeSet<u64>,
-    /// The operations that the new build has run, in a field that only this build knows. `None` if the old build
-    /// reports the state.
+    /// The same operations, as recorded in a field that only the new build knows. `None` if the old
+    /// build reports the state.
     pub notes: Option<BTreeSet<u64>>,
     /// For each entry of the notebook's map `pages`, the last operation that the new build ran on it. One number comes
     /// from a field that both builds know, the other from a field that only the new build knows.

@@ -12,7 +12,7 @@ pub struct Inventories {
     pub complaints: BTreeMap<u64, String>,
     /// Whether the faults have ended. Until then, inventories refuse every complaint.
     pub accept_complaints: bool,
-    /// The calls and messages that were run by the inventories that got complaints. `None` if one of these
-    /// inventories did not report.
+    /// The numbers of the calls and messages that have run, as reported by the inventories that got
+    /// complaints. `None` if one of these inventories did not report.
     pub receipts: Option<BTreeSet<u64>>,
 }

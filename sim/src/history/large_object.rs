@@ -20,7 +20,8 @@ pub struct LargeObject {
     /// Whether every shard had several replicas when the upload began, so that each piece is on two disks. A new
     /// shard has only one replica.
     pub has_copies: bool,
-    /// The recorded reads: during the faults only those that returned a complete content, at the end all reads.
+    /// The reads of the object. During the faults, a read is recorded only if it returned complete
+    /// content. At the end of the run, all reads are recorded.
     pub reads: Vec<ObjectRead>,
 }
 
@@ -49,8 +50,8 @@ pub enum ObjectAnswer {
 }
 
 impl LargeObject {
-    /// Whether the object must be readable at the end of a run: it has a pin, a ref or an attachment, and it
-    /// had several copies or no disk lost or damaged data.
+    /// Whether the object must be readable at the end of a run. That requires a pin, a ref or an
+    /// attachment. If a disk has lost or damaged data, it also requires that the object had several copies.
     pub fn must_exist(&self, has_bad_disk: bool) -> bool {
         self.kept_since.is_some() && !self.is_released && (self.has_copies || !has_bad_disk)
     }

@@ -18,9 +18,9 @@ pub struct Operation {
     pub keyed: bool,
 }
 
-/// The operations of the load's durable actors. A vault holds money, a register one value, a tally a counter
-/// and a set of numbers, an alarm reminders, and a shelf collections. A notebook is an actor whose code
-/// differs between two builds.
+/// The operations of the load's durable actors. A *vault* holds money. A *register* holds one value. A
+/// *tally* has a counter and a set of numbers. An *alarm* sets reminders. A *shelf* has collections. A
+/// notebook is an actor whose code differs between two builds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A vault receives money.

@@ -15,8 +15,8 @@ use crate::world::node::{NodeIndex, Process};
 use crate::world::queue::Event;
 use crate::world::state::{Handle, State};
 
-/// Maximum number of peers that a node knows, more than the largest simulated cluster has. The node ignores
-/// further peers.
+/// Maximum number of peers that a node knows. It exceeds the size of the largest simulated cluster. The
+/// node ignores further peers.
 const PEERS_MAX: usize = 16 * 1024;
 
 /// Duration of a dial that fails before anything is sent.

@@ -19,8 +19,8 @@ use crate::world::state::State;
 /// Longest delay of a duplicated or overtaken envelope.
 const STRAY_DELAY_MAX: Duration = Duration::from_millis(200);
 
-/// Share of duplicated calls that arrive much later, and their longest delay, which exceeds the time that a connection
-/// survives over a cut link.
+/// Share of duplicated calls that arrive much later. Their delay is at most `LATE_DELAY_MAX`, which is
+/// longer than a connection survives over a cut link.
 const LATE_SHARE: f64 = 0.3;
 const LATE_DELAY_MAX: Duration = Duration::from_secs(15);
 

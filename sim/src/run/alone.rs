@@ -14,7 +14,7 @@ use std::panic::catch_unwind;
 
 use gritmesh_runtime::{Seed, panic_message};
 
-/// The code of findings in the worlds of single machines.
+/// The invariant name under which a run reports violations in these worlds.
 pub(crate) const CODE: &str = "machines_alone";
 
 /// A world: its name, the number of runs for each seed, and the function that performs one run. All worlds

@@ -3,8 +3,8 @@
 //! If only one node crashed, the other nodes would supply the data that its disk has lost, and the loss would
 //! stay unnoticed. So all nodes crash at once.
 //!
-//! With the class `swapped_disks`, two nodes return with each other's disk, as containers do whose volumes are attached
-//! in a new order.
+//! With the class `swapped_disks`, two nodes return with each other's disk, as happens when the volumes
+//! of containers are attached in a different order.
 
 use std::time::Duration;
 

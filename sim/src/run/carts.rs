@@ -29,12 +29,12 @@ const WHOLE_LIMIT: Duration = Duration::from_secs(15);
 /// Time limit for one request of an operator. A request to activate a build waits at most a minute for the nodes.
 const ENDS_WITHIN: Duration = Duration::from_secs(70);
 
-/// Maximum number of requests to activate a build without faults. With small limits, a request does not wait until the
-/// nodes have loaded the build.
+/// Maximum number of attempts to activate a build while no fault is active. Several may be needed: with
+/// small limits, a request does not wait until the nodes have loaded the build.
 const ACTIVATIONS_MAX: u32 = 20;
 
-/// Maximum number of attempts to pause, resume or read carts without faults. If bits have flipped, each attempt
-/// but the last may fail and repair one object.
+/// Maximum number of attempts to pause, resume or read carts while no fault is active. Several may be
+/// needed: if bits have flipped, an attempt may fail on a damaged object, which is then repaired.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Time before a request is repeated.
@@ -50,8 +50,8 @@ const ORDER_EVERY: Duration = Duration::from_millis(20);
 const ORDERED_WITHIN: Duration = Duration::from_secs(20);
 
 impl Phases<'_> {
-    /// Orders from a cart, or makes a request of an operator, with the probability [`USED_SHARE`], if the run has
-    /// deployments.
+    /// With the probability [`USED_SHARE`], sends a client's order to a cart or makes an operator's
+    /// request. Does nothing if the run has no deployments.
     pub(super) fn use_cart(&mut self) {
         let Some(mut rng) = self.extras.carts.clone() else { return };
         let running: Vec<NodeIndex> = self.sim.running().map(|(node, _)| node).collect();
@@ -138,9 +138,9 @@ impl Phases<'_> {
         let (until, nodes) = (self.sim.now() + ORDERS_FOR, u64::from(self.sim.len()));
         let must_succeed = {
             let history = self.history.lock();
-            // If limits are small, only a few calls can wait until a node has loaded the build, and the others fail. If
-            // bits have flipped, each attempt may fail and repair one object, and an actor has more objects than an
-            // order has attempts.
+            // Orders may fail in two cases. With small limits, only a few calls can wait until a node
+            // has loaded the build. With flipped bits, each failed attempt repairs only one object, and
+            // an actor may have more damaged objects than an order has attempts.
             !history.limits_are_small && !history.bits_flip
         };
         for turn in 0_u64.. {

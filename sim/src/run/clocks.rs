@@ -1,4 +1,4 @@
-//! Checks the time that nodes use: it must not follow a jump of the wall clock before the jump has lasted long enough.
+//! Checks that the time of a node follows a jump of its wall clock only after the jump has lasted long enough.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) struct Clocks {
 type Start = (NodeId, Incarnation);
 
 impl Clocks {
-    /// Creates the check for nodes that accept a jump after the given time.
+    /// Creates the check. Nodes accept a jump of the wall clock after it has lasted for `believed_after`.
     pub(super) const fn new(believed_after: Duration) -> Self {
         Self { believed_after, ahead_ms: BTreeMap::new() }
     }

@@ -24,9 +24,9 @@ use crate::world::NodeIndex;
 /// Time limit for the scrubbers to find all rotten data, and for the nodes to repair it.
 const SCRUBBED_WITHIN: Duration = Duration::from_secs(180);
 
-/// Maximum number of restarts before all pieces of large objects must be restored. Nodes offer their pieces when
-/// another node returns, and otherwise only once an hour. With small limits, a node accepts only a few pieces each
-/// time.
+/// Maximum number of restarts. After the last one, all pieces of large objects must be restored. Nodes offer their
+/// pieces when another node returns, and otherwise only once an hour. With small limits, a node accepts only a few
+/// pieces each time.
 const RESTARTS: u16 = 12;
 
 /// Time between a restart and the first search for missing pieces. In this time, nodes may delete the pieces of expired
@@ -51,7 +51,8 @@ impl Phases<'_> {
         self.history.lock().not_restored = lacking.map(|lacking| (at, lacking));
     }
 
-    /// Restarts one node after the other until no piece lacks a copy. Returns a copy that is still missing in the end.
+    /// Restarts one node after the other until every holder has its pieces. If a copy is still missing after the last
+    /// restart, returns a description of it.
     fn restore_pieces(&mut self, classes: Classes) -> Option<String> {
         let pieces = self.kept_pieces();
         if pieces.is_empty() {
@@ -92,7 +93,7 @@ impl Phases<'_> {
     }
 }
 
-/// Finds a piece that one of its holders lacks, or has only with damage.
+/// Finds a piece that is missing or damaged on one of its holders.
 fn lacking_piece(sim: &Sim, pieces: &BTreeSet<Piece>, classes: Classes) -> Option<String> {
     let (voters, ranges) = (partitions::voters(sim), disks::ranges(sim));
     // In runs with flipped bits, damaged pieces count as intact, because the scrubbers are too slow to find them.
@@ -112,7 +113,7 @@ fn lacking_piece(sim: &Sim, pieces: &BTreeSet<Piece>, classes: Classes) -> Optio
     })
 }
 
-/// Finds a damaged object of which another replica of its shard has an intact copy.
+/// Finds an object that is damaged on one replica and intact on another replica of the same shard.
 fn damaged_object(sim: &Sim) -> Option<String> {
     let ranges = disks::ranges(sim);
     partitions::voters(sim).into_iter().find_map(|(shard, (_, replicas))| {

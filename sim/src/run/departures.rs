@@ -28,8 +28,8 @@ const WHOLE_LIMIT: Duration = Duration::from_secs(15);
 /// Time limit for the node to leave.
 const GONE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Longest departure that counts as a complete handover: a little less than the time limit of the handover.
-/// At the limit, the node stops with work left, and calls may fail.
+/// A departure counts as a complete handover if it takes at most this long, a little less than the time limit of the
+/// handover. A node that reaches that limit stops with work left, and calls may fail.
 const IN_TIME: Duration = Duration::from_millis(9_900);
 
 /// How long the node is away.

@@ -35,8 +35,8 @@ pub(super) struct Disks {
     actors: Vec<(String, ActorAddress)>,
     /// The known steps of each actor on each node. The second part of the key is the actor's index in `actors`.
     steps: BTreeMap<(NodeIndex, usize), BTreeMap<u64, ObjectId>>,
-    /// For each node, the version of its table of heads at the last complete check. A check is complete if `steps`
-    /// contains every head on the disk afterwards.
+    /// For each node, the version of its table of heads at the last complete check. A check is complete if it has
+    /// recorded every head of that disk in `steps`.
     complete: BTreeMap<NodeIndex, HeadsVersion>,
 }
 
@@ -118,8 +118,8 @@ pub(super) fn rows(sim: &Sim) -> Vec<ReplicaRows> {
 }
 
 /// Adds the rows of the table Object that are identical on all replicas: the index of each history, and the objects of
-/// steps that were cut. Packs and their locations may differ: a replica keeps the packs of steps that were never
-/// committed, and any of several packs may be the location of an object.
+/// steps that were cut. Packs and location rows may differ. A replica keeps the packs of steps that were never
+/// committed. If several packs contain an object, its location row may name any of them.
 pub(super) fn add_histories(sim: &Sim, replicas: &mut [ReplicaRows]) {
     /// The length of the keys of packs and locations. All other keys are longer.
     const PACK_KEY_BYTES: usize = 40;
@@ -238,8 +238,8 @@ pub(super) fn given_up(replicas: &[ReplicaRows]) -> Vec<String> {
     found
 }
 
-/// Verifies the chains of all actors on all replicas, and finds the last step of each. If steps were cut from a history,
-/// its oldest and its newest step must have all objects that they refer to.
+/// Verifies the chains of all actors on all replicas, and finds the last step of each chain. If a history was cut, the
+/// disk must still have all objects that the oldest and the newest step refer to.
 pub(super) fn prove(sim: &Sim, bits_flip: bool, final_state: &mut FinalState) {
     let voters = partitions::voters(sim);
     let ranges = ranges(sim);

@@ -8,7 +8,7 @@ use super::phases::Phases;
 use crate::faults::Classes;
 use crate::history::History;
 
-/// A separate random generator for each optional part of the load, so that a part does not change any other calls.
+/// A separate random generator for each optional part of the load, so that adding a part changes no other calls.
 pub(super) struct Extras {
     pub(super) notebooks: Rng,
     /// `None` if the run has no large objects.

@@ -17,7 +17,7 @@ const SHARE: f64 = 0.3;
 /// Duration of the silence before the crash: longer than an idle shard takes to hibernate.
 const QUIET: Duration = Duration::from_secs(7);
 
-/// Time limit until the shards have new leaders: the detection of the crash, and two elections.
+/// Time limit for the shards to get new leaders. It covers the detection of the crash and two elections.
 const LED_LIMIT: Duration = Duration::from_secs(10);
 
 impl Phases<'_> {

@@ -23,7 +23,7 @@ const USED_SHARE: f64 = 0.1;
 /// Share of the calls to inventories that are complaints: messages that an inventory refuses until the faults end.
 const COMPLAINTS: f64 = 0.15;
 
-/// Clients begin to call a new inventory at this interval, in seconds, so that each build creates some.
+/// Clients begin to call a new inventory at this interval, in seconds. So both builds create inventories.
 const NEW_EVERY: u64 = 3;
 
 /// Number of inventories that clients call at any time.
@@ -65,7 +65,7 @@ impl Phases<'_> {
         })
     }
 
-    /// Gives the new build to one node only. No node may then refuse the method that only this build has.
+    /// Gives the new build to one node only. Then checks that no node refuses a method that only the new build has.
     pub(super) fn mix_builds(&mut self, seed: &Seed) {
         let nodes = self.sim.len();
         let applies = {

@@ -28,8 +28,8 @@ const READ_LIMIT: Duration = Duration::from_secs(300);
 /// Time between two attempts to read an object.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
-/// The number of the object that is stored after all faults. The object has several pieces. The numbers of the
-/// clients' objects stay below this number.
+/// The number of the object that is stored after all faults. This object has several pieces. The objects of the clients
+/// have lower numbers.
 const LAST_OBJECT: usize = 3_000_000;
 
 /// Maximum number of attempts to store `LAST_OBJECT`. With small limits, nodes may refuse some attempts.

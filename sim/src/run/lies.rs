@@ -15,7 +15,7 @@ use crate::world::NodeIndex;
 /// Possible durations of the lies, in seconds.
 const LIES_S: [u64; 3] = [1, 5, 10];
 
-/// How many of a million gossip frames are false.
+/// Possible rates of false gossip frames, per million frames.
 const PER_MILLION: [u32; 3] = [10_000, 100_000, 300_000];
 
 /// Time limit for the effects of the lies to disappear.

@@ -19,9 +19,9 @@ const PRODUCTION_ONE_OF: u64 = 3;
 /// Possible shares of small limits in a group, in a run with small limits.
 const SMALL_SHARES: [f64; 6] = [0.0, 0.0, 0.0, 0.1, 0.4, 0.7];
 
-/// Limits that are small in half of the runs with small limits. A run is too short to reach their production
-/// values: no state fills a whole chunk, no log or history becomes so long that it is cut, and no large
-/// object becomes old enough to expire.
+/// In a run with small limits, each of these limits is small with a probability of 0.5. A run is too short to reach
+/// their production values: no state fills a whole chunk, no log or history becomes so long that it is cut, and no
+/// large object becomes old enough to expire.
 const OFTEN_SMALL: [&str; 5] = [
     "engine.answers_kept_min",
     "objects.kept",
@@ -30,8 +30,8 @@ const OFTEN_SMALL: [&str; 5] = [
     "cut.steps_kept",
 ];
 
-/// Limits that have little effect unless all of them are small. Each set is small as a whole in [`TOGETHER_SHARE`] of the
-/// runs with small limits.
+/// Sets of limits that have little effect unless the whole set is small. In a run with small limits, each set is made
+/// small with the probability [`TOGETHER_SHARE`].
 const SMALL_TOGETHER: [&[&str]; 4] = [
     // Replicas need snapshots, which take many requests and writes.
     &["replica.kept_entries", "replica.cut_entries", "transfer.window_heads", "pulls.load_bytes"],
@@ -70,8 +70,8 @@ impl FromStr for ChosenLimit {
 }
 
 impl ChosenLimit {
-    /// Checks a limit that a user has chosen. Its value must lie in the range of the values that seeds draw and the
-    /// production value. Nodes rely on this range: with a window or a period of zero, they would never make progress.
+    /// Checks a limit that a user has chosen. Its value must lie in the range that its small and production values
+    /// span. Nodes rely on this range: with a window or a period of zero, they would never make progress.
     pub(crate) fn check(&self) -> Result<(), LimitError> {
         limits_with(std::slice::from_ref(self))?;
         let mut tested = Vec::new();

@@ -13,15 +13,15 @@ use crate::faults::Plan;
 use crate::history::PairCut;
 use crate::world::NodeIndex;
 
-/// Time limit for every shard to get three voters, so that it has a majority whichever pair is cut.
+/// Time limit for every shard to get three voters. With three voters, a shard keeps a majority whichever link is cut.
 const VOTERS_LIMIT: Duration = Duration::from_secs(10);
 
 /// In half of the runs, calls begin this long after the start of the cut, while the connection between the
 /// two nodes still exists.
 const SOON: Duration = Duration::from_secs(4);
 
-/// In half of the runs, calls begin this long after the start of the cut, when the connection between the two nodes and
-/// the effects of earlier faults have ended.
+/// In the other half of the runs, calls begin this long after the start of the cut. By then, the connection between the
+/// two nodes is closed, and earlier faults have no more effects.
 const LATE: Duration = Duration::from_secs(14);
 
 /// How long a fault still has effects after its end. Delayed data is retransmitted up to 3 s later, and a
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const MENDED_LIMIT: Duration = Duration::from_secs(10);
 
 impl Phases<'_> {
-    /// Cuts one pair of nodes, if the plan has that class of faults and no replica can be damaged.
+    /// Cuts the link between two nodes, if the plan has that class of faults and no replica can be damaged.
     pub(super) fn partial_partition(&mut self, plan: &Plan, seed: &Seed) {
         let nodes = self.sim.len();
         if nodes < 3 || !plan.classes.cut_pairs || plan.classes.damages_data() {

@@ -89,7 +89,7 @@ pub(super) fn have_voters(sim: &Sim, wanted: usize, shards: impl Iterator<Item =
     shards.peek().is_some() && shards.all(has_them)
 }
 
-/// Whether a fault would damage a disk while some shard cannot survive that.
+/// Whether a fault would damage a disk at a time when some shard cannot survive the loss of a disk.
 pub(super) fn endangers_majority(sim: &Sim, fault: &Intervention, voters: &Voters) -> bool {
     let shards = || voters.keys().copied();
     match fault {

@@ -32,9 +32,9 @@ const HOT_FOR: Duration = Duration::from_secs(3);
 /// Interval between checks of the whole cluster.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long all nodes must have agreed on the members and the shard table before the run looks for actors that are
-/// active on two nodes. Before an actor moves, it finishes its current message. If the message calls another actor,
-/// that takes as long as the client waits: up to 4 s.
+/// The run looks for actors that are active on two nodes only after all nodes have agreed on the members and the shard
+/// table for this long. Before an actor moves, it finishes its current message. If the handler calls another actor, it
+/// can take as long as the client's timeout: up to 4 s.
 const AGREED_FOR: Duration = Duration::from_millis(4_500);
 
 /// Time limit for the nodes to find each other after all faults have ended. After a partition is healed, the nodes
@@ -42,9 +42,9 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 /// long may have to rejoin first.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
-/// The maximum number of extensions of the recovery's time limit, and the length of each. Small limits make a
-/// snapshot slow, for example two chunks of 1,000 bytes for each round trip. The limit is extended only if chunks
-/// were sent during the last period of that length.
+/// How often the time limit of the recovery may be extended, and by how much each time. Small limits make a snapshot
+/// slow, for example two chunks of 1,000 bytes for each round trip. The time limit is extended only while nodes still
+/// send chunks.
 const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (12, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.
@@ -351,8 +351,8 @@ impl<'a> Phases<'a> {
     }
 }
 
-/// The state that the running nodes agree on: the same members, all of them running, and the same shard table,
-/// with leaders that serve.
+/// The members and the shard table, if all running nodes agree on them. The members must be exactly the running nodes,
+/// and no node may be stalled.
 fn agreement(sim: &Sim) -> Option<Agreement> {
     let running: BTreeSet<NodeId> = sim.running().map(|(node, _)| sim.world().node_id(node)).collect();
     let mut views = BTreeMap::new();

@@ -24,9 +24,8 @@ use crate::world::NodeIndex;
 /// Timeout of each call when no fault is active.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time limit for messages to arrive and replicas to catch up. A message may still wait for the longest
-/// backoff, if its receiver kept failing during the faults. The rest is time for the backoff's jitter and for
-/// the delivery.
+/// Time limit for messages to arrive and replicas to catch up. A message may still wait for the longest backoff, if its
+/// receiver kept failing during the faults. The additional seconds cover the backoff's jitter and the delivery.
 pub(super) const QUIESCE_LIMIT: Duration =
     BackoffLimits::PRODUCTION.max.saturating_add(Duration::from_secs(15));
 
@@ -48,9 +47,9 @@ impl Phases<'_> {
         }
     }
 
-    /// Calls actors concurrently and waits until all have answered. Calls that may fail are retried. If bits
-    /// have flipped, a failing call detects and repairs a damaged object that was not read before. If limits
-    /// are small, only a few calls can wait for a hibernating shard, and the others fail.
+    /// Calls actors concurrently and waits until all have answered. Retries a call after two kinds of expected failure.
+    /// If bits have flipped, a call fails when it is the first to read a damaged object, and the object is then
+    /// repaired. If limits are small, only a few calls can wait for a hibernating shard, and the others fail.
     fn all_answer(&mut self, through: u16, mut asked: Vec<((Kind, String), Option<Action>)>) {
         let may_fail = {
             let history = self.history.lock();

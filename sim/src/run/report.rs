@@ -29,7 +29,7 @@ pub struct Report {
     pub shards: u32,
     /// The faults that were planned for the run.
     pub plan: Plan,
-    /// The virtual time from which the plan counts. In most runs, the cluster first grows without faults.
+    /// The virtual time at which the fault plan starts. In most runs, the cluster first grows without faults.
     pub faults_begin: Instant,
     /// The node limits that differ from production.
     pub limits: Vec<ChosenLimit>,

@@ -23,13 +23,14 @@ const USED_SHARE: f64 = 0.25;
 /// Timeout of a call to the desk.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of calls to the desk. If bits have flipped, each of them but the last may fail and repair one object.
+/// Maximum number of calls to the desk. If bits have flipped, a call may fail and cause the repair of one object. The
+/// last call must succeed.
 const QUESTIONS_MAX: u32 = 5;
 
 /// Time between two calls to the desk.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Time limit for the next purge. With small limits, a node needs half a minute to look at all histories once.
+/// Maximum time without progress of the purges. With small limits, a node needs half a minute to scan all histories.
 const PURGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Interval between checks of the disks.

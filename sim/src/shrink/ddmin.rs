@@ -1,7 +1,7 @@
 //! Delta debugging: finds the part of a set that a failure needs.
 
-/// Returns a minimal part of a set that still fails: without any single element of it, the failure disappears.
-/// `fails` receives several parts and returns the index of one that fails.
+/// Returns a minimal subset that still fails: removing any one of its elements makes the failure disappear. `fails`
+/// receives several subsets and returns the index of a subset that fails.
 ///
 /// This is `ddmin` of A. Zeller and R. Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, IEEE
 /// Transactions on Software Engineering 28 (2002). In addition, the empty set is tried first, because the failure

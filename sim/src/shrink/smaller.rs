@@ -21,7 +21,7 @@ const SHARDS: [u32; 4] = [1, 2, 4, 8];
 const SECONDS: [u64; 10] = [1, 2, 3, 5, 7, 10, 15, 20, 30, 60];
 
 impl Search<'_, '_> {
-    /// Returns the smallest run found so far, with another plan, or `None` if that plan is invalid.
+    /// Returns a copy of the smallest run so far, with its plan replaced by `plan`. `None` if `plan` is invalid.
     fn with_plan(&self, plan: Plan) -> Option<RunOptions> {
         plan.check(self.smallest.nodes).ok()?;
         Some(RunOptions { plan: Some(plan), ..self.smallest.again(TraceOptions::default()) })
@@ -48,7 +48,7 @@ impl Search<'_, '_> {
         self.first_failing(&shorter).is_some()
     }
 
-    /// Returns the smallest run found so far, with the change that all faults end at the given second.
+    /// Returns a copy of the smallest run so far, in which all faults end by the given second.
     fn ended(&self, seconds: u64) -> Option<RunOptions> {
         let duration = Duration::from_secs(seconds);
         let duration_micros = seconds * 1_000_000;

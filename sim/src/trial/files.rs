@@ -7,7 +7,7 @@ use super::definition::Trial;
 use crate::options_file::{Overrides, read, save};
 use crate::run::RunOptions;
 
-/// The folder for the files, within that of the build profile, such as `target/debug`.
+/// The name of the folder for the files. It is inside the folder of the build profile, such as `target/debug`.
 const FOLDER: &str = "gritmesh-sim";
 
 /// The path of a file about one run of a test.

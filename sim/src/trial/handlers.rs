@@ -18,7 +18,7 @@ const HANDLER_CHECKS_MAX: u32 = 10;
 /// may compute for some time.
 const TEST_CHECKS_MAX: u32 = 120;
 
-/// The activity of the handlers. The thread of the simulation writes it, and the waiting thread reads it.
+/// The activity of the handlers. The thread of the simulation writes it, and the test's own thread reads it.
 #[derive(Debug, Default)]
 pub(super) struct Handlers {
     /// The innermost handler whose poll has not returned.

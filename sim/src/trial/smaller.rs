@@ -1,4 +1,4 @@
-//! Looks for a smaller run in which the test fails in the same way: with fewer faults and nodes, and shorter.
+//! Looks for a shorter run with fewer faults and nodes in which the test fails in the same way.
 //!
 //! **Problem.** A failing run has dozens of faults, and the failure needs one or two of them.
 //!

@@ -84,8 +84,8 @@ impl Alarm {
             ring.after_cancel += u32::from(ring.cancelled_unix_ms.is_some());
         }
         ctx.actor::<Recorder>("w").hear(ctx.address().id().to_owned(), number).send()?;
-        // The number of firings must equal the number of calls that they made, except for some recurring reminders:
-        // without `CatchUp`, a firing may make its call, fail, and then be skipped in favour of a later due time.
+        // Each firing must make exactly one call. Some recurring reminders are not checked: without `CatchUp`, a firing
+        // may make its call, fail, and then be skipped in favour of a later due time.
         let is_final = |ring: &&ReminderRecord| {
             ring.every_ms
                 .is_none_or(|every| ring.late == MisfirePolicy::CatchUp && every >= TALLIED_EVERY_MS_MIN)
@@ -140,8 +140,8 @@ impl Alarm {
         let call = other.tally(own, number).deadline(TALLY_TIMEOUT);
         // The handler panics so that the runtime retries the firing. Returning an error would complete the firing.
         let Ok(tally) = call.await else { panic_quietly("the other actor does not answer") };
-        // The other actor may count more calls than firings once nodes may have deleted the answers of idempotency
-        // keys. A retried firing may then run its call again.
+        // Late in a run, nodes may have deleted the answers of idempotency keys. A retried firing may then run its call
+        // again, so the other actor may count more calls than firings.
         if tally != rings
             && let Some(observer) = ctx.resource::<Observer>()
             && (tally < rings || !observer.may_have_forgotten_answers())

@@ -26,7 +26,8 @@ pub(crate) const CART: &str = "cart";
 pub(crate) const GUEST: &str = "wprobe";
 const GUEST_MODULE: &[u8] = include_bytes!("../../../wasm/fixtures/probe.wasm");
 
-/// The points for one run of a guest. They suffice for one of the three parts of the method `spin`, but not for two.
+/// The points for one run of a guest's handler. The method `spin` computes in three parts, and exceeds this limit in
+/// the second part.
 const GUEST_POINTS: u64 = 100_000;
 
 /// Share of the builds that a node cannot load during the faults, as if its disk were full.
@@ -41,7 +42,7 @@ struct Orders {
 }
 
 impl Orders {
-    /// Executes an order. Returns the build that does so, and those that have run the cart before.
+    /// Executes an order. Returns the current build, and the builds that have run the cart before.
     fn take(&mut self, number: u64, build: u64, ctx: &Context<'_>) -> (u64, BTreeSet<u64>) {
         if let Some(observer) = ctx.resource::<Observer>() {
             observer.run_build(build);

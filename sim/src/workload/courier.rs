@@ -109,7 +109,7 @@ impl Courier {
         self.visit(number, ctx).await;
     }
 
-    /// Reports a violation if it runs while the actor is paused.
+    /// Reports a violation if this handler runs while the actor is paused.
     async fn visit(&mut self, number: u64, ctx: &mut Context<'_>) {
         if ctx.resource::<Observer>().is_some_and(|observer| observer.is_paused_for(number)) {
             report(number, "runs although its actor is paused", ctx);

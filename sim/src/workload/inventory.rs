@@ -1,5 +1,5 @@
-//! A durable inventory, whose whole state is in collections. One collection has an entry from the start, and has
-//! another name in the new build. Each build can change a state that the other build has written.
+//! A durable inventory, whose whole state is in collections. The collection of counts has an entry in the initial
+//! state, and the new build renames this collection. Each build can change a state that the other build has written.
 //!
 //! An inventory counts its receipts, so each handler can tell whether a collection has lost anything.
 

@@ -128,7 +128,7 @@ pub(crate) mod new {
     /// The delay of the reminder that `forward` sets.
     const LATER: Duration = Duration::from_millis(300);
 
-    /// Every n-th operation that sends a message also sends one that its receiver refuses at first.
+    /// Every n-th call of `forward` also sends the message `protest`, which the receiver refuses at first.
     const PROTESTS_EVERY: u64 = 2;
 
     #[derive(Default, Serialize, Deserialize)]
@@ -136,7 +136,7 @@ pub(crate) mod new {
     pub(crate) struct Page {
         lines: u64,
         by_new: u64,
-        /// Equal to `by_new`, and unknown to the old build.
+        /// A copy of `by_new`. The old build does not know this field.
         note: u64,
     }
 
@@ -145,7 +145,7 @@ pub(crate) mod new {
     pub(crate) struct Notebook {
         total: u64,
         entries: Entries,
-        /// Equal to the entries' `by_new`, and unknown to the old build.
+        /// A copy of `entries.by_new`. The old build does not know this field.
         notes: BTreeSet<u64>,
         pages: Map<u64, Page>,
     }
@@ -211,7 +211,7 @@ pub(crate) mod new {
             self.entries.arrive(Deferred::Reminder, number);
         }
 
-        /// Refuses the message, which becomes a dead letter, and its first replay. Accepts the second replay.
+        /// Refuses the message, which makes it a dead letter. Also refuses the first replay, but accepts the second.
         #[on_error(dead_letter)]
         async fn protest(&mut self, number: u64, ctx: &mut Context<'_>) -> Result<(), Refusal> {
             if ctx.resource::<Observer>().is_some_and(|it| it.is_first_or_second(number)) {

@@ -41,7 +41,7 @@ impl Observer {
         self.history.lock().errands.get_or_insert_default().attempt(number, invocation)
     }
 
-    /// Whether the handler must refuse this firing of an errand. `from_now_on` marks the firing as always refused.
+    /// Whether the handler must refuse this firing of an errand. With `from_now_on`, it must refuse all retries, too.
     pub(super) fn refuses_firing(&self, firing: (u64, usize), from_now_on: bool) -> bool {
         let mut history = self.history.lock();
         let refused = &mut history.errands.get_or_insert_default().refused;

@@ -24,8 +24,8 @@ impl Register {
         (number, self.value)
     }
 
-    /// Returns the value. The handler may change the state, but does not, so it commits no step. Its answer
-    /// still waits until earlier steps are committed.
+    /// Returns the value. Unlike a query, this handler is allowed to change the state. It changes nothing, so it
+    /// commits no step. Its answer still waits until earlier steps are committed.
     async fn fetch(&mut self, number: u64) -> Answer {
         (number, self.value)
     }
@@ -38,8 +38,8 @@ impl Register {
         (number, 0)
     }
 
-    /// Like `write`, but first calls the recorder with the last write. That write may not be committed yet when the
-    /// handler begins, and the call must wait for it.
+    /// Like `write`, but first reports the previous write to the recorder. The previous write may not be committed yet
+    /// when the handler begins. The call to the recorder must wait for that commit.
     async fn report_and_write(&mut self, number: u64, millis: u64, ctx: &mut Context<'_>) -> Answer {
         if let Some(last) = self.ran.keys().copied().find(|last| Operation::written(*last) == self.value) {
             // The write takes place even if the recorder cannot be reached.

@@ -48,8 +48,8 @@ pub(crate) struct Shelf {
 }
 
 impl Default for Shelf {
-    /// The index has an entry from the start. This tests that the initial value of this entry does not replace the
-    /// stored one when the actor is loaded.
+    /// The initial index has one entry. This tests that loading the actor does not overwrite the stored value of this
+    /// entry with the initial value.
     fn default() -> Self {
         let mut index = Map::default();
         index.insert(&0, &0).expect("a map in memory accepts every entry");

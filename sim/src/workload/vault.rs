@@ -179,7 +179,7 @@ impl Vault {
         *turn
     }
 
-    /// Reports a message that is not the next one of its sender.
+    /// Reports a violation if a message does not directly follow the previous message of its sender.
     fn hear(&mut self, from: &str, turn: u64, ctx: &Context<'_>) {
         let last = self.heard.insert(from.to_owned(), turn).unwrap_or(0);
         if turn != last + 1

@@ -24,8 +24,8 @@ impl World {
         self.end_process(node, LossReason::Reset);
     }
 
-    /// Shuts a process down in an orderly way: its queues for connected peers are written as far as the peers'
-    /// windows have room, then the connections are closed. Does nothing if no process runs.
+    /// Shuts a process down in an orderly way. The process sends as much queued data as the windows of its connected
+    /// peers allow, and then closes the connections. Does nothing if no process runs.
     pub fn shut_down(&mut self, node: NodeIndex) {
         self.shared.lock().flush_dirty();
         self.end_process(node, LossReason::Closed);

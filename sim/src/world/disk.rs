@@ -6,8 +6,8 @@
 //! batch may have reached the disk anyway, as after a failed sync, unless the disk was full.
 //!
 //! A write can flip one bit of a record in the tables `Object`, `Piece`, `Log` and `Replica`. The bit stays flipped.
-//! Reads of an object or a piece return the damaged bytes, because the reader checks the hash. Reads of other damaged
-//! records fail, because the database detects them by its checksums. Data can also rot later.
+//! Reads of an object or a piece return the damaged bytes, and the reader must detect the damage by the hash. Reads of
+//! other damaged records fail, because the database detects them by its checksums. Data can also rot later.
 //!
 //! Deliberately absent: read latency. Reads are synchronous, and virtual time does not advance while code runs.
 

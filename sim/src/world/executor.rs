@@ -24,8 +24,8 @@ use crate::trace::Kind;
 /// Maximum number of polls before time advances: far more than a burst of real work at one instant needs.
 pub(crate) const POLLS_AT_ONE_INSTANT_MAX: u32 = 4096;
 
-/// The first forced advance of time. Each further one is twice as long, up to about a thousand times this
-/// value.
+/// The length of the first forced advance of time. Each further advance is twice as long as the previous one, up to
+/// about a thousand times this value.
 const FORCED_ADVANCE: Duration = Duration::from_micros(1);
 
 /// Number of consecutive forced advances after which spinning tasks become a finding: about a second of virtual time.
@@ -181,7 +181,7 @@ impl State {
         self.executor.is_idle() || due <= self.now + self.forced_advance()
     }
 
-    /// Advances time a little for spinning tasks. Returns false if none spins or the limit is reached.
+    /// Advances time a little while tasks spin. Returns false if no task spins, or if time would pass `limit`.
     pub(crate) fn advance_spinning_tasks(&mut self, limit: Instant) -> bool {
         let next = self.now + self.forced_advance();
         if self.executor.is_idle() || next > limit {

@@ -52,8 +52,8 @@ impl World {
         state.advance_to(until);
     }
 
-    /// Lets all events up to and including an instant happen. The time then stays at the last event, so that
-    /// an observer does not change the run. Returns false if an aimed fault is due first.
+    /// Lets all events up to and including `until` happen. Time then stays at the last event and does not move on to
+    /// `until`, so observing a run does not change it. Returns false if an aimed fault is due first.
     pub(crate) fn settle_until(&mut self, until: Instant) -> bool {
         while self.step_until(until) {}
         self.shared.lock().interrupt.is_none_or(|at| at > until)

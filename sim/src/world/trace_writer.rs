@@ -41,7 +41,7 @@ impl TraceWriter {
         world.lock().find(Some(self.node), PANIC, detail);
     }
 
-    /// The world time at which the node's current clock shows an instant.
+    /// Converts an instant of the node's monotonic clock to world time.
     pub(crate) fn world_time(&self, local: Instant) -> Instant {
         let Some(world) = self.world.upgrade() else { return Instant::MAX };
         let state = world.lock();

@@ -35,7 +35,7 @@ pub(crate) fn prepare(directory: &Path) -> Result<(PathBuf, bool), OpenError> {
     Ok((path, exists))
 }
 
-/// Returns the name of a file that no node has written. `None` if there is no such file, or if a node has
+/// Returns the name of a file that belongs to another program. `None` if there is no such file, or if a node has
 /// already used the directory.
 fn foreign_file(directory: &Path) -> io::Result<Option<String>> {
     if directory.join(IDENTITY).is_file() || Legacy::is_in(directory) {
@@ -46,8 +46,8 @@ fn foreign_file(directory: &Path) -> io::Result<Option<String>> {
     first_name(directory, |name| name != LOST_AND_FOUND && name != DATABASE)
 }
 
-/// Finds a data file in a database folder without [`CURRENT`]. RocksDB would consider the folder empty, and
-/// create a new database in it.
+/// Finds a data file in a database folder that lacks the file [`CURRENT`]. RocksDB would consider such a folder empty,
+/// and create a new database in it.
 fn orphaned_file(database: &Path) -> io::Result<Option<String>> {
     first_name(database, |name| name.ends_with(".sst") || name.ends_with(".log"))
 }

@@ -146,7 +146,7 @@ impl Reads for RocksDisk {
 
 impl Disk for RocksDisk {
     fn write(&self, batch: Arc<Batch>, done: OnPersisted) {
-        // The writer finds a table by its number, so it would take an unknown table for another one.
+        // The writer finds a table by its number, so it would mistake an unknown table for a known one.
         debug_assert!(batch.changes.iter().all(|change| self.tables.contains(&change.table())));
         self.writer.write(batch, done);
     }

@@ -55,8 +55,8 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
     Ok(Opened { database: Arc::new(database), options: database_options, path, synced })
 }
 
-/// Rejects databases that RocksDB would open and change although they belong to another program or a later
-/// version.
+/// Rejects a database that belongs to another program or a later version. Without this check, RocksDB would open and
+/// change it.
 fn check_tables(directory: &Path, path: &Path, tables: &[Table]) -> Result<(), OpenError> {
     let failed = |error| OpenError::of_database(directory, &error);
     let found = DB::list_cf(&rocksdb::Options::default(), path).map_err(failed)?;

@@ -17,8 +17,8 @@ const BACKGROUND_JOBS: i32 = 2;
 /// crash.
 const WAL_BYTES_MAX: u64 = 128 << 20;
 
-/// While a sorted file is written, each part of this size is sent to the disk at once. So a sync of the write-ahead log
-/// does not wait for a whole file.
+/// While RocksDB writes a sorted file, it sends the data to the disk each time this many bytes have accumulated. So a
+/// sync of the write-ahead log does not wait for a whole file.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
 /// Limits of RocksDB's own log files, which are kept for diagnosis.
@@ -53,9 +53,9 @@ const BLOB_BYTES_MIN: u64 = 1024;
 /// Copying frees the space of deleted values, but first needs free space for the copies.
 const COPIED_PART: f64 = 0.1;
 
-/// The size of a sliding window over the keys of pieces, and the number of deletions in the window that triggers a
-/// compaction. A file in which half of the keys are deletions also triggers a compaction. Only a compaction finds
-/// out which values are no longer needed.
+/// For pieces: the size of a sliding window over the keys, and the number of deletions in the window that triggers a
+/// compaction. A file in which half of the keys are deletions also triggers a compaction. Only a compaction finds out
+/// which values are no longer needed.
 const PIECE_DELETES: (usize, usize) = (1024, 512);
 
 /// The age at which a file is compacted even if nothing else triggers a compaction, so that deleted records

@@ -2,11 +2,11 @@
 //!
 //! **Problem.** The records contain the data of actors, but RocksDB creates files that every user can read.
 //!
-//! **Design.** The node creates its files for the owner only, and the binary sets a umask that RocksDB
-//! respects. Earlier versions, unpacked archives and orchestrators that open a volume to a group leave files
-//! that other users can read. So each start removes the permissions of other users from all files that a node
-//! writes. If a file belongs to another user, the start fails with the command that solves the problem. Only
-//! the directory itself may belong to another user, like the root of a mounted volume. The permissions of its
+//! **Design.** The node creates its files for the owner only, and the binary sets a umask that RocksDB respects. Files
+//! may still be readable by other users: after an earlier version has run, an archive was unpacked, or an orchestrator
+//! has opened the volume to a group. So each start removes the permissions of other users from all files that a node
+//! writes. If a file belongs to another user, the start fails, and the error names the command that solves the problem.
+//! Only the directory itself may belong to another user, like the root of a mounted volume. The permissions of its
 //! content protect the data in this case.
 //!
 //! **Deliberately absent.** Files that the node has not written, and the targets of symbolic links.

@@ -29,12 +29,12 @@ use crate::space::{Space, WriteKind};
 /// such interval.
 const MEASURED_EVERY: Duration = Duration::from_secs(10);
 
-/// The percentages of deleted pieces in the files at which copying begins and ends. To free a byte, the database
-/// copies about four others.
+/// Copying begins at the first percentage of deleted pieces in the files, and ends at the second. To free one byte, the
+/// database copies about four bytes.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
-/// Deletions are flushed when they remove at least one in this many keys of their table. The flush may cause a
-/// compaction of all keys, so a smaller number of deletions is flushed only if the disk is full.
+/// A table is flushed when its unflushed deletions reach its number of keys divided by this value. The flush may cause
+/// a compaction of all keys, so fewer deletions are flushed only if the disk is full.
 const FLUSHED_PART: u64 = 20;
 
 /// The RocksDB property with the size of the deleted values in a table's blob files.
@@ -108,7 +108,7 @@ impl Shared {
     }
 }
 
-/// Begins to flush a table if its deletions are worth it, and if the flush fits into the reserve.
+/// Begins to flush a table if it has many deletions, or some on a full disk. The flush must fit into the reserve.
 fn flush_deletions(database: &DB, table: Table, space: &Space) {
     let deletions = property(database, table, "rocksdb.num-deletes-active-mem-table");
     let are_many = deletions * FLUSHED_PART >= property(database, table, "rocksdb.estimate-num-keys");

@@ -61,8 +61,8 @@ impl Space {
         FreeSpace { free, reserve: self.reserve, granted: 0 }
     }
 
-    /// Whether the whole reserve is free. Every write updates a cached answer. If the last write found too little
-    /// space, this function measures again, because no further write may come.
+    /// Whether the whole reserve is free. Every write updates a cached answer. If the cached answer is no, this
+    /// function measures again, because there may be no further write to update it.
     pub(crate) fn has_room(&self) -> bool {
         !self.low.load(Ordering::Relaxed) || !self.now().is_full()
     }

@@ -58,7 +58,7 @@ struct World {
     actions: u32,
     /// The longest pause between two actions, in milliseconds. It decides how many operations overlap.
     pace: u64,
-    /// The delay of the next tick after its deadline, in milliseconds.
+    /// How many milliseconds after the deadline the next tick comes.
     lag: u64,
     /// The number of operations that have begun.
     begun: u64,
@@ -198,7 +198,7 @@ impl World {
     }
 }
 
-/// The number of an operation. Callers need not count upwards, so the numbers differ from the order of arrival.
+/// The number of the n-th operation. The numbers are out of order on purpose, because callers may number freely.
 const fn scrambled(count: u64) -> u64 {
     count ^ 0b101
 }

@@ -24,8 +24,8 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Value>>;
 pub struct Edited {
     /// The root of the new map; `None` if it is empty.
     pub root: Option<ObjectId>,
-    /// The nodes that only the new map has, and blobs with the long values of the changes. Such a blob may
-    /// already be in the old map.
+    /// The nodes that only the new map has, and a blob for each long value among the changes. The old map may already
+    /// have such a blob.
     pub new: Vec<Object>,
 }
 

@@ -29,7 +29,8 @@ pub(crate) struct Replaced {
     /// also in the new map, or is covered by another element of `old` or `values`. Everything below the remaining
     /// entries was removed.
     pub(crate) old: Vec<(ObjectId, Vec<u16>)>,
-    /// The blobs and trees in the leaves that were read, each with the value that the old map has under the same key.
+    /// Pairs of old and new value, for each blob or tree in the new leaves that were read. The old value is what the
+    /// old map has under the same key.
     pub(crate) values: Vec<(Option<Value>, Value)>,
 }
 

@@ -20,7 +20,8 @@ pub(crate) const GROWTH_REFUSED: &str = "gritmesh_growth_refused";
 /// The name of the exported global variable that holds the memory limit in pages.
 pub(crate) const MEMORY_PAGES: &str = "gritmesh_memory_pages";
 
-/// The number of bytes per iteration of the inserted loop. One iteration takes about as long as copying them.
+/// The number of bytes that one iteration of the inserted loop charges for. An iteration takes about as long as copying
+/// this many bytes.
 const ROUND_BYTES: i32 = 256;
 
 /// The middleware that inserts the code for prices and for the memory limit into a module.
@@ -89,8 +90,8 @@ impl FunctionMiddleware for BulkFunction {
         let number = |value| Operator::I32Const { value };
         let blockty = BlockType::Empty;
         match operator {
-            // If the new size would exceed the limit, the operand becomes -1, so `memory.grow` fails. If the
-            // new size overflows, the guest's operand stays. That operand is so large that it fails as well.
+            // If the new size would exceed the limit, this code replaces the operand with -1, so `memory.grow` fails.
+            // If the new size overflows, the operand stays unchanged. It is then so large that it fails as well.
             Operator::MemoryGrow { mem } => state.extend([
                 set(value),
                 get(value),

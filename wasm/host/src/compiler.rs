@@ -27,7 +27,7 @@ const PRICES_VERSION: u32 = 2;
 /// takes about as long as one simple instruction.
 const BYTES_PER_POINT: u64 = 64;
 
-/// A compiled module with its Wasmer engine. The middlewares of such an engine serve only one module.
+/// A compiled module with its own Wasmer engine. An engine's middlewares can serve only one module.
 #[derive(Clone, Debug)]
 pub(crate) struct Compiled {
     pub(crate) engine: Engine,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI32, Ordering};
 
-/// The maximum points of a quick run. They take about 100 us, a few times as long as a switch of threads.
+/// A run is quick if it uses at most this many points: about 100 us, a few times as long as a switch of threads.
 const QUICK_POINTS: u64 = 50_000;
 /// The number of quick runs after which a new method counts as quick.
 const RUNS_AT_FIRST: i32 = 8;

@@ -31,7 +31,7 @@ pub(crate) struct Sandbox {
     resume: Option<FrameFunction>,
     /// The limits of the handler that runs, or that ran last.
     limits: HandlerLimits,
-    /// The points that creating this instance cost: its initialization, and the copy of the module's data.
+    /// The cost of creating this instance, in points: its initialization, and the copy of the module's data.
     creation_points: u64,
 }
 
@@ -118,7 +118,7 @@ impl Sandbox {
         self.limits.points.saturating_sub(self.remaining_points())
     }
 
-    /// The points that creating this instance cost. Returns 0 from the second call on.
+    /// Returns the cost of creating this instance, in points. Later calls return 0.
     pub(crate) const fn take_creation_points(&mut self) -> u64 {
         std::mem::replace(&mut self.creation_points, 0)
     }

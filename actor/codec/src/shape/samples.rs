@@ -1,4 +1,4 @@
-//! Finds values that a type accepts, and the fields that it requires, by trial.
+//! Finds out by trial and error which values a type accepts, and which fields it requires.
 //!
 //! The type is deserialized from simple values. If it refuses them, the next attempt changes one thing: one part
 //! of the type gets another value, or a struct gets a field that it has reported as missing.
@@ -58,16 +58,16 @@ impl de::Error for Refusal {
 /// What earlier attempts to deserialize a type with sample values have shown.
 #[derive(Default)]
 pub(super) struct Samples {
-    /// The fields without which a struct is refused.
+    /// The required fields of each struct. Deserializing fails if one of them is missing.
     required: BTreeMap<TypeName, Vec<&'static str>>,
-    /// Which value each part of a type gets. The parts are numbered.
+    /// The index of the sample value that each part of a type gets. The key is the type and the number of the part.
     choices: BTreeMap<(TypeName, usize), usize>,
     /// Whether this attempt has chosen another value for a part, so that the type needs another attempt.
     pub(super) has_learned: bool,
 }
 
 impl Samples {
-    /// The fields without which a struct is refused.
+    /// The fields that the struct `of` requires.
     pub(super) fn required(&self, of: TypeName) -> &[&'static str] {
         self.required.get(&of).map_or(&[], Vec::as_slice)
     }

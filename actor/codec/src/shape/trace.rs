@@ -323,7 +323,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 }
 
-/// The elements of a list, a tuple or a map, up to the one that a tracer enters.
+/// Provides the elements of a list, a tuple or a map. The last provided element is the one that the tracer enters.
 struct Elements<'a> {
     /// The type with these elements.
     of: &'static str,

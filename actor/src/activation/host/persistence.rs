@@ -62,7 +62,7 @@ pub trait Persistence: Send {
         None
     }
 
-    /// If an operator has paused this method, the failure that all its calls, messages and reminders get.
+    /// The failure that all calls, messages and reminders of a paused method get. `None` if the method is not paused.
     fn why_paused(&self, _method: &str) -> Option<Failure> {
         None
     }
@@ -86,8 +86,8 @@ pub trait Persistence: Send {
     /// Makes the next step, and calls `on_commit` when the step is committed or refused, on this or any other
     /// thread. After a failure the store accepts no further step of this activation.
     ///
-    /// Without a step, `on_commit` waits until all steps so far are committed and this node is confirmed as
-    /// the leader. It may be called at once, on this thread.
+    /// If `step` is `None`, `on_commit` is called when all steps so far are committed and this node is
+    /// confirmed as the leader. This may happen at once, on this thread.
     fn commit(&mut self, step: Option<Draft>, on_commit: OnCommit);
 }
 

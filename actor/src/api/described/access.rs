@@ -89,8 +89,8 @@ impl GuestAccess {
         self.state.fields()
     }
 
-    /// The version of the type that wrote the plain fields, if it is older than this build's version. The program must
-    /// then return migrated fields.
+    /// The version of the actor type that wrote the plain fields. `None` unless that version is older than this
+    /// build's. For an older version, the program must return migrated fields.
     pub const fn older_version(&self) -> Option<u32> {
         self.state.older_version
     }

@@ -80,8 +80,9 @@ pub enum DescriptionError {
 impl TypeDescription {
     /// Makes an actor type, whose handlers `program` runs.
     ///
-    /// The names of the type, its methods and its collections stay in memory until the process ends, because calls to
-    /// native actors are faster with names that need no reference count. The names take a few hundred bytes.
+    /// The names of the type, its methods and its collections stay in memory until the process ends. They take a few
+    /// hundred bytes. Names are `&'static str` for all types, because a reference count would slow down calls to native
+    /// actors.
     ///
     /// # Errors
     /// If a name is invalid or repeated, or if the type migrates states without a version.

@@ -90,7 +90,7 @@ impl HandlerRun {
             return Ok((state, HandlerOutcome::Answered(migration_answer(false, &of))));
         }
         // A message makes a step even if its method is a query, and that step stores the state as this build's version.
-        // An older state must therefore be migrated. A query cannot change it, so the handler runs as a normal method.
+        // So an older state must be migrated. A query cannot change the state, so the handler runs as a normal method.
         let is_delivery = turn.as_ref().is_some_and(|turn| turn.origin.is_delivery());
         let is_query = method.query && !(is_delivery && state.older_version.is_some());
         let call = GuestCall {
@@ -191,8 +191,8 @@ fn finish(
     (state, HandlerOutcome::Answered(answer))
 }
 
-/// Whether the bytes are a struct whose first field name does not begin with `#`. Such a field could be mistaken for
-/// the version of the state.
+/// Whether the bytes are a valid state: a struct whose first field name does not begin with `#`. A first field
+/// with `#` could be mistaken for the version of the state.
 fn is_state(fields: &[u8]) -> bool {
     codec::header(fields).is_some_and(|(_, fields)| !matches!(fields, [0xa1..=0xbf, b'#', ..]))
 }

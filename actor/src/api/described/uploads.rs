@@ -20,10 +20,11 @@ const UPLOADS_MAX: usize = 4;
 pub(super) struct Uploads(Arc<Mutex<BTreeMap<u32, Option<AttachmentWriter>>>>);
 
 impl Uploads {
-    /// Returns the future that writes a part. After the last part, its result is the object.
+    /// Returns the future that writes a part. For the last part, the future returns the object's attachment.
     ///
     /// # Errors
-    /// If the handler has too many uploads, or the part does not follow a part that was written.
+    /// If the handler has too many uploads, or if the part is out of order or arrives before its predecessor is
+    /// written.
     pub(super) fn write(
         &self,
         objects: Attachments,

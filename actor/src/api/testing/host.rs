@@ -1,4 +1,4 @@
-//! The node of a tested actor. It hosts no other actor, and answers calls as the test has prepared.
+//! The node of a tested actor. It hosts no other actor. Calls to other actors get the answers that the test prepared.
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;

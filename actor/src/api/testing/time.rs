@@ -13,8 +13,8 @@ use gritmesh_runtime::{BoxFuture, Clock, Instant, Spawn, UnixTime};
 /// Wall-clock time at the start of every test, as in the simulator: 2026-01-01T00:00:00Z, in milliseconds.
 const UNIX_START_MS: u64 = 1_767_225_600_000;
 
-/// The maximum real time for which a handler may wait for something other than its context. After this time,
-/// the test fails with a message instead of hanging.
+/// The maximum real time for which a handler may wait for a future that does not come from its context. After
+/// this time, the test fails with a message instead of hanging.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The clock of a tested actor, and its sleeping handler.

@@ -24,7 +24,7 @@ use crate::call::envelope::Payload;
 use crate::call::header::Header;
 use crate::call::reply_to::ReplyTo;
 
-/// One actor of any type, whose methods a test calls by name. Everything else is as for a
+/// One actor of any type, whose methods a test calls by name. In all other respects, it works like a
 /// [`TestActor`](super::TestActor).
 pub struct UntypedTestActor {
     host: Arc<TestHost>,

@@ -32,7 +32,7 @@ use gritmesh::cli::{App, Extra};
 use customer::{Customer, Tally};
 use http_client::HttpClient;
 
-/// The initial balance of every account. Enough for most transfers, and so little that some are refused.
+/// The initial balance of every account. It covers most transfers, but is low enough that some are refused.
 const DEPOSIT: u64 = 1000;
 
 /// Deposits money, transfers it at random through all nodes, and checks that none was lost or made.
@@ -149,7 +149,8 @@ impl Bank {
         Ok(report.is_balanced)
     }
 
-    /// Makes the initial deposit in every account, once per name of the bank, and returns the balances.
+    /// Makes the initial deposit in every account, and returns the balances. A later run with the same name does not
+    /// repeat the deposit.
     fn open(&self) -> Result<Vec<u128>, String> {
         let mut http_client = self.http_client(0);
         (0..self.arguments.accounts)

@@ -26,7 +26,8 @@ const LEVEL: &str = "level:";
 /// The prefix of the entry with the number of the last deployment decision that the member knows.
 const DECISION: &str = "decision:";
 
-/// The prefix of the entry that announces that the member stops and keeps its data. The member's former weight follows.
+/// The prefix of the entry with which a member announces that it stops and keeps its data. The rest of the entry is the
+/// member's former weight.
 const STOP: &str = "stop:";
 
 /// The format level of members that do not announce one.

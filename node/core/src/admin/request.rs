@@ -101,7 +101,7 @@ pub enum ActorCommand {
         /// The sequence number of the message that became the letter.
         sequence: u64,
     },
-    /// Turn a message that waits into a dead letter, at the next attempt to deliver it.
+    /// Turn a waiting message into a dead letter at its next delivery attempt.
     Skip {
         /// The sender of the message; `None` if it came from outside.
         sender: Option<ActorAddress>,

@@ -32,7 +32,7 @@ impl Holder {
         self.has_postponed.swap(false, Ordering::Relaxed)
     }
 
-    /// If this thread is the holder, notes that another machine waits for it, and returns true.
+    /// Returns whether this thread is the holder. If so, records that it must run another machine after this batch.
     pub(super) fn postpone(&self) -> bool {
         let is_holder = self.thread.load(Ordering::Relaxed) == this_thread();
         if is_holder {

@@ -1,5 +1,5 @@
-//! Runs the driver on several threads in thousands of interleavings. Checks that no event is lost, and that no
-//! event waits until another one arrives.
+//! Runs the driver on several threads in thousands of interleavings. Checks that no event is lost, and that no event is
+//! stuck in the inbox until the next event arrives.
 //!
 //! `cargo nextest run -p gritmesh-core --features shuttle interleavings`
 

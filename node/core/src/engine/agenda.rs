@@ -11,7 +11,7 @@ pub(crate) struct Agenda {
     changed: BTreeSet<ShardId>,
     /// The earliest deadline of all shards.
     due: Instant,
-    /// The next deadline of each shard that has one for a message or a reminder.
+    /// For each shard, the next deadline of its messages and reminders, if there is one.
     output_deadlines: BTreeMap<ShardId, Instant>,
     /// Whether this node has started or stopped serving a shard in this batch.
     routing_changed: bool,
@@ -72,7 +72,7 @@ impl Agenda {
         };
     }
 
-    /// Forgets the deadlines that a tick handles. A shard that is still served here records its next one.
+    /// Removes the deadlines that have passed. Each shard that is still served here then records its next deadline.
     pub(super) fn expire_output_deadlines(&mut self, now: Instant) {
         self.output_deadlines.retain(|_, due| *due > now);
     }

@@ -52,7 +52,7 @@ impl BacklogWindow {
         self.next_expiry
     }
 
-    /// Counts the messages of a pair that were read, together with its earlier messages that still count.
+    /// Counts the messages that were just read for a pair. The pair's earlier unanswered messages stay in the count.
     pub(super) fn handle_read(&mut self, now: Instant, pair: &PairName, sequences: Range<u64>) {
         if sequences.is_empty() {
             return;

@@ -33,7 +33,7 @@ pub(crate) enum Report {
     Own(Descriptor),
     /// This node no longer leads the shard.
     LostLeadership(ShardId),
-    /// The shard is led here, and has a learner for which no move was requested.
+    /// This node leads the shard, and the shard has a learner although no move was requested.
     HasLearner(ShardId),
     /// Whether this node holds a replica of the shard.
     Holds { shard: ShardId, holds: bool },

@@ -34,8 +34,8 @@ impl FullPeers {
         }
     }
 
-    /// Whether the voters with room on their disks are less than a majority. In a joint configuration, a commit
-    /// needs majorities of the new and of the old voters.
+    /// Whether too few voters have free disk space to form a majority. In a joint configuration, a commit needs
+    /// majorities of the new and of the old voters.
     pub(super) fn lack_majority(&self, now: Instant, config: &Config) -> bool {
         !self.until.is_empty()
             && (self.fill_half(now, config.voters()) || self.fill_half(now, config.outgoing()))

@@ -122,8 +122,8 @@ impl Quarantine {
         self.notify_members(context);
     }
 
-    /// Handles a message for a shard whose replica here is damaged. If the message addresses a new replica,
-    /// the old one leaves quarantine. Then its tombstone is returned, so that the caller deletes its records.
+    /// Handles a message for a shard whose replica here is damaged. If the message addresses a new replica, the damaged
+    /// replica leaves quarantine. This function then returns its tombstone, and the caller deletes its records.
     pub(super) fn handle_message(
         &mut self,
         from: NodeId,
@@ -146,8 +146,8 @@ impl Quarantine {
             // The shard's token range is not known yet, so its rows cannot be removed. The leader will retry.
             QuarantineAction::Replace(_) => {}
         }
-        // The replica may only now be able to write its promise never to vote again. It needs its own id for that,
-        // which the message may contain. Also, a sole voter promises nothing until another replica contacts it.
+        // The message may enable the replica to write its promise never to vote again. The promise needs the replica's
+        // id, which the message may contain. Also, a sole voter promises only after another replica contacts it.
         self.promise_silence(shard, context);
         None
     }

@@ -136,8 +136,8 @@ impl SnapshotReceivers {
         Ok(())
     }
 
-    /// Writes a shard's checked objects and rows to the disk. It waits for more of them, unless the snapshot is
-    /// complete, a newer snapshot was offered, or this transfer or all transfers hold too many bytes in memory.
+    /// Writes a shard's checked objects and rows to the disk, but only if the snapshot is complete, a newer snapshot
+    /// was offered, or too many bytes are in memory, for this transfer or for all transfers together.
     fn load(&mut self, shard: ShardId, all: bool, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits.pulls;
         let is_full = self.held_bytes() >= limits.held_bytes;
@@ -278,6 +278,6 @@ pub(super) enum Loaded {
     Unknown,
     /// The part is on the disk.
     Fetching(ShardId),
-    /// The transfer of this part has ended. Some of its objects may be on the disk.
+    /// The snapshot transfer has already ended. Some objects of the part may be on the disk.
     Abandoned(ShardId),
 }

@@ -166,7 +166,7 @@ impl RecoveryTurns {
     pub(crate) fn handle_answer(&mut self, pair: &PairName, sequence: u64, result: &Result<(), Failure>) {
         match result {
             Ok(()) => self.window.handle_acknowledged(pair, sequence),
-            // The pair keeps its messages, and sends them again after a few milliseconds.
+            // The messages still count, because delivery keeps them and resends them after a few milliseconds.
             Err(failure) if failure.code == FailureCode::OutOfOrder => {}
             Err(_) => self.window.handle_failed(pair),
         }

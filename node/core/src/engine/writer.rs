@@ -198,8 +198,8 @@ impl Writer {
         self.next.durable.promises.push((shard, replica));
     }
 
-    /// Records that this engine has created all its shards of a new cluster. They are all on disk once the next
-    /// batch is written, and the engine then reports that.
+    /// Records that this engine has created all its shards of a new cluster. The engine reports the end of the founding
+    /// when the next batch is on disk.
     pub(super) const fn mark_founding(&mut self) {
         self.founding = true;
     }

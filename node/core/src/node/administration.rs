@@ -56,7 +56,7 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
     }
     let request = payload.encode().and_then(|arguments| ActorRequest::read(&header.method, arguments));
     let is_message = matches!(request, Ok(ActorRequest::Command(ActorCommand::Send { .. })));
-    // A paused actor must be resumed before it can be deleted.
+    // `Resume` counts as freeing space, because a paused actor must be resumed before it can be deleted.
     let frees_space =
         matches!(request, Ok(ActorRequest::Command(ActorCommand::Resume | ActorCommand::DropLetter { .. })));
     let command = match request {

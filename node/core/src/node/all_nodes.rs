@@ -43,8 +43,8 @@ pub(super) async fn forget(
             return Err(NodeRequestError::Unknown { node: member });
         }
     }
-    // This node is asked first. If any node considers the member alive, this node probably does too, and
-    // refuses. Then the other nodes need not be asked.
+    // This node goes first. If any node considers the member alive, this node probably does too. It then refuses the
+    // command, and the other nodes need not be asked.
     let me = node.info.node_id;
     command(node, me, NodeRequest::Forget { node: member }, timeout).await?;
     let others = view.active().filter(|(other, _)| **other != me);

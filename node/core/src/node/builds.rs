@@ -1,4 +1,4 @@
-//! Tracks which calls the builds of other nodes can run when this node's build cannot.
+//! Tracks which other node can run a call that this node's build cannot run.
 //!
 //! **Problem.** During a rolling update of an application, two builds run at the same time. A call may reach
 //! a leader whose build lacks the method, or an actor whose state was written by a newer build. The call

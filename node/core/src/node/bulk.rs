@@ -97,8 +97,8 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
                     read_chunk(&node, to, stream_id, number, (&*snapshot, verify), (&request, &cursor));
                 // A node that stops can release its data directory only after the last snapshot is gone.
                 drop(snapshot);
-                // `verify` is set after a failed attempt, or if this replica has found damage. In the second case, a busy
-                // receiver still limits the rate.
+                // `verify` makes the chunk urgent. It is set after a failed attempt, and also if this replica has found
+                // damage. In the second case, a busy receiver still limits the rate.
                 let urgency = Urgency::of_chunk(verify);
                 copies::wait_to_send(&node, body.len(), urgency).await;
                 node.peers.send(TrafficClass::Bulk, to, &body);

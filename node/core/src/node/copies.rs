@@ -37,8 +37,8 @@ use pace::Pace;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     Low,
-    /// The chunks of a snapshot after a failed transfer. They must all arrive while the leader's log still has the entries
-    /// after the snapshot. The limited rate was too low before, so at that rate the transfer would restart forever.
+    /// The copy is a chunk of a snapshot whose transfer has failed before. All chunks must arrive while the leader's
+    /// log still has the entries after the snapshot. At the limited rate, the transfer would fail and restart forever.
     High,
 }
 

@@ -185,7 +185,7 @@ impl fmt::Debug for Deployments {
     }
 }
 
-/// Continues with the builds that this node knew before it stopped.
+/// Restores the deployed builds that this node knew before it stopped.
 pub(super) fn start(node: &Node) {
     if node.hosting.actor_type(DeploymentActor::TYPE).is_some() {
         follow::restore(node);

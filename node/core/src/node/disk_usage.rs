@@ -41,8 +41,8 @@ const STRIDE: u64 = 247;
 /// The maximum time for a measurement. The node that asks waits a little longer.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A table or a range of tokens of up to this size is read. Larger ones are estimated, and divided into
-/// smaller ranges.
+/// The maximum size of a table or a range of tokens that a measurement reads in full. Larger ones are estimated, and
+/// divided into smaller ranges.
 const READ_BYTES: u64 = 16 * 1024;
 
 /// The maximum number of rows in one read.

@@ -50,8 +50,7 @@ fn may_need_other_code(node: &Node, address: &ActorAddress) -> bool {
     if node.hosting.types().native().get(address.actor_type()).is_none() {
         return true;
     }
-    // Decisions change only deployed types. But a deployed build may have replaced this type of the
-    // application.
+    // The application itself has this type. So a decision matters only if a deployed build has taken the type over.
     let build = newest_build(&*node.environment.disk, &ActorKey::of(address)).ok().flatten();
     build.is_some_and(|build| BuildMark(build).decision() > node.hosting.builds.decision())
 }

@@ -11,8 +11,8 @@
 //!               └──────────────────────── if more steps may go ─────────────────────────────┘
 //! ```
 //!
-//! Cuts must keep up with new steps. So the node also checks a busy actor after a number of steps. Before a plan, the
-//! shard writes its tables at once. If the shard already plans too many cuts, the task waits.
+//! Cuts must keep up with new steps. So the node also checks a busy actor after a number of steps. Before a cut is
+//! planned, the shard flushes its delayed table changes. If the shard already plans too many cuts, the task waits.
 //!
 //! Each cut deletes a limited number of steps and objects, so a long history delays nothing else. If this node does not
 //! host a type, the actors of that type keep their steps, because only the type says how many they need.
@@ -46,8 +46,8 @@ const WORTH: u64 = 8;
 /// number, but at most `look_every` times this number.
 const AGE_READS: u32 = 64;
 
-/// If more than `looked_at / BEHIND` of the actors checked since the last pause are deleted, the next pause is
-/// `SPEEDUP` times shorter. A deleted actor needs two checks, so the usual pace would remove only 500 in a second.
+/// If a round finds more than `looked_at / BEHIND` deleted actors between two pauses, the next pause is `SPEEDUP` times
+/// shorter. The removal of a deleted actor needs two checks, so the usual pace would remove only 500 in a second.
 const BEHIND: usize = 4;
 const SPEEDUP: u32 = 20;
 
@@ -91,7 +91,7 @@ struct Round {
     excess_lines: LogLimit,
     /// When the previous round and this one began, by the wall clock.
     begun_unix_ms: (u64, u64),
-    /// The number of deleted actors since the last pause whose cut or purge was due.
+    /// The number of deleted actors with a due cut or purge that the round has found since the last pause.
     deleted: usize,
     /// The number of steps and actors that this node had removed at the last pause.
     removed: u64,
@@ -201,8 +201,8 @@ pub(super) async fn check_busy(weak: &Weak<Node>, address: &ActorAddress, newest
     }
 }
 
-/// Asks the actor's shard to plan a cut, and retries for about `look_every` while the shard has no room. Without
-/// retries, the same histories would get the room in every round, and the others would never be cut.
+/// Asks the actor's shard to plan a cut. Retries for about `look_every` while the shard plans too many cuts already.
+/// Without retries, the shard would accept the same histories in every round, and the others would never be cut.
 async fn begin(weak: &Weak<Node>, cut: DueCut) {
     let mut paused = Duration::ZERO;
     while request_is_refused(weak, &cut).await {
@@ -217,7 +217,7 @@ async fn begin(weak: &Weak<Node>, cut: DueCut) {
     }
 }
 
-/// Requests a cut once. Returns whether the shard has refused it for lack of room.
+/// Requests a cut once. Returns whether the shard has refused it, because it plans too many cuts already.
 async fn request_is_refused(weak: &Weak<Node>, cut: &DueCut) -> bool {
     let Some(node) = weak.upgrade() else { return false };
     let Some(shard) = node.cluster.shard_of(cut.actor.token()) else { return false };
@@ -227,7 +227,7 @@ async fn request_is_refused(weak: &Weak<Node>, cut: &DueCut) -> bool {
     full.await.is_ok()
 }
 
-/// If steps of the actor's history should be cut now by the wall clock, returns the time since which the cut is due.
+/// The time at which a cut of the actor's history became due. `None` if no cut is due now by the wall clock.
 fn due(
     node: &Node,
     actor: &ActorKey,

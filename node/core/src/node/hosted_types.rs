@@ -25,7 +25,7 @@ pub(super) type MarkedTypes = Vec<(Arc<dyn ActorType>, BuildMark)>;
 
 /// Which code runs the actors of each type.
 pub(super) struct TypeSelection {
-    /// The types with the builds that run most of their actors.
+    /// All types, each with the code of the build that runs most of its actors.
     pub(super) registry: Registry,
     /// For each type in a ramp, the build that gets a share of the actors.
     pub(super) ramps: BTreeMap<String, TypeRamp>,

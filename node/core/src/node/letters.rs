@@ -1,9 +1,9 @@
 //! Runs the message of a dead letter again, for an operator.
 //!
-//! The step that runs the message also deletes its letter, so an interrupted replay can be repeated at any time. If the
-//! letter does not prescribe an idempotency key, the key contains the letter's id, the number of the attempt, and a hash
-//! of the method and the arguments. So a repeated attempt gets the recorded answer, unless the operator has corrected
-//! the arguments.
+//! The step that runs the message also deletes its letter, so an interrupted replay can be repeated at any time. Unless
+//! the message has its own idempotency key, the replay's key contains the letter's id, the number of the attempt, and a
+//! hash of the method and the arguments. So a repeated attempt gets the recorded answer, unless the operator has
+//! corrected the arguments.
 
 use gritmesh_actor::{Caller, request_hash};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};

@@ -87,8 +87,8 @@ impl LargeObjects {
         Ok(PieceUpload::new(self.clone(), upload, transfer))
     }
 
-    /// Returns the ids of the pieces that the cluster lacks. The cluster keeps all other pieces for the
-    /// upload, unless the tenant has a limit and has offered far more than that within a day.
+    /// Returns the ids of the pieces that the cluster lacks. The cluster keeps all other pieces for the upload, unless
+    /// the tenant has offered far more than its size limit within a day.
     ///
     /// # Errors
     /// If the upload began too long ago, or too many uploads and downloads run on this node.

@@ -364,7 +364,7 @@ impl Node {
         leaving::drain(self).await;
     }
 
-    /// Like [`Self::drain`], but the node keeps its replicas of the shards that have a majority without it.
+    /// Like [`Self::drain`], but the node keeps its replica of a shard if the other replicas form a majority.
     pub async fn prepare_stop(&self) {
         leaving::prepare_stop(self).await;
     }

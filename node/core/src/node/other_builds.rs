@@ -271,8 +271,8 @@ async fn hand_over(node: &Node, shard: ShardId, work: &Work, deadline: Instant) 
     other
 }
 
-/// Whether the shard can be handed over to another build now. The other node needs a replica first. While the
-/// shard needs both builds, the node with the higher version of the application leads.
+/// Whether this node can hand the shard over to the node `to` now, which has another build. That node must have a
+/// replica. While the shard needs both builds, the node with the higher version of the application leads.
 fn may_lead(node: &Node, shard: ShardId, to: NodeId) -> bool {
     let now = node.environment.clock.now();
     let is_needed = node.builds.kept_for(now, shard).is_some();

@@ -24,12 +24,12 @@ use crate::shard::ShardEvent;
 /// cannot collide with generated ones.
 const OWN_KEY: &str = "\0send\0";
 
-/// The space in bytes that a message must leave free in its log entry. If the message becomes a dead letter,
-/// the entry of the letter also contains the failure, and the method a second time.
+/// The space in bytes that a message must leave free in its log entry. The message may become a dead letter, whose
+/// entry is larger: it adds the failure and a second copy of the method's name.
 const LETTER_BYTES: usize = 128 * 1024;
 
-/// Sends a message, and waits until a majority of replicas has it on disk. Returns whether the caller has sent it
-/// before.
+/// Sends a message, and waits until a majority of replicas has it on disk. Returns whether the caller has already sent
+/// this message with the same idempotency key.
 pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Result<bool, Failure> {
     let DynamicCall { address, method, arguments, timeout, key, principal } = call;
     // Only an idempotency key from the caller can show that the caller has sent the message before. A generated key
@@ -118,10 +118,10 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
 
 /// Returns the event that reports the outcome of a reminder to its shard.
 ///
-/// A message from outside is stored and delivered like a reminder. It becomes a dead letter if the actor has stored the
-/// failure as the answer for its idempotency key, if an operator has skipped it, or if its method is internal. It also
-/// becomes one if its key belongs to another message, or if it has been due for more than a week (`is_given_up_after`
-/// has the exceptions). After other failures, it is retried.
+/// A message from outside is stored and delivered like a reminder. After a failure, the message is usually retried. It
+/// becomes a dead letter if the actor has stored the failure under the message's idempotency key, an operator has
+/// skipped the message, its method is internal, or its key belongs to another message. It also becomes a dead letter
+/// once it has been due for more than a week (`is_given_up_after` has the exceptions).
 pub(super) fn fired(
     node: &Node,
     reminder: Arc<PendingReminder>,

@@ -3,14 +3,14 @@
 //! **Problem.** An operator pauses a type or one of its methods, for example because a handler damages data.
 //! From then on, no node may run the type or the method, not even after a restart or a change of leaders.
 //!
-//! **Design.** Each shard stores the pauses that apply to its own actors, so its leader always knows them.
-//! For each paused type, the shard has a *marker*: the address of an actor that is paused, but does not
-//! exist. The marker's row has the pauses of the type in place of a reason, as the text of [`TypePauses`]. So
-//! pauses need no new command in the log, and snapshots of the shard contain them. When a node loads an
-//! actor, it reads the marker. When the marker changes, all actors of the type leave memory.
+//! **Design.** Each shard stores the pauses that apply to its own actors, so its leader always knows them. For each
+//! paused type, the shard stores a pause for a dummy actor, the *marker*, which never runs. The reason field of the
+//! marker's row contains the type's [`TypePauses`], encoded as text. So pauses need no new command in the log, and
+//! snapshots of the shard contain them. When a node loads an actor, it reads the marker. When the marker changes, all
+//! actors of the type leave memory.
 //!
-//! A pause of a method holds in builds that name the method differently. An older build finds its name among the aliases
-//! that are stored with the pause, and a newer build finds the paused name among its own aliases.
+//! A method stays paused in builds that name it differently. An older build finds its own name for the method among the
+//! aliases that are stored with the pause, and a newer build finds the paused name among its own aliases.
 //!
 //! **Deliberately absent.** Support by earlier releases: their nodes ignore these pauses, and list the markers as paused
 //! actors.
@@ -31,7 +31,8 @@ use serde::{Deserialize, Serialize};
 /// The tenant of all markers. Actors of this tenant are never loaded.
 const TENANT: &str = "gritmesh.paused";
 
-/// The maximum number of addresses per shard that the search for markers tries. Usually, a few are enough.
+/// The search for markers tries addresses until it has one in every shard. This is the maximum number of tries per
+/// shard. Usually, a few are enough.
 const TRIES_PER_SHARD: usize = 1000;
 
 /// Whether this is the address of a marker.
@@ -192,8 +193,8 @@ impl TypePauses {
         self.whole.map(|reason| (None, reason)).into_iter().chain(methods)
     }
 
-    /// Opens the stored data of an actor so that its paused methods are refused. `methods` are those of the build that
-    /// runs the actor.
+    /// Opens the stored data of an actor, and wraps it so that calls to paused methods fail. `methods` are the type's
+    /// methods in the build that runs the actor.
     ///
     /// # Errors
     /// [`FailureCode::Paused`] if the whole type is paused.

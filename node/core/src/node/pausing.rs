@@ -58,8 +58,8 @@ pub(super) fn evict(node: &Node, paused: &ActorAddress) {
     }
 }
 
-/// Whether lists show the pauses of this marker. All shards store the same pauses, so only the first shard's
-/// marker is listed.
+/// Whether the list of stuck work shows the pauses of this marker. All shards store the same pauses, so only the first
+/// shard's marker is listed.
 pub(super) fn is_listed(node: &Node, marker: &ActorAddress) -> bool {
     shards(&node.cluster.routes()).first().is_some_and(|first| marker.token() <= first.end)
 }

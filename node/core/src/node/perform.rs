@@ -161,8 +161,8 @@ impl Perform<Engine> for Node {
 impl Perform<Objects> for Node {
     fn persist(&self, objects::Persist { number, batch }: objects::Persist) {
         let (weak, spawn) = (self.machines.weak_node(), Arc::clone(&self.environment.spawn));
-        // The event is posted from a separate task, not from the disk's thread. The machine may read many
-        // pieces when it gets the event, and the commits of all shards would wait for the disk's thread.
+        // The event is posted from a separate task, not from the disk's thread. The machine may read many pieces when
+        // it gets the event. On the disk's thread, these reads would delay the commits of all shards.
         let done = Box::new(move |result| {
             spawn.spawn(Box::pin(async move {
                 if let Some(node) = weak.upgrade() {

@@ -1,4 +1,4 @@
-//! Purges deleted actors of which only a tombstone is left. The module `purge` of `gritmesh-shard` explains why that is safe.
+//! Removes the tombstones of deleted actors. The module `purge` of `gritmesh-shard` explains why that is safe.
 //!
 //! ```text
 //!   look ──► plan, in a task ──► ask the shard of each sender ──► Purge ──► log ──► all replicas

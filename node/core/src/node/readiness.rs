@@ -181,11 +181,11 @@ pub(super) fn live_leader(members: &BTreeMap<NodeId, Member>, shard: &Shard) -> 
     shard.leader.filter(|node| members.get(node).is_some_and(|member| member.state.is_active()))
 }
 
-/// Whether this node has held all shards that placement assigns to it, at some moment since it started.
-/// Before that, a call may reach an actor that is about to move.
+/// Whether this node has held all shards that placement assigns to it at least once since its start. Until then, a call
+/// may reach an actor that is about to move.
 fn has_settled(node: &Node) -> bool {
-    // Another node may keep a shard that placement assigns to this node, if this node's build cannot run the shard's
-    // calls or messages. This node does not wait for such a shard.
+    // If this node's build cannot run the calls or messages of a shard, another node may keep the shard although
+    // placement assigns it to this node. This node does not wait for that shard.
     let now = node.environment.clock.now();
     let is_kept = |it: &Move| it.missing == Missing::Handover && node.builds.is_kept_elsewhere(now, it.shard);
     node.lifecycle.has_settled(|| {

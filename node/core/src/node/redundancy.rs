@@ -4,12 +4,14 @@
 //! shard table does not show that. Pieces of large objects move later than their shards, and a node learns which
 //! pieces are missing only when it offers them.
 //!
-//! **Design.** Every node that is up must confirm three things. All shards in its table have a leader and all their
-//! replicas, on nodes that are up. No replica that it has or leads is damaged or needs a snapshot. The present holders
-//! have confirmed all its pieces in one round. Each piece is on some node that is up, so these answers cover all pieces.
+//! **Design.** Every node that is up must confirm three things. First, each shard in its table has a leader and a full
+//! set of replicas on nodes that are up. Second, none of its own replicas and none of its followers is damaged or needs
+//! a snapshot. Third, the present holders have confirmed all its pieces in one round. Each piece is on some node that
+//! is up, so these answers cover all pieces.
 //!
-//! **Deliberately absent.** A check of the content, which the scrubber does. A check of new steps, and of pieces that
-//! were stored after the round: as always, a majority has them, so they survive the loss of one more disk.
+//! **Deliberately absent.** The content is not checked, because the scrubber does that. New steps and pieces that were
+//! stored after the round are not checked either. A majority always has them, so they survive the loss of one more
+//! disk.
 
 use std::collections::BTreeSet;
 

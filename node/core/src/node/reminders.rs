@@ -4,7 +4,8 @@
 //!
 //! **Design.** Each node reads the rows of the shards that it leads, in the order of their keys. Other tasks can run
 //! between two reads. After 10,000 rows, the node stops and reports the last one. The pages of several nodes are joined
-//! into one. It ends at the first row at which a node has stopped, because every node has read up to there.
+//! into one. The joined page ends at the earliest row at which any node has stopped, because all nodes have read at
+//! least that far.
 
 use gritmesh_runtime::{ActorAddress, Token};
 use gritmesh_shard::{ActorKey, PendingReminder, pending_reminders};
@@ -34,7 +35,7 @@ pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> Re
     let (mut scanned, mut bytes) = (0, 0);
     for tokens in ranges(node, query) {
         let after = after.as_deref().filter(|after| *after >= &tokens.0.0.to_be_bytes()[..]);
-        // The smallest key after a row is its key and a zero byte.
+        // Appending a zero byte to a key gives the smallest key after it.
         let mut from = after.map(|after| [after, &[0]].concat());
         loop {
             let read = pending_reminders(&newest, tokens, from.as_deref(), READ_AT_ONCE, limits);

@@ -64,8 +64,8 @@ pub(super) fn own(node: &Node) -> NodeReport {
     let leads = |shard: &&Shard| shard.leader == Some(me) || here.get(&shard.id).is_some_and(|own| own.leads);
     let shards_led = shards(&routes).iter().filter(leads).count() as u32;
     let replicas = here.len() as u32;
-    // A replica that stands aside until a newer release of Gritmesh runs is not in `here`. As long as the
-    // shard table lists this node as a voter, a replica on another node must still take its place.
+    // `here` omits replicas that stand aside until a newer release of Gritmesh runs. The drain must replace them too,
+    // so it is not complete while the shard table lists this node as a voter.
     let aside: usize = node.machines.peek_engines(Engine::standing_aside).sum();
     let is_voter = aside > 0 && shards(&routes).iter().any(|shard| shard.replicas.contains(&me));
     let format_level = node.machines.peek_control(Control::format_level);

@@ -25,7 +25,8 @@ pub(super) async fn ask(
     node.peers.ask((asked, name), request, timeout).await
 }
 
-/// Extracts the kind of answer that belongs to a request. `read` returns `None` for any other answer.
+/// Extracts the content of an answer with `read`. Fails if `read` returns `None`, which means that the answer does not
+/// match the request.
 pub(super) fn extract<T>(
     node: &Node,
     asked: NodeId,

@@ -4,11 +4,11 @@
 //! **Problem.** Each record has a checksum or a hash, but only a read verifies it. If nobody reads a damaged
 //! record, the damage stays unnoticed. By the time somebody does, no intact copy may be left.
 //!
-//! **Design.** A task goes through the tables of actors, and then through the pieces of large objects. One such
-//! pass is a round. The task reads a small page, and then pauses, so that it never exceeds its rate. It handles
-//! damage like a reader that finds it: a damaged object or piece is fetched from another node, and a replica
-//! with other damage is replaced. After it has read everything, it checks the damaged objects again, so that
-//! operators learn of those that no node could repair. It stores its progress, and continues after a restart.
+//! **Design.** A task goes through the tables of actors, and then through the pieces of large objects. One such pass is
+//! a round. The task reads a small page, and then pauses, so that it never exceeds its rate. It handles damage as any
+//! other read does: a damaged object or piece is fetched from another node, and a replica with other damage is
+//! replaced. After it has read everything, it checks the damaged objects again, so that operators learn of those that
+//! no node could repair. It stores its progress, and continues after a restart.
 //!
 //! **Deliberately absent.** The logs of the shards are not checked: their entries are deleted within minutes,
 //! and each start of the node reads them all. Replicas are not compared by hashes of ranges:
@@ -90,8 +90,8 @@ impl Scrubber {
             damaged_pieces: BTreeSet::new(),
             rechecked: Vec::new(),
         };
-        // The beginning of the waiting time is stored now. So the first round becomes due even if the node
-        // restarts often.
+        // Stores when the wait for the first round began. Otherwise each restart would begin the wait again, and a node
+        // that restarts often would never reach its first round.
         scrubber.store(node);
         scrubber
     }
@@ -198,8 +198,8 @@ impl Scrubber {
         }
     }
 
-    /// Reports damage like a reader that finds it. Ignores damage in a shard that has no running replica here:
-    /// the rows belong to a removed replica, or to one that waits for a newer release.
+    /// Reports damage as any other read does. Ignores damage in a shard that has no running replica here: the rows
+    /// belong to a replica that was removed or that waits for a newer release.
     fn report(&mut self, node: &Node, shard: ShardId, error: ShardStateError) {
         if !node.machines.shards_here().contains_key(&shard) {
             return;

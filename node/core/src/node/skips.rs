@@ -3,13 +3,13 @@
 //! **Problem.** A message that its receiver cannot process blocks all later messages of its sender, whatever the reason
 //! is. Only a step of the receiver can remove the message from the queue.
 //!
-//! **Design.** The leader of the receiver's shard remembers the request. At the next attempt to deliver the message, the
-//! receiver stores it as a dead letter, without running the handler. If the receiver is paused, no build can read its
-//! state, or no node hosts its type, it has no activation. Then the node itself makes the step, which does not depend
-//! on the state.
+//! **Design.** The leader of the receiver's shard remembers the request. At the next attempt to deliver the message,
+//! the receiver stores it as a dead letter, without running the handler. The receiver has no activation if it is
+//! paused, if no build can read its state, or if no node hosts its type. Then the node itself makes the step, which
+//! does not depend on the state.
 //!
-//! **Deliberately absent.** Requests on disk. If the leader fails before the next attempt, the operator repeats the
-//! request.
+//! **Deliberately absent.** Requests are not stored on disk. If the leader fails before the next attempt, the operator
+//! repeats the request.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,8 @@ use gritmesh_runtime::ActorAddress;
 use gritmesh_shard::outside_number;
 use parking_lot::Mutex;
 
-/// The maximum number of requests: as many as one command can make. A new request replaces the oldest one.
+/// The maximum number of remembered skip requests. One command can make this many. At the limit, a new request replaces
+/// the oldest one.
 const SKIPPED_MAX: usize = 10_000;
 
 /// A skipped message: receiver, sender, sequence number. Messages from outside have no sender.
@@ -28,7 +29,7 @@ type Skipped = (ActorAddress, Option<ActorAddress>, u64);
 /// The messages that operators have skipped.
 #[derive(Debug, Default)]
 pub(super) struct Skips {
-    /// Whether there is any request. Most nodes never get a request, and this flag saves their deliveries a lock.
+    /// Whether `requests` has an entry. Most nodes never get a request, so their deliveries need not take the lock.
     is_any: AtomicBool,
     requests: Mutex<Requests>,
 }

@@ -2,10 +2,9 @@
 //!
 //! **Problem.** A cluster may have a million such actors, and no index by type.
 //!
-//! **Design.** Each node scans the heads of the shards that it leads, in the order of their tokens. After
-//! 10,000 heads it stops, and reports the actor of the last head. The pages of several nodes are joined into
-//! one. The joined page ends at the first actor at which a node has stopped, because every node has scanned up
-//! to there.
+//! **Design.** Each node scans the heads of the shards that it leads, in the order of their tokens. After 10,000 heads
+//! it stops, and reports the actor of the last head. The pages of several nodes are joined into one. The joined page
+//! ends at the earliest actor at which any node has stopped, because all nodes have scanned at least that far.
 
 use gritmesh_runtime::{ActorAddress, Reads, Token};
 use gritmesh_shard::{ActorKey, stored_actors};

@@ -3,11 +3,11 @@
 //! **Problem.** Work that cannot run stays queued, and nothing is lost. So no caller reports an error, and an
 //! operator does not know which actor to inspect.
 //!
-//! **Design.** Paused actors, and dead letters of messages between actors, are rows in tables on the disk. The
-//! rest is in the memory of the shard's leader: messages and reminders that it retries, dead letters from
-//! outside, and actors that it could not load. Only leaders report, so the lists of all nodes can be joined
-//! without duplicates. Every row is read, because the filter may match only a few of them. A node keeps only the
-//! oldest entries of a page.
+//! **Design.** Paused actors, and dead letters of messages between actors, are rows in tables on the disk. The rest is
+//! in the memory of the shard's leader: messages and reminders that it retries, dead letters from outside, and actors
+//! that it could not load. Only leaders report, so the lists of all nodes can be joined without duplicates. Every row
+//! is read, because the filter may match only a few of them. While it reads, a node keeps only the oldest matches, at
+//! most one page of them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -212,8 +212,8 @@ fn unreadable_of_led(node: &Node) -> Vec<Found> {
 /// Reads a page of rows, starting at a key.
 type ReadPage<T> = fn(&dyn Reads, (Token, Token), Option<&[u8]>) -> Result<RowPage<T>, ShardStateError>;
 
-/// Reads all rows of one table, of all shards that a node leads. Other tasks can run between two pages. Returns
-/// false if the time was too short, or if rows could not be read.
+/// Reads all rows of one table, of all shards that a node leads. Other tasks can run between two pages. Returns false
+/// if the time limit ended the scan, or if rows could not be read.
 async fn each_row<T>(
     node: &Node,
     table: Table,

@@ -18,8 +18,8 @@ use crate::control::Control;
 use crate::requests::{NodeAnswer, NodeRefusal};
 use crate::shard::{Commit, ShardEvent, callback};
 
-/// Raises all shards that this node leads to this format level. With `dry_run`, only counts the shards that
-/// have it.
+/// Raises the format level of all shards that this node leads to `level`. With `dry_run`, only counts the shards that
+/// already have this level.
 pub(super) async fn raise(node: &Node, level: u8, dry_run: bool) -> Result<NodeAnswer, NodeRefusal> {
     if common_level(node)? < level {
         return Err(NodeRefusal::OlderRelease { names: node.info.name.clone() });
@@ -66,8 +66,8 @@ pub(super) fn unfinalized_note(node: &Node) -> Option<String> {
     })
 }
 
-/// The highest format level that all members support. Fails if their highest levels differ. Members that are down count
-/// too, because they may return. Members that have left count if they still have replicas.
+/// The highest format level that all members support. Fails if some members support a higher level than others. Members
+/// that are down count too, because they may return. Members that have left count if they still have replicas.
 pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
     let view = node.cluster.members();
     let routes = node.cluster.routes();

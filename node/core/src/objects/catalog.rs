@@ -31,16 +31,16 @@ pub struct Catalog {
     refs: Map<String, String>,
     /// The objects that each ref has named, the newest last.
     ref_changes: Map<String, Vec<RefChange>>,
-    /// The total size of all objects. Earlier releases do not maintain this field. If such a release has added all
-    /// objects, the field is 0 until the next object is added.
+    /// The total size of all objects. Earlier releases do not maintain this field. In a catalog that only earlier
+    /// releases have filled, the field is 0 until the next object is added.
     used_bytes: u64,
     /// The objects that belong to actors, by the key of the attachment.
     attachments: Map<String, AttachedObject>,
-    /// The attachments that no node has yet confirmed to be in a committed step, with their actors. The oldest
-    /// attachments come first.
+    /// The actor of each unconfirmed attachment, oldest attachment first. An attachment is confirmed once a node finds
+    /// it in a committed step.
     unconfirmed: Map<String, String>,
-    /// When uploads were replaced by a newer upload of the same object, in milliseconds since 1970. A holder that has
-    /// missed the newer upload needs the old claims until it gets the new ones.
+    /// For each replaced upload, when a newer upload of the same object replaced it, in milliseconds since 1970. A
+    /// holder that has missed the newer upload needs the old claims until it gets the new ones.
     replaced: Map<String, u64>,
 }
 
@@ -187,7 +187,7 @@ impl Catalog {
         })
     }
 
-    /// The objects whose id begins with a text, in the order of their ids, from the first one after `after`.
+    /// Lists the objects whose id begins with `prefix`, sorted by id. The list starts after the id `after`.
     #[internal]
     #[query]
     pub fn list(
@@ -196,7 +196,7 @@ impl Catalog {
         after: Option<String>,
         limit: usize,
     ) -> Result<Vec<(String, CatalogEntry)>, StateError> {
-        // Ids consist of hexadecimal digits, so this text follows all ids with the prefix.
+        // Ids consist of hexadecimal digits, so `end` sorts after all ids with the prefix.
         let end = format!("{prefix}g");
         let start = after.filter(|after| *after >= prefix).map_or(prefix, |after| format!("{after}0"));
         if start >= end {
@@ -212,8 +212,8 @@ impl Catalog {
         self.refs.get(&name)
     }
 
-    /// The refs whose names begin with a text, sorted by name, from the first one after `after`. Each has the id of its
-    /// object.
+    /// Lists the refs whose name begins with `prefix`, sorted by name, each with the id of its object. The list starts
+    /// after the name `after`.
     #[internal]
     #[query]
     pub fn list_refs(
@@ -231,7 +231,8 @@ impl Catalog {
         Ok(found)
     }
 
-    /// The last objects that a ref has named, the newest first. Omits changes that predate this history.
+    /// The last objects that a ref has named, the newest first. Omits changes from before the catalog kept such
+    /// histories.
     #[internal]
     #[query]
     pub fn ref_history(&self, name: String) -> Result<Vec<RefChange>, StateError> {
@@ -299,8 +300,8 @@ impl Catalog {
         self.remove_attachments(&keys, ctx.unix_time().0)
     }
 
-    /// The oldest attachments that may belong to no committed step, with the addresses of their actors. The list
-    /// begins after the key `after`, and contains only keys that were created before the time `before_ms`.
+    /// Lists the attachments that are not yet known to be in a committed step, oldest first, each with its actor's
+    /// address. The list starts after the key `after`, and has only keys that were created before the time `before_ms`.
     #[internal]
     #[query]
     pub fn unconfirmed(
@@ -326,9 +327,9 @@ impl Catalog {
         Ok(())
     }
 
-    /// Returns the uploads whose pieces are no longer needed: no object belongs to them, or nothing has kept their
-    /// object since before `before_ms`. Such an object is removed from the catalog at once, so it cannot be pinned
-    /// while its pieces are deleted.
+    /// Returns those `uploads` whose pieces are no longer needed. Either the upload has no object, or its object has
+    /// been without a pin, ref or attachment since before `before_ms`. An expired object is removed from the catalog at
+    /// once, so it cannot be pinned while its pieces are deleted.
     #[internal]
     pub fn expire(&mut self, uploads: Vec<String>, before_ms: u64) -> Result<Vec<String>, StateError> {
         let mut expired = Vec::new();

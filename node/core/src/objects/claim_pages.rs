@@ -8,7 +8,7 @@ use gritmesh_runtime::{DiskError, Reads};
 use super::rows::claims_after;
 use crate::disk_tables;
 
-/// Some claims that follow each other.
+/// A page of consecutive claims.
 pub(crate) struct ClaimPage {
     /// The keys of the claims. Empty only at the end of all claims.
     pub(crate) keys: Vec<Vec<u8>>,
@@ -16,7 +16,7 @@ pub(crate) struct ClaimPage {
     pub(crate) has_skipped: bool,
 }
 
-/// Reads at most `limit` claims after a key. Fails only if no later position can be read either.
+/// Reads at most `limit` claims after a key. Skips unreadable claims, and fails only if nothing after them is readable.
 pub(crate) fn claim_page(
     disk: &dyn Reads,
     after: Option<&[u8]>,

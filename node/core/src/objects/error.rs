@@ -27,7 +27,7 @@ pub enum LargeObjectError {
         /// The size that all objects of the tenant may have together.
         limit_bytes: u64,
     },
-    /// The tenant has sent too many pieces through this node that belong to no object.
+    /// The tenant's unfinished uploads through this node are too large. Their pieces belong to no object yet.
     #[error(
         "the tenant has sent {unfinished_bytes} bytes through this node in uploads that have not ended, which is more than \
          twice its limit of {limit_bytes} bytes; the node accepts pieces again within a day"

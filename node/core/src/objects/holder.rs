@@ -29,14 +29,14 @@ pub(super) struct Holder {
     last_write: u64,
     /// Pieces that pending changes write or claim, with the number of these changes.
     claimed: BTreeMap<Piece, usize>,
-    /// Those of the claimed pieces whose content is being written, too.
+    /// The pieces in `claimed` whose content is being written, and not only a claim.
     arriving: BTreeMap<Piece, usize>,
     /// Pieces that pending changes delete, with the number of these changes. If a piece is also in `claimed`,
     /// a later change stores it again.
     deleted: BTreeMap<Piece, usize>,
     /// Claims that pending changes delete, with the number of these changes.
     released: BTreeMap<Claim, usize>,
-    /// Pieces that this node lacks, each with the node that will send it and the end of the wait for that node.
+    /// Pieces that this node lacks, each with the node that will send it and the deadline for its arrival.
     expected: BTreeMap<Piece, (NodeId, Instant)>,
 }
 
@@ -111,8 +111,9 @@ impl Holder {
         None
     }
 
-    /// Stores the claims on those offered pieces that this node has. The `unreadable` pieces count as missing even if
-    /// they have claims. Returns the answer at once if there is nothing to write.
+    /// Handles an offer of pieces. For each piece that this node already has, stores the offered claim. The
+    /// `unreadable` pieces count as missing even if they have claims. Returns the answer at once if there is nothing to
+    /// write.
     pub(super) fn offer(
         &mut self,
         now: Instant,
@@ -134,7 +135,8 @@ impl Holder {
                 }
                 Ok(PieceState::Arrives) => holdings.push(Holding::Expects),
                 Ok(PieceState::Absent) => holdings.push(self.expect(now, from, &claim.piece)),
-                // This piece is neither confirmed nor requested. The other pieces of the offer still get their answers.
+                // `Expects` neither confirms this piece nor requests it. The other pieces of the offer still get their
+                // answers.
                 Err(error) if error.is_damage() => holdings.push(Holding::Expects),
                 Err(error) => {
                     tracing::warn!(%error, "the pieces on this node cannot be listed");
@@ -154,7 +156,7 @@ impl Holder {
     /// is dropped. The claims on a piece with a pending change stay, and a later round releases them again.
     pub(super) fn release(&mut self, mut claims: Vec<Claim>, done: oneshot::Sender<usize>) {
         // Skips pieces for which a claim is being written. That write may fail, or its claim may be among `claims`. The
-        // piece would then stay without a claim. Rounds find pieces by their claims, so none would find it.
+        // piece would then have no claim and never be deleted, because rounds find pieces only by their claims.
         claims.retain(|claim| !self.claimed.contains_key(&claim.piece));
         let keys: BTreeSet<Vec<u8>> = claims.iter().map(claim_key).collect();
         let mut counts: BTreeMap<&Piece, usize> = BTreeMap::new();

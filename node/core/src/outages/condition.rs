@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use gritmesh_runtime::Instant;
 
-/// The minimum time before a condition is logged again, because its extent has changed or because it has begun
-/// again. The end of a condition is logged at once.
+/// A condition is logged again when its extent changes or it begins again, but at the earliest after this time. The end
+/// of a condition is logged at once.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// How often an unchanged condition is logged again, so that it appears in the latest lines of the log.

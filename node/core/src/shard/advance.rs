@@ -144,7 +144,8 @@ impl Shard {
             }
             let result = result_of(outcome);
             match outcome {
-                // The actor has no head: it was loaded just before its purge. This indicates no second activation.
+                // The actor has no head because it was loaded just before its purge, not because it had a second
+                // activation.
                 Outcome::Refused { current: None, .. } if self.tables.level() >= PURGE_LEVEL => {}
                 Outcome::Refused { actor, .. } => refused.push(actor.address()?),
                 Outcome::LevelSet { level } => context.out.push(Effect::Report(Report::Level(*level))),

@@ -29,7 +29,7 @@ pub(super) struct Commits {
     queued: Vec<Queued>,
     /// Proposed commands, and the linearizable reads between them, in order.
     waiting: VecDeque<Waiting>,
-    /// The number of commands in `waiting`, without the first command of each entry.
+    /// The number of commands in `waiting` that `waiting.len()` does not count: all but the first of each entry.
     further: usize,
     /// Actors with steps that are not on the disk yet.
     unpersisted: BTreeMap<ActorKey, UnpersistedSteps>,
@@ -50,7 +50,7 @@ pub(super) struct Commits {
     reason = "most are commands, and a box would cost each step an allocation"
 )]
 enum Queued {
-    /// A command, and a failure if the outbox has no room for the messages of its step.
+    /// A command. The failure is set if the outbox has no room for the messages of the command's step.
     Commit(Commit, Option<Failure>),
     Observer(OnCommit),
 }
@@ -95,7 +95,7 @@ impl Commits {
         }
     }
 
-    /// Returns a failure if `waiting_max` changes and reads already wait. `None` if there is room.
+    /// Returns a failure if the number of waiting changes and reads has reached `waiting_max`. `None` if there is room.
     pub(super) fn why_full(&self, waiting_max: usize) -> Option<Failure> {
         (self.queued.len() + self.waiting.len() + self.further >= waiting_max).then(|| {
             let detail =
@@ -114,8 +114,8 @@ impl Commits {
         self.queued.push(Queued::Commit(commit, refusal));
     }
 
-    /// The number of messages in earlier steps of the same actor that are neither committed nor refused yet.
-    /// 0 if the step in `commit` sends no messages itself.
+    /// Counts the messages in the actor's earlier steps, as long as these steps are neither committed nor refused.
+    /// Returns 0 if the step in `commit` sends no messages itself.
     pub(super) fn sending(&self, commit: &Commit) -> u64 {
         let actor = stepping(&commit.command).filter(|_| messages_of(&commit.command) > 0);
         actor.and_then(|actor| self.unpersisted.get(actor)).map_or(0, |steps| steps.messages)
@@ -219,14 +219,14 @@ impl Commits {
     fn forget_refused(&mut self) {
         while self.refused.len() > self.refused_max || self.refused_order.len() > 2 * self.refused_max {
             let Some((actor, step)) = self.refused_order.pop_front() else { break };
-            // If a later step of the actor was refused too, keep it: it has its own entry in `refused_order`.
+            // `refused` may already hold a later step of the actor. That step stays until its own entry is popped.
             if self.refused.get(&actor).is_some_and(|(last, _)| *last == step) {
                 self.refused.remove(&actor);
             }
         }
     }
 
-    /// If a step builds on a refused step, returns that step's failure. The new step must not be proposed.
+    /// If `command` builds on a refused step, returns the refused step's failure. `command` must then not be proposed.
     fn follows_refused(&mut self, command: &Command) -> Option<Failure> {
         let Command::Step(step) = command else { return None };
         let (before, failure) = self.refused.remove(&step.actor)?;

@@ -52,20 +52,20 @@ pub(crate) enum ShardEvent {
     /// Begin to plan a cut: the deletion of an actor's oldest steps. `wall_ms` is the time of the wall clock. `on_full`
     /// is called if the shard is planning too many other cuts, and dropped otherwise.
     BeginCut { cut: Box<DueCut>, wall_ms: u64, on_full: OnCommit },
-    /// Write the changes of all applied entries to the disk now, for the plan of a cut. Report when they are there.
+    /// Write the changes of all applied entries to the disk now, so that a cut can be planned. Report when done.
     FlushForCut(OnCommit),
     /// The next cut of an actor's history is planned. `None` if nothing is to be deleted.
     CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<CutCommand>, OnCommit)> },
 }
 
-/// A history of which a part may be deleted.
+/// An actor's history whose oldest steps may be due for deletion.
 #[derive(Clone)]
 pub(crate) struct DueCut {
     pub(crate) actor: ActorKey,
     /// The length of the history.
     pub(crate) steps: u64,
     pub(crate) kept: KeptHistory,
-    /// The time of the shard's clock from which the cut is due.
+    /// When the cut becomes due, by the shard's clock.
     pub(crate) due_unix_ms: u64,
 }
 

@@ -21,8 +21,9 @@ use crate::engine::context::Context;
 use crate::engine::effect::{Effect, Metric};
 use crate::engine::options::Options;
 
-/// How many times a leader scans all answers, or all letters, in one retention period. The next scan removes an
-/// expired row. So a row outlives its expiry by at most the interval between two scans plus the duration of a scan.
+/// How many times a leader scans all answers, or all letters, in one retention period. A row is removed by the first
+/// scan after its expiry. So it outlives its expiry by at most the interval between two scans plus the duration of a
+/// scan.
 const ROUNDS: u32 = 24;
 
 /// If at least one in this many scanned answers has expired, the scan is behind, and continues at once.
@@ -34,7 +35,7 @@ pub(crate) fn is_due(shard: &Shard, now: Instant) -> bool {
 }
 
 /// Proposes to remove some of the answers and dead letters that have expired. A scan that finds many expired answers
-/// (see `BEHIND`) reads more rows at once. `further_looks` is the number of such extra reads that the engine has left.
+/// (see `BEHIND`) immediately reads more rows. `further_looks` is the engine's remaining budget of these extra reads.
 pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, further_looks: &mut usize, context: &mut Context<'_>) {
     let (now, options) = (context.now, &context.shared.options);
     let time_ms = shard.time.at(now, shard.id, wall_ms, &*options.disk);

@@ -233,8 +233,8 @@ impl Outputs {
         self.record_deadline(context);
     }
 
-    /// Retries the messages that had no route, because leaders or connections have changed. `unrouted` counts
-    /// these messages over all shards of the node, so that the retries can be spread over time.
+    /// Handles a change of leaders or connections: retries the messages that had no route. `unrouted` counts these
+    /// messages over all shards of the node, so that the retries can be spread over time.
     pub(crate) fn handle_routes(&mut self, unrouted: &mut usize, context: &mut Context<'_>) {
         self.delivery.handle_routes(context.now, unrouted, &mut context.shared.deliveries);
         self.record_deadline(context);
@@ -246,8 +246,8 @@ impl Outputs {
         self.record_deadline(context);
     }
 
-    /// Must follow every change of the messages or reminders, because the engine does not ask all shards for their
-    /// deadlines after every batch.
+    /// Reports the next deadline to the engine. Must be called after every change of the messages or reminders, because
+    /// the engine does not poll all shards for their deadlines after every batch.
     fn record_deadline(&self, context: &mut Context<'_>) {
         context.shared.agenda.set_output_deadline(self.shard, self.next_deadline());
     }
@@ -297,7 +297,7 @@ impl Outputs {
         self.reminders.has_room_for_letter(actor)
     }
 
-    /// The dead letters from outside. Only these are in memory. All other dead letters are only on the disk.
+    /// The dead letters of messages from outside. They are kept in memory, unlike all other dead letters.
     pub(crate) fn letters_from_outside(&self) -> impl Iterator<Item = StoredDeadLetter> + '_ {
         self.reminders.dead_letters()
     }

@@ -66,7 +66,7 @@ fn pursue_goal(
 }
 
 /// Changes the voters, and then the leader. Each change of the voters is an entry in the shard's own log. The next
-/// one follows as soon as the last is applied, or a new replica has caught up.
+/// change follows as soon as the previous change is applied, or a new replica has caught up.
 fn approach(
     now: Instant,
     me: NodeId,

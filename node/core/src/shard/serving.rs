@@ -160,8 +160,8 @@ impl Serving {
         ActivationCheck::Yes
     }
 
-    /// Whether the state on the disk is at least as new as the start of this leadership. An older state may
-    /// lack the packs of steps that are cut later in the log, so it must not be sent to another replica.
+    /// Whether the state on the disk contains all entries from before this leadership. An older state must not be sent
+    /// to another replica, because it may already lack the packs of steps that a later log entry cuts.
     pub(super) const fn is_readable(&self, persisted_to: u64) -> bool {
         persisted_to >= self.readable_from
     }

@@ -99,9 +99,9 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether a snapshot can be kept for this follower. If there are too many snapshots, drops the
-    /// oldest that its follower no longer needs. Snapshots stay for a while after use, but they must not block
-    /// the snapshot for another follower.
+    /// Returns whether a snapshot can be kept for this follower. At the limit, drops the oldest snapshot that is no
+    /// longer needed. Snapshots stay for a while after use, but they must not prevent another follower from getting its
+    /// snapshot.
     pub(super) fn make_room(
         &mut self,
         to: NodeId,

@@ -41,17 +41,17 @@ use gritmesh_shard::{Command, IdempotencyRow, StepCommand, date_letter};
 /// this many milliseconds. This avoids copying the row.
 const NEAR_MS: u64 = 1_000;
 
-/// How often the time of the shard's clock is written to the disk within the retention period of answers. A restart
-/// extends this period by at most the interval between two writes.
+/// How many times the shard's clock is written to the disk in one retention period of answers. A restart extends this
+/// period by at most the interval between two writes.
 const STORES: u32 = 24;
 
 /// The longest interval between two writes of the time, in milliseconds. A restart sets the clock back to the last
 /// written time, and the clock never catches up. This lag must stay small, because the clock also decides when steps
-/// expire, and they may be kept for much less time than answers.
+/// expire, and steps may have a much shorter retention period than answers.
 const UNSTORED_MS: u64 = 10_000;
 
-/// A shard's clock may start from a wall clock that is wrong. For at most this time after such a start, in
-/// milliseconds, no step is deleted because of its age.
+/// The longest time, in milliseconds, for which no step is deleted because of its age after a shard's clock has started
+/// from the wall clock. The wall clock may have been wrong.
 const DOUBTED_MS: u128 = 60 * 60 * 1_000;
 
 /// The key prefix of the stored time, followed by the shard's number.

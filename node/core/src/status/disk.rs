@@ -35,7 +35,7 @@ pub struct DiskUsage {
     /// size in twenty has a larger error.
     pub margin_percent: u8,
     /// The check of all stored data for damage.
-    // The box keeps the size of the encoded answers unchanged, on which nodes with other releases rely.
+    // The box keeps the size of the encoded answers unchanged. Nodes with other releases rely on this size.
     #[serde(default)]
     pub scrub: Box<ScrubStatus>,
     /// What the node must still copy to other nodes.

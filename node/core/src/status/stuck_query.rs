@@ -49,7 +49,7 @@ impl StuckStatus {
     /// The position of this entry in the list.
     pub fn position(&self) -> StuckPosition {
         let Self { kind, actor, sender, sequence, reminder, method, since_unix_ms, .. } = self;
-        // Only paused methods have neither a sender nor a reminder.
+        // Paused methods of one type have neither a sender nor a reminder, so the method's name distinguishes them.
         let other = sender.as_deref().or(reminder.as_deref()).or(method.as_deref()).unwrap_or_default();
         let name = format!("{} {actor} {other}", *kind as u8);
         StuckPosition { since_unix_ms: *since_unix_ms, sequence: sequence.unwrap_or(0), name }

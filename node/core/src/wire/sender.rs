@@ -1,12 +1,12 @@
-//! Adds the caller to calls that do not name it otherwise.
+//! Adds a prefix that names the caller, for calls whose fields do not identify the caller.
 //!
 //! **Problem.** A call names the actors that wait for it, and a message of a durable actor names its sender.
 //! Calls from outside and messages to volatile actors name no caller. A new field cannot contain the caller:
 //! the fields of a call have fixed positions, so a node of an earlier release could not read the call.
 //!
-//! **Design.** rkyv reads a call from its end, so every release ignores additional bytes at its beginning. This prefix
-//! contains the key of the sender, which is its encoded address. The prefix begins with 0. A call without a prefix
-//! begins with the key of the receiver, and no key begins with 0.
+//! **Design.** rkyv reads a call from its end, so every release ignores additional bytes at its beginning. These bytes,
+//! the *prefix*, contain the key of the sender, which is its encoded address. The prefix begins with 0. A call without
+//! a prefix begins with the key of the receiver, and no key begins with 0.
 //!
 //! ```text
 //! 0 │ length of the sender, u16 little-endian │ key of the sender; empty if it is outside │ call
@@ -53,7 +53,7 @@ pub(crate) fn prefix(header: &Header) -> Vec<u8> {
 }
 
 fn caller(header: &Header) -> Vec<u8> {
-    // The origin of a message names its sender.
+    // A stored message or a reminder needs no prefix, because its origin already names the sender.
     match header.chain.sender().filter(|_| !header.origin.is_delivery()) {
         None | Some(Caller::Node) => Vec::new(),
         Some(Caller::Outside) => marked(MARK, ""),

@@ -11,7 +11,7 @@ use ureq::Agent;
 use ureq::config::Config;
 use ureq::http::Uri;
 use ureq::http::header::LOCATION;
-// A minor version of the library may change these interfaces.
+// `ureq` may change its `unversioned` interfaces even in a minor version.
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout};
 use url::Url;
@@ -90,8 +90,8 @@ fn agent(timeout: Duration, is_redirected: bool) -> Agent {
     }
 }
 
-/// Finds the addresses of a host, and refuses a host with a private address. The connection uses the
-/// addresses that were checked, so a second answer of a name server cannot replace them.
+/// Finds the addresses of a host, and refuses a host with a private address. The connection uses the checked addresses,
+/// so a name server cannot replace them in a second answer (DNS rebinding).
 #[derive(Debug, Default)]
 struct PublicResolver(DefaultResolver);
 

@@ -125,7 +125,7 @@ fn part_beside(file: &Path, permissions: Option<Permissions>) -> io::Result<Name
     let folder =
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     let first = permissions.clone().unwrap_or_else(|| Permissions::from_mode(0o666));
-    // A crash or `kill -9` leaves the file behind, so it must not be a hidden file.
+    // A crash or `kill -9` leaves the file behind. Its name is not hidden, so that the user notices it.
     let part = tempfile::Builder::new()
         .prefix("gritmesh-")
         .suffix(".part")

@@ -26,7 +26,7 @@ const TAKEN: [&str; 6] = ["alloc", "core", "gritmesh", "serde", "std", "test"];
 /// The target for which guests are compiled.
 const TARGET: &str = "wasm32-unknown-unknown";
 
-/// The folder of the library for guests. A folder that contains it is a clone of Gritmesh.
+/// The path of the guest library in a clone of Gritmesh. Any folder that contains this path counts as a clone.
 const LIBRARY: &str = "wasm/guest";
 
 /// Creates the project, and prints the next commands.

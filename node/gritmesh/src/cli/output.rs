@@ -89,8 +89,7 @@ impl From<ConfigError> for CommandError {
     }
 }
 
-/// Returns an error with its causes, on one line. Leaves out a cause that the text before it already
-/// contains.
+/// Returns an error with its causes, on one line. Leaves out a cause whose text is already in the line.
 pub(super) fn one_line(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

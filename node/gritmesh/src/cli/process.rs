@@ -51,7 +51,7 @@ pub(super) fn removed_on_signal(
     };
     let file = create();
     let path = file.as_ref().ok().map(|file| file.path().to_owned());
-    // The thread runs even after the file is gone. A signal that was caught once never gets its default action back, so
+    // The thread runs even after the file is gone. Once a signal has a handler, its default action never returns, so
     // this thread must still end the process.
     thread::Builder::new().spawn(move || {
         executor.block_on(select(pin!(interrupt.recv()), pin!(terminate.recv())));

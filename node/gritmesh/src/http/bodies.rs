@@ -58,7 +58,7 @@ struct AwaitedLimits {
 }
 
 impl AwaitedLimits {
-    /// Lowers the limits if few connections are allowed, so that awaited bodies occupy at most half of them.
+    /// Lowers the limits if necessary, so that awaited bodies occupy at most half of the allowed connections.
     fn among(self, connections_max: usize) -> Self {
         let Limit { total, per_address } = self.bodies;
         let total = total.min(connections_max / 2).max(1);

@@ -56,7 +56,7 @@ pub(super) async fn call(State(state): State<SharedState>, request: Request) -> 
     Ok(marked(answer.map(Json).map_err(Problem::from), is_replayed))
 }
 
-/// The response, with a header if the request has repeated an earlier one.
+/// Adds the header `Idempotent-Replayed` to a response if `is_replayed` is true.
 fn marked(response: impl IntoResponse, is_replayed: bool) -> Response {
     let mut response = response.into_response();
     if is_replayed {
@@ -126,8 +126,8 @@ impl AppState {
             Ok(false) => Ok(Stored::Now),
             Ok(true) => Ok(Stored::Before),
             // There are two possible causes. The actor may be volatile, which this node cannot know unless it hosts the
-            // type. Or the leader runs an older release that cannot store messages. `ActorQuery::Paused` tells them
-            // apart: all releases know it, and refuse it only for volatile actors.
+            // type. Or the leader runs an older release that cannot store messages. `ActorQuery::Paused` tells the two
+            // causes apart: all releases know it, and refuse it only for volatile actors.
             Err(failure) if failure.code == FailureCode::UnknownMethod => {
                 let paused = self.core.ask_about(&call.address, ActorQuery::Paused, call.timeout).await;
                 check_volatile(paused).map(|()| Stored::Never)

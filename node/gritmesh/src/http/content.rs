@@ -110,7 +110,7 @@ pub(super) async fn load_object(
     method: Method,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    // A client may skip its upload if `HEAD` finds the object. So the pieces of an unfinished upload must not count.
+    // A client may skip its upload if `HEAD` finds the object. So `HEAD` must not find an unfinished upload.
     if method == Method::HEAD && objects.list(id.to_string(), None, 1).await?.is_empty() {
         return Err(LargeObjectError::Missing { id: id.to_string() }.into());
     }

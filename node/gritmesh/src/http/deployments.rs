@@ -24,7 +24,7 @@ use super::problem::{HttpCode, Problem, bad_request};
 use super::request::{bad_path, read_command, tenant};
 use super::state::{AppState, SharedState};
 
-/// Number of digits of a bundle's hash that replace a missing version.
+/// A bundle without a version gets this many digits of its hash as its version.
 const VERSION_DIGITS: usize = 12;
 
 /// A bundle to activate.

@@ -101,7 +101,7 @@ async fn receive(
     Ok(Request::from_parts(parts, Body::from(body)))
 }
 
-/// Refuses a body with any content. `{}` and `null` have none, and the command line sends `{}`.
+/// Refuses any body except an empty one, `{}` and `null`. The command line sends `{}` to routes without a body.
 fn check_no_body(body: &[u8]) -> Result<(), Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]

@@ -142,8 +142,8 @@ impl Frames for Answer {
     }
 }
 
-/// Replaces the answer of a request that must not run. This future never completes, because the connection is
-/// closed first.
+/// A future that never completes. A request that must not run waits on it until the node closes the
+/// connection.
 pub(super) async fn never() -> Infallible {
     std::future::pending().await
 }

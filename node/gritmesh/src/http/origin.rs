@@ -40,8 +40,8 @@ const BROWSER: &[u8] = b"Mozilla/";
 pub(crate) struct Hosts {
     own: BTreeSet<HostName>,
     more: Vec<HostPattern>,
-    /// Whether other machines can reach the node. Then requests may name any IP address, because a proxy or
-    /// the machine may have many. This is safe, because DNS rebinding needs a host name.
+    /// Whether other machines can reach the node. If so, the host of a request may be any IP address, because
+    /// a proxy or the machine may have many addresses. This is safe, because DNS rebinding needs a host name.
     any_address: bool,
 }
 
@@ -182,8 +182,9 @@ fn refuse_other_types(request: &Request) -> Result<(), Problem> {
     Err(Problem::new(HttpCode::UnsupportedMediaType, detail))
 }
 
-/// Whether the request uploads a large object and may omit `Content-Type`, as `curl -T` does. A `PUT` may, because a
-/// browser sends a preflight request first. An untyped `POST` has no preflight, so it must not come from a browser.
+/// Whether the request uploads a large object and may omit `Content-Type`, as `curl -T` does. A `PUT` may
+/// always omit it, because a browser sends a preflight request first. A browser sends no preflight for a
+/// `POST` without `Content-Type`, so only other clients may omit the header from a `POST`.
 fn is_untyped_content(request: &Request) -> bool {
     let path = request.uri().path();
     if request.method() == Method::PUT {

@@ -147,8 +147,8 @@ async fn accept(
                 continue;
             }
             refused_connections.report_eviction();
-            // The evicted connection ends when its task runs. Until then it keeps the file descriptor that
-            // the new connection needs.
+            // Waits for the task of the evicted connection to end. Until then, that connection keeps the file
+            // descriptor that the new connection needs.
             connections.join_next().await;
         }
         // Disables Nagle's algorithm, because clients wait for small answers. If this call fails, answers

@@ -91,8 +91,8 @@ pub(super) async fn stored(
         Some(expression) => find(core, &query, expression, limit).await,
     };
     let FoundPage { actors, scanned_to: next, evaluated, type_version, shards } = page;
-    // While a shard changes its leader, it can happen that no node lists its actors. Then the answers contain
-    // fewer shards than exist.
+    // While a shard changes its leader, it can happen that no node lists the shard's actors. The answers then
+    // cover fewer shards than the cluster has.
     let missing = match unreachable.is_empty() {
         true => core.shard_count().saturating_sub(shards as usize),
         false => 0,

@@ -33,9 +33,9 @@ pub struct CutCommand {
     pub time_unix_ms: u64,
     /// Why the steps are deleted.
     pub reason: CutReason,
-    /// The objects of the deleted steps that have a location row (a row that names the pack with the object), in
-    /// ascending order. Each is paired with a kept step whose pack also contains the object, or with `None` if no kept
-    /// pack does.
+    /// The ids of the deleted steps' objects that have a location row, in ascending order. A location row
+    /// names the pack that contains an object. Each id is paired with a kept step whose pack also contains
+    /// the object, or with `None` if no kept pack does.
     pub located: Vec<(ObjectId, Option<ObjectId>)>,
     /// The loose objects that change. If the actor was deleted, all its other loose objects are deleted, too.
     pub loose: Vec<LooseEntry>,
@@ -97,7 +97,7 @@ impl CutCommand {
         let token = self.actor.token();
         let mut rows = Vec::with_capacity(2 * (self.steps.len() + self.loose.len()) + self.located.len() + 1);
         if self.reason == CutReason::Deletion {
-            // The command has all loose objects that the actor still needs, so the others are deleted.
+            // The command contains every loose object that the actor still needs, so all stored ones are deleted first.
             let (from, to) = keys::loose_objects(token);
             rows.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
         }

@@ -32,7 +32,7 @@ const LOOSE_ENTRY_BYTES: usize = 44;
 /// Size at which a page ends. The last part may add 7 KiB, and the page must fit into one object.
 const PAGE_BYTES: usize = 48 * 1024;
 
-/// The changes of loose objects, as far as they are known.
+/// The changes of loose objects that the search has found so far.
 #[derive(Debug)]
 pub(super) struct LooseChanges {
     token: Token,
@@ -162,7 +162,8 @@ fn roots<'a>(objects: &'a StepObjects<'_>) -> StateRoots<'a> {
     StateRoots { objects, core: Some(step.core()), inbox: step.inbox(), outbox: step.outbox() }
 }
 
-/// The pages of a list of removed parts, last page first. The last page names the page `next` of an older list.
+/// Encodes removed parts as a linked list of pages, and returns the last page first. That page links to
+/// `next`, the rest of an older list.
 fn pages(parts: &[RemovedPart], mut next: Option<ObjectId>) -> Vec<Object> {
     let (mut pages, mut parts) = (Vec::new(), parts.iter().peekable());
     while parts.peek().is_some() {

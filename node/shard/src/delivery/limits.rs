@@ -28,11 +28,11 @@ limits! {
         prune_at: u64 = 64, small ["1", "3"];
         /// How long acknowledged messages wait, so that many of them are removed from the outbox together.
         prune_after: Duration = Duration::from_millis(200), small ["0ms", "2s"];
-        /// Timeout after which an unconfirmed removal from the outbox is proposed again. A commit takes less time,
-        /// unless the proposal is lost.
+        /// Timeout after which an unconfirmed removal from the outbox is proposed again. A commit is normally
+        /// faster, so the timeout expires only if the proposal is lost.
         prune_again: Duration = Duration::from_secs(5), small ["20ms", "500ms"];
-        /// Time without an acknowledgement after which the first message in flight is sent again. Unless a call is
-        /// lost, it takes less time, even if the leader changes meanwhile.
+        /// Time without an acknowledgement after which the first message in flight is sent again. Unless the
+        /// call is lost, its acknowledgement arrives sooner, even if the leader changes meanwhile.
         resend_min: Duration = Duration::from_secs(2), small ["5ms", "100ms"];
         /// Maximum time between two attempts if no answer arrives.
         resend_max: Duration = Duration::from_secs(30), small ["1s"];

@@ -114,8 +114,8 @@ pub enum DeliveryEffect {
         /// The maximum number of rows.
         limit: usize,
     },
-    /// The message is poison: for example, the receiver's handler panicked or trapped. The receiver should
-    /// be paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
+    /// The message itself makes the receiver's handler fail, for example with a panic or a trap. The receiver
+    /// should be paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
     Failing {
         /// The shard of the sender.
         shard: ShardId,

@@ -37,7 +37,7 @@ pub(super) struct Pair {
     /// When this node learned of the message `first`.
     first_since: Instant,
     wait: Wait,
-    /// Whether only one message may be in flight until it is acknowledged, because the last attempt failed.
+    /// Whether the pair sends one message at a time. It does so from a failed attempt until the next acknowledgement.
     probing: bool,
     streak: Streak,
     resend_at: Option<Instant>,
@@ -269,8 +269,8 @@ impl Pair {
         self.suspend(budget);
     }
 
-    /// Stops sending more than one message at a time, and frees the bodies, so that other pairs can use the
-    /// memory.
+    /// Limits the pair to one message in flight, and frees the message bodies, so that other pairs can use
+    /// the memory.
     fn suspend(&mut self, budget: &mut Budget) {
         for body in self.bodies.drain(..) {
             budget.give_back(body.message.body_bytes());
@@ -294,7 +294,7 @@ impl Pair {
         timed_out
     }
 
-    /// Resets the backoff for an unreachable receiver, and ends such a wait no later than `route_until`.
+    /// Resets the backoff for an unreachable receiver. If the pair waits for a route, it retries by `route_until`.
     pub(super) fn route_may_exist(&mut self, route_until: Instant) {
         self.streak.unrouted = 0;
         if let Wait::Backoff { until, unrouted: true } = self.wait {

@@ -35,8 +35,8 @@ pub(super) struct Streak {
     pub(super) failure: Option<Box<Failure>>,
 }
 
-/// Whether the receiver could not be reached, or its node's build cannot run the message. Another leader may
-/// solve both problems.
+/// Whether the receiver could not be reached, or its node's build cannot run the message. A new leader of the
+/// receiver's shard may solve both problems.
 pub(super) const fn needs_another_route(code: FailureCode) -> bool {
     matches!(
         code,

@@ -14,17 +14,17 @@
 //! | answers a message of a durable actor with messages to that actor | three times the limit |
 //!
 //! If an actor answers each message with at most one message, an answer only takes the place of the message
-//! that it answers. All other messages stop at twice the limit. So the messages that two actors have sent to
-//! each other can fill at most five times the limit together. The two outboxes cannot both reach three times
-//! the limit. At least one of the two actors can always answer.
+//! that it answers. All other messages are refused beyond twice the limit. So the messages that two actors
+//! have sent to each other can fill at most five times the limit together. The two outboxes cannot both reach
+//! three times the limit. At least one of the two actors can always answer.
 //!
 //! Three actors that send messages around a cycle can still fill all their outboxes, if other durable actors
 //! send to them, too. So can two actors whose leaders ran an earlier release without limits. A leader cannot
 //! tell such a cycle from a receiver that is stuck. So now and then, a step that handles a message of a
 //! durable actor may exceed all limits. This exception lets a cycle continue, and otherwise costs little space.
 //!
-//! A step that sends nothing is never refused, and neither is one whose sender has no waiting messages. So a
-//! limit that is smaller than the number of messages in one step delays the step and does not block it.
+//! A step is never refused if it sends nothing, or if its actor has no waiting messages. So a step with more
+//! messages than the limit only has to wait until the actor's outbox is empty.
 //!
 //! **Deliberately absent.** An exact limit per receiver. The limit applies only while the pair is in memory.
 //! A pair is not in memory before the first of its new messages is committed, nor on a new leader that has
@@ -118,8 +118,8 @@ impl ShardOutbox {
         Some(overloaded(sender, &reason))
     }
 
-    /// The number of the pair's messages that waited before the step. `None` if the message does not exceed
-    /// the limit of its pair.
+    /// If the message `sent` exceeds the limit of its pair, returns how many messages of the pair were
+    /// already waiting before the step. `None` if `sent` is within the limit, or if no message was waiting.
     fn waiting_before(
         &self,
         step: &StepCommand,

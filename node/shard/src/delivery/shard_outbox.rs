@@ -36,7 +36,7 @@ pub(super) struct ShardOutbox {
     /// first.
     load_queue: BTreeMap<u64, PairName>,
     next_ticket: u64,
-    /// When the next step may exceed the limits of the outbox. `None` if no step has exceeded them yet.
+    /// When the next step may exceed the limits of the outbox. `None` until a step first tries to.
     exceeds_at: Option<Instant>,
     /// The last entry of the shard's log that is applied completely.
     log_index: u64,
@@ -187,7 +187,8 @@ impl ShardOutbox {
         self.pairs.values().map(Pair::pending).sum()
     }
 
-    /// Whether a step may exceed the limits of the outbox now. If so, no other step may for the duration `pause`.
+    /// Whether a step may exceed the limits of the outbox now. If so, the next exception is allowed after
+    /// `pause`. The first call returns false and only starts the pause.
     pub(super) fn may_exceed(&mut self, now: Instant, pause: Duration) -> bool {
         let may_exceed = self.exceeds_at.is_some_and(|at| at <= now);
         if may_exceed || self.exceeds_at.is_none() {

@@ -32,9 +32,9 @@ pub(crate) const STATE: &[u8] = b"state";
 /// The prefix of a collection's name in the core.
 pub(crate) const FIELD: &[u8] = b"fields/";
 
-/// How many successful checks for room in the outbox an activation makes, each before a step. Later turns omit the
-/// check to save time. If the shard refuses the step of such a turn, the activation ends, and the next activation
-/// checks again.
+/// An activation checks for room in the outbox before each step, until this many checks have succeeded. Later
+/// turns omit the check to save time. If the shard then refuses an unchecked step, the activation ends, and
+/// the next activation checks again.
 const CHECKED_TURNS: u32 = 256;
 
 /// The newest step, committed or not.
@@ -223,8 +223,8 @@ impl ActorHistory {
     }
 }
 
-/// The failure for work that builds on a refused step and therefore does not take effect either. The failure
-/// keeps the refused step's code `before` if that code tells callers when to retry.
+/// The failure for work that builds on a refused step, and so has no effect either. `before` is the failure
+/// code of the refused step. The result keeps that code if it tells callers when to retry.
 fn aborted(before: FailureCode) -> Failure {
     let code = match before {
         FailureCode::Overloaded | FailureCode::NoQuorum | FailureCode::DiskFull => before,
@@ -255,8 +255,8 @@ impl Persistence for ActorHistory {
     }
 
     fn refusal(&mut self, origin: &InvocationSource, sends: &[Outgoing]) -> Option<Failure> {
-        // After `CHECKED_TURNS` successful checks, the check is omitted. A step that handles a message has a higher
-        // outbox limit than `why_full` applies, so only the shard checks such a step.
+        // After `CHECKED_TURNS` successful checks, the check is omitted. It is also omitted for a step that handles a
+        // message: that step has a higher outbox limit than `why_full` uses, so only the shard checks it.
         if self.unchecked == 0 || matches!(origin, InvocationSource::Message { .. }) {
             return None;
         }

@@ -1,14 +1,14 @@
 //! The dead letters of an actor: whether there is room for another one, and which ones its steps have deleted.
 //!
-//! **Problem.** An actor may refuse all its messages, and nobody may ever look at the letters, so they must not fill
-//! the disk. But a refused message must not get lost either. The history of its sender may be cut, so only the letter
-//! has the arguments.
+//! **Problem.** An actor may refuse all its messages, and perhaps no operator ever deletes the dead letters.
+//! They must not fill the disk. But a refused message must not get lost either. The history of its sender may
+//! be cut, so only the letter has the arguments.
 //!
 //! **Design.** Every letter contains the arguments of its message. The number and the size of an actor's letters are
 //! limited. If the actor has no room for another letter, the refused message keeps waiting in its sender's outbox, or
-//! among the actor's reminders. The letters are counted on disk before the first new one, and again when a limit is
-//! reached, because operators may have replayed or dropped some. A count would miss letters that are not on disk yet,
-//! so the count is postponed until all new letters are on disk.
+//! among the actor's reminders. The activation counts the letters on disk before it makes its first letter. It counts
+//! again when a limit is reached, because operators may have replayed or dropped letters. A count would miss letters
+//! that are not on disk yet, so the count is postponed until all new letters are on disk.
 //!
 //! A step that replays a letter also deletes it. The letter is still on disk for a moment, so the actor remembers that
 //! it is gone.
@@ -101,7 +101,7 @@ impl ActorLetters {
     }
 }
 
-/// The number of the last step that is on disk together with its letter.
+/// The number of the actor's last step on disk. The letters of all steps up to this number are on disk, too.
 fn persisted_steps(pool: &ObjectPool) -> u64 {
     read_head(&pool.actor, &*pool.reads).ok().flatten().map_or(0, |head| head.number)
 }

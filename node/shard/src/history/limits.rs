@@ -16,11 +16,11 @@ limits! {
         peers_kept: usize = 64, small ["1", "2"];
         /// Number of answers that stay in memory before the history checks whether the oldest are on disk.
         answers_before_look: usize = 16, small ["0", "1", "3"];
-        /// Maximum number of an actor's dead letters, not counting letters from outside. One list can show this many.
-        /// At the limit, refused messages wait, and so do all later messages of their senders.
+        /// Maximum number of an actor's dead letters, not counting letters from outside. A single list query can return
+        /// this many. At the limit, refused messages wait, and so do all later messages of their senders.
         letters: usize = 1_000, small ["200"];
-        /// Size at which an actor gets no further dead letters, in bytes. The arguments of one message can have
-        /// a megabyte, and nobody may ever look at the letter.
+        /// Size at which an actor gets no further dead letters, in bytes. The arguments of one message can
+        /// have a megabyte, and perhaps no operator ever deletes the letter.
         letters_bytes: usize = 16 * 1024 * 1024, small ["200000"];
     }
 }

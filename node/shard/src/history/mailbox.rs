@@ -20,8 +20,8 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    /// Checks against this inbox whether a message is the next one from its sender. The sender supplies `held_from`
-    /// and `log_index` with each delivery.
+    /// Checks against this inbox whether a message is the next one from its sender. `held_from` is the sequence number
+    /// of the sender's first unacknowledged message. `log_index` is the last entry that the sender's shard had applied.
     pub(super) fn deduplicate(
         &mut self,
         pool: &ObjectPool,

@@ -82,7 +82,7 @@ impl ObjectPool {
         self.memory.lock().flushed.get(id).cloned()
     }
 
-    /// Adds the objects of a step that later steps may refer to.
+    /// Adds a step and those of its objects that later steps may refer to.
     pub(super) fn add_step(&self, step: ObjectId, objects: impl Iterator<Item = (ObjectId, Arc<[u8]>)>) {
         let mut memory = self.memory.lock();
         memory.flushed.clear();
@@ -99,10 +99,10 @@ impl ObjectPool {
         }
     }
 
-    /// Drops the objects of steps that are on disk: the step whose id is in the stored head, and all earlier steps. The
-    /// head is written in the same batch as the location rows, by which readers find the objects. A stored pack is no
-    /// proof, because packs are written before these rows. The head's number is no proof either, because a step of
-    /// another activation may have the same number.
+    /// Drops the objects of steps that are on disk: the step whose id is in the stored head, and all earlier
+    /// steps. The head is written in the same batch as the location rows, by which readers find the objects.
+    /// A stored pack does not prove that its step is on disk, because packs are written before the location
+    /// rows. Nor does the head's number, because a step of another activation may have the same number.
     fn drop_persisted(&self, memory: &mut InMemory) {
         let head = read_head(&self.actor, &*self.reads);
         let place = |head: HeadRow| memory.steps.iter().position(|(step, _)| *step == head.id);
@@ -151,7 +151,7 @@ impl ObjectPool {
             return Failure::new(FailureCode::NotDelivered, detail);
         }
         if let Some(damage) = error.damage() {
-            // Without a head, this is no damage: the actor's tombstone was purged just after the history was opened.
+            // If the head is gone too, nothing is damaged: the actor was purged just after the history was opened.
             if matches!(read_head(&self.actor, &*self.reads), Ok(None)) {
                 let detail = "the deleted actor was removed from the disk while it was being loaded";
                 return Failure::new(FailureCode::NotDelivered, detail);

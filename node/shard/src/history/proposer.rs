@@ -23,7 +23,7 @@ pub trait Proposer: Send + Sync {
         None
     }
 
-    /// Whether the steps of a method lead to the deletion of other data. Even a full disk must accept such steps.
+    /// Whether the steps of a method lead to the deletion of other data. The node must accept them even on a full disk.
     fn frees_space(&self, _actor: &ActorAddress, _method: &str) -> bool {
         false
     }
@@ -32,7 +32,7 @@ pub trait Proposer: Send + Sync {
     /// shard.
     fn holds_lease(&self, token: Token) -> bool;
 
-    /// A deliberate bug that the simulator must find: whether messages that were already processed run again.
+    /// Whether processed messages run again. This is a deliberate bug that the simulator must find.
     #[doc(hidden)]
     fn forgets_cursors(&self) -> bool {
         false

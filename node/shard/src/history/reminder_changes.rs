@@ -93,7 +93,7 @@ impl ChangedReminders {
             };
         }
         let bad = |detail: String| Err(Failure::new(FailureCode::BadArguments, detail));
-        // One change stays free: the step may also delete a message from outside, which is stored as a reminder.
+        // One change is reserved: the step may also delete a message from outside, which is stored as a reminder.
         let most = REMINDER_CHANGES_MAX - 1;
         if self.rows.len() > most {
             return bad(format!("a step changes at most {most} reminders"));
@@ -121,8 +121,8 @@ impl ChangedReminders {
         let mut entries = Vec::with_capacity(self.rows.len());
         for (name, row) in self.rows {
             let key = Bytes::copy_from_slice(name.as_bytes());
-            // To the handler, the retry of a firing is the same invocation as the firing. So the retry's row
-            // keeps the `set_by` of the recurring reminder.
+            // A refused firing can be retried by a separate reminder. The handler must see the retry as the
+            // same invocation, so the retry's row keeps the `set_by` of the recurring reminder.
             let is_retry = RetriedFiring::read(&name).is_some();
             let row = row.map(|row| if is_retry { row } else { ReminderRow { set_by: step, ..row } });
             entries.push(ReminderEntry { name: key, row: row.as_ref().map(|row| row.encode().into()) });

@@ -165,7 +165,7 @@ impl ActorHistory {
             let detail = format!("a step sends at most {SENDS_PER_STEP_MAX} messages");
             return Err(Failure::new(FailureCode::BadArguments, detail));
         }
-        // Replicas cannot decode a message with such a method name, and would consider their records damaged.
+        // Replicas cannot decode an empty or overlong method name, and would consider their records damaged.
         if sends.iter().any(|sent| !(1..=NAME_BYTES_MAX).contains(&sent.method.len())) {
             let detail = format!("a message's method has 1 to {NAME_BYTES_MAX} bytes");
             return Err(Failure::new(FailureCode::BadArguments, detail));

@@ -1,11 +1,11 @@
 //! Dead letters from outside: client messages that the receiving actor has permanently refused.
 //!
-//! **Problem.** The key of any other dead letter names the actor that sent the message, but a client is not
-//! an actor. Replicas of the previous release must store the letter too, although they refuse log entries
-//! with commands that they do not know.
+//! **Problem.** The keys of the table DeadLetter name the actor that sent the message, but a client is not an
+//! actor. Replicas of the previous release must store the letter too, although they refuse log entries with
+//! commands that they do not know.
 //!
-//! **Design.** The letter replaces the message's own row in the table Reminder. The command for this is the one
-//! that stores and deletes messages from outside. The row is never due, so an older release keeps it and does
+//! **Design.** The letter replaces the message's own row in the table Reminder. It uses the same command that
+//! stores and deletes messages from outside. The row is never due, so an older release keeps it and does
 //! nothing with it:
 //!
 //! ```text
@@ -15,8 +15,8 @@
 //!
 //! A leader keeps the letters of its shard in memory with its reminders, but without the arguments.
 //!
-//! **Deliberately absent.** A search for an earlier letter of the same message. If a client sends a message
-//! again under its key, both may become letters. They have the same id, and replays of one id run once.
+//! **Deliberately absent.** A search for an earlier letter of the same message. If a client sends a message again under
+//! its key, both copies may become letters. The letters have the same id, so their replays run the message only once.
 
 use std::ops::Range;
 
@@ -100,8 +100,8 @@ impl OutsideLetter {
     }
 }
 
-/// The failure that says that an actor has reached its limit of dead letters. It explains why a permanently
-/// refused message still waits, or why the actor gets no further messages.
+/// The failure for an actor at its limit of dead letters. It explains why a permanently refused message still
+/// waits, or why the actor gets no further messages.
 pub fn letters_full(actor: &ActorAddress) -> Failure {
     let detail = format!(
         "{actor} has no room for another dead letter: replay or drop some of those that \

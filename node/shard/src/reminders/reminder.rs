@@ -60,8 +60,8 @@ impl PendingReminder {
         InvocationSource::Reminder { name, due_unix_ms, set_by, skip, refusals }
     }
 
-    /// The refusals that a new reminder starts with. When a firing is first refused, a separate reminder may be set to
-    /// retry it. That reminder starts with one refusal, and all others with none.
+    /// The initial refusal count of a reminder, usually zero. When a firing is first refused, a separate
+    /// reminder may be set to retry it. That retry reminder starts with one refusal.
     pub(super) fn earlier_refusals(&self, now: Instant) -> Refusals {
         let mut refusals = Refusals::default();
         if !self.is_from_outside() && RetriedFiring::read(&self.name).is_some() {
@@ -89,8 +89,8 @@ pub enum ReminderEffect {
         /// How often the handler has refused this firing.
         refusals: Refusals,
     },
-    /// The firing is poison: for example, its handler panicked or trapped. The actor should be paused after
-    /// [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
+    /// The firing itself makes its handler fail, for example with a panic or a trap. The actor should be
+    /// paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
     Failing {
         /// The shard of the actor that set the reminder.
         shard: ShardId,

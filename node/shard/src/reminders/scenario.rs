@@ -276,7 +276,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks that the firing is required, and that it is the first one for its time.
+    /// Checks that the firing follows the reminder's misfire policy, and is the first firing for its due time.
     fn note(&mut self, name: &ReminderName, reminder: &PendingReminder, skip: bool) {
         self.timeline.demand(!skip || reminder.row.misfire == MisfirePolicy::Skip, || {
             format!("{reminder:?} is skipped")

@@ -345,8 +345,8 @@ impl SnapshotAssembly {
             }
         }
         let goes_on = match (here, next) {
-            // A walk back through a history does not visit ids in sorted order, so any other position is progress. Each
-            // received step was already compared with the id that its successor names.
+            // A walk back through a history does not visit ids in sorted order, so any new position counts as
+            // progress. Each received step was already compared with the id that its successor names.
             (
                 Cursor::Packs { actor: here, next: old @ NextPack::Step(_), .. },
                 Cursor::Packs { actor, next, .. },

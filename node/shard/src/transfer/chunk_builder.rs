@@ -301,7 +301,7 @@ impl ChunkBuilder<'_> {
     /// The next row of the table Object.
     fn next_object(&mut self, from: &[u8], end: &[u8]) -> Result<Option<KeyValue>, ShardStateError> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
-        // A replica without any heads lacks the objects of the next actors too, so one read may extend to them.
+        // A replica without any heads lacks the objects of the next actors too, so the read may include them.
         let last = if self.request.heads.is_empty() { end.max(&range.end) } else { end };
         let room = self.limits.chunk_bytes.saturating_sub(self.bytes);
         let limit = |ahead: &ReadAhead| match ahead.read_bytes.checked_div(ahead.read) {

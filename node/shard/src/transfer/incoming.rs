@@ -76,8 +76,8 @@ impl IncomingActor {
             if has_stale { local_rows(reads, actor.token(), limits)? } else { LocalRows::default() };
         let mut last_changes = Vec::new();
         if is_full(&stale, limits) {
-            // The list of stale rows is incomplete, so it may miss index rows of a purged actor. Delete all index
-            // rows after the head, where they would look like newer steps.
+            // The list of stale rows is incomplete, so it may miss index rows of a purged actor. Any such row
+            // after the head would look like a newer step, so delete all index rows there.
             let [from, to] =
                 [head.number.saturating_add(1), u64::MAX].map(|it| keys::indexed_step(actor.token(), it));
             last_changes.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
@@ -207,9 +207,9 @@ impl IncomingActor {
     }
 }
 
-/// Converts the error for a damaged index on this disk to an error of the disk, so that the replica is
-/// replaced. Otherwise the error would look like an invalid chunk of the leader, and the transfer would be
-/// repeated forever.
+/// Reports a malformed step index on the local disk as disk corruption, so that the replica is replaced.
+/// Otherwise the error would look like an invalid chunk of the leader, and the transfer would be repeated
+/// forever.
 fn on_this_disk(error: ShardStateError) -> ShardStateError {
     match error {
         ShardStateError::Malformed { what } => {

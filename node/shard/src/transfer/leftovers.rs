@@ -1,7 +1,7 @@
 //! Deletes a replica's leftovers: objects of actors that were [purged](crate::PurgeRecord) while the replica was away.
 //!
-//! The leader sends no head for such an actor. So the replica deletes all objects whose tokens lie between two
-//! received heads. That includes the packs of an interrupted transfer, to which no head leads.
+//! The leader sends no head for such an actor. So the replica deletes all objects whose tokens lie between
+//! two received heads. That includes packs that an interrupted transfer has left without a head.
 
 use gritmesh_runtime::{Change, Reads, Token};
 
@@ -34,7 +34,7 @@ impl Leftovers {
         Ok(Self { record, may_exist, next: Some(first), deletions: Vec::new() })
     }
 
-    /// Whether the replica may have objects of a purged actor, also under the address of a received head.
+    /// Whether the replica may have objects of a purged actor, even of one whose address a new actor now uses.
     pub(super) const fn may_exist(&self) -> bool {
         self.may_exist
     }

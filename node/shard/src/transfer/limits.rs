@@ -29,9 +29,9 @@ limits! {
     }
 }
 
-/// Size limit of a received chunk: one row that has filled a whole log entry, and the position after it.
+/// Size limit of a received chunk. It has room for a row as large as a whole log entry, plus the next cursor.
 pub const CHUNK_BYTES_LIMIT: usize = COMMANDS_BYTES_MAX + 64 * 1024;
-/// Maximum number of heads in a request. They have about 100 KiB.
+/// Maximum number of heads in a request. Together they take about 100 KiB.
 pub const WINDOW_HEADS_MAX: usize = 1024;
 /// Maximum size of the heads that a replica keeps in memory until the end of a transfer. It suffices for several
 /// million actors. With more, the transfer fails. Nothing keeps a shard below this limit, so `docs/actors.md` names it.

@@ -73,9 +73,9 @@ pub struct KnownHistory {
 }
 
 impl KnownHistory {
-    /// The history that a replica with this head has. `oldest` is zero while unneeded objects of a cut still wait for
-    /// their deletion. Later commands delete these objects without changing the oldest step. So that step's number does
-    /// not show which of the objects the replica has.
+    /// The history that a replica with this head has. `oldest` is zero while an earlier cut still has
+    /// unneeded objects to delete. Later commands delete these objects without changing the oldest step, so
+    /// its number does not show which objects the replica still has.
     pub(super) fn of(head: &HeadRow) -> Self {
         Self { head: head.id, oldest: if head.remainder.is_some() { 0 } else { head.oldest() } }
     }

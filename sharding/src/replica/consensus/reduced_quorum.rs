@@ -7,8 +7,8 @@
 //! **Design.** A voter reports its quarantine only after it has durably recorded that it will never vote or
 //! acknowledge again, see [`quarantine`](super::super::quarantine). From then on, *half of an even number of
 //! voters is enough*, if that half consists of intact voters. Such a half shares a voter with every majority
-//! that ever decided anything. It also shares a voter with every other such half: two disjoint halves would
-//! include the damaged voter. With an odd number of voters, the intact voters must still form a majority.
+//! that ever decided anything. Any two intact halves also share a voter: two disjoint halves would cover all
+//! voters, including the damaged one. With an odd number of voters, the intact voters must still form a majority.
 //!
 //! This argument holds for decisions of one set of voters. A candidate with an old configuration could lack
 //! decisions of newer voters. So if the log contains configuration changes that are not yet applied, the
@@ -150,8 +150,7 @@ impl Consensus {
         let _ignored = self.call(|raw| raw.step(message));
     }
 
-    /// The greatest value that enough intact voters have reached, in the applied configuration and in all
-    /// later ones.
+    /// The greatest value that a quorum of intact voters has reached, in the applied configuration and all later ones.
     fn agreed_by_intact<T: Ord + Copy>(&self, value: impl Fn(ReplicaId) -> Option<T>) -> Option<T> {
         let configs = self.unapplied_configs()?;
         let agreed = [self.config()].into_iter().chain(&configs);

@@ -29,7 +29,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         false => limits,
     };
     let plan = Plan {
-        // With more proposals, a follower could not catch up if messages are small or the latency is high.
+        // Bursts are smaller if messages are small or the latency is high. Otherwise a follower could not catch up.
         burst: match (is_narrow, latency > Duration::ZERO) {
             (true, true) => 1,
             (false, false) if kept_entries >= 1000 => 20,
@@ -67,8 +67,8 @@ pub(in crate::replica) fn simulate(seed: u64, plan: Plan) -> World {
     world.target = vec![0, 1, 2];
     let has_grown = world.run_until(Duration::from_secs(20), World::has_target_members).is_some();
     world.timeline.demand(has_grown, || "the shard did not grow".into());
-    // Until all members know the new configuration, they need the first node's vote for an election. The
-    // first node's disk may be the bad one, so there are no faults before that.
+    // Until all members know the new configuration, they need the first node's vote for an election. That
+    // node's disk may be the one that damages records, so faults begin only after all members know it.
     let all_know = world.run_until(Duration::from_secs(10), World::all_know_members).is_some();
     world.timeline.demand(all_know, || "not all members know the new configuration".into());
     // The members must also have the new configuration on disk.

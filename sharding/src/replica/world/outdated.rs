@@ -17,7 +17,7 @@ pub(in crate::replica) fn simulate_outdated_voter(seed: u64) -> World {
     let mut world =
         World::new(seed, 5, Plan { chaos: false, proposals: false, loss: 0.0, ..Plan::default() });
     let voters = 2 + world.rng.below(3) as usize;
-    // Half of an even number of voters is enough for an election if one of them is in quarantine.
+    // With an even number of voters, one voter gets a bad disk. Its quarantine lets half of the voters elect a leader.
     world.plan.bad_disk = voters.is_multiple_of(2).then_some(first);
     world.target = (0..voters).collect();
     wait_for(&mut world, "the shard did not grow", |world| world.is_settled() && world.all_know_members());
@@ -51,7 +51,7 @@ pub(in crate::replica) fn simulate_outdated_voter(seed: u64) -> World {
     if let Some(bad) = world.plan.bad_disk {
         world.damage(bad);
     }
-    // The outdated voter now reaches the removed voters and the damaged one, but no intact voter.
+    // The outdated voter now reaches the removed voters and the damaged one, but no intact current voter.
     let is_old = |at: usize| at != added && (at != first || voters.is_multiple_of(2));
     for (from, to) in (0..5).flat_map(|from| (0..5).map(move |to| (from, to))) {
         world.isolate(from, false);

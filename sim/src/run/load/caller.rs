@@ -36,8 +36,8 @@ pub(crate) struct NewCall<'a> {
     pub(crate) what: String,
 }
 
-/// The result of a call: a number and the value that the actor returned, or a failure. For a durable actor, the number
-/// is an index into `History::operations`. For a volatile actor, it is the call's own number.
+/// The result of a call: a failure, or a pair of a number and the value that the actor returned. For a durable actor,
+/// the number is an index into `History::operations`. For a volatile actor, it is the number of the call.
 pub(super) type CallResult = Result<(u64, u64), FailureCode>;
 
 impl CallerNode<'_> {

@@ -14,7 +14,7 @@ use super::large_objects::cut;
 use crate::history::{BuildAction, BuildMark, BuildRequest, CartOrder, History, OrderAnswer, RequestEnd};
 use crate::workload::{CART, CART_BUILDS, Ran};
 
-/// Number of carts: enough that most nodes lead some, and few enough that each runs on most builds.
+/// Number of carts: enough that most nodes lead a cart, and few enough that most builds get to run each cart.
 pub(crate) const CARTS: u64 = 12;
 
 /// The builds that are deployed only after the faults.
@@ -23,7 +23,7 @@ pub(crate) const LAST_BUILDS: [u64; 2] = [CART_BUILDS - 1, CART_BUILDS];
 /// The name that all versions of the bundle share.
 const BUNDLE: &str = "shop";
 
-/// No loader knows a build with this number, so its bundle is corrupt.
+/// The number of a corrupt build. No loader knows this number, so the bundle cannot be loaded.
 const CORRUPT: u64 = 0;
 
 /// Number of attempts of one order, all under the same idempotency key.
@@ -126,7 +126,7 @@ fn is_refusal(failure: &Failure) -> bool {
     failure.code.is_not_executed() || DeploymentError::of(failure).is_some()
 }
 
-/// The rare event that the outcome of a request shows.
+/// The mark to count for the outcome of a request. `None` if the outcome is not a rare event.
 fn mark_of(action: BuildAction, outcome: &Result<Build, Failure>) -> Option<BuildMark> {
     match (action, outcome) {
         (BuildAction::Activate { .. }, Ok(build)) if build.state == BuildState::Inactive => {

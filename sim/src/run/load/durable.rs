@@ -80,7 +80,7 @@ pub(super) fn call(caller: &CallerNode<'_>, timeout: Duration, rng: &mut Rng) {
     }
 }
 
-/// Performs a new operation on an actor and returns the number of the call, which must succeed when no fault is active.
+/// Performs a new operation on an actor. Returns the number of the call. Without faults, the call must succeed.
 pub(crate) fn answer_now(
     caller: &CallerNode<'_>,
     (kind, id): (Kind, &str),

@@ -155,8 +155,8 @@ pub(crate) fn piece_key(piece: &Piece) -> Vec<u8> {
     [&[0][..], piece.id.as_bytes(), piece.tenant.as_bytes()].concat()
 }
 
-/// Uploads an object: all of it, or only the pieces that the cluster lacks, as a client does that continues
-/// an interrupted upload. Calls `on_stored` as soon as the node has reported that all pieces are stored.
+/// Uploads an object. With `is_resumed`, sends only the pieces that the cluster lacks, like a client that resumes an
+/// interrupted upload. Calls `on_stored` as soon as the node has reported that all pieces are stored.
 pub(crate) async fn upload(
     objects: &LargeObjects,
     number: usize,
@@ -211,8 +211,8 @@ pub(crate) fn release_object(caller: &CallerNode<'_>, number: usize) {
     caller.environment.spawn.spawn(Box::pin(async move { drop(select(released, patience).await) }));
 }
 
-/// Reads an object during the faults. Records only the content that a node sends, and no errors, because
-/// every read may fail.
+/// Reads an object during the faults, and records the answer. Failed reads are not recorded, because any read may fail
+/// during the faults.
 fn read(caller: &CallerNode<'_>, number: usize, is_foreign: bool) {
     let tenant = tenants_of(number)[usize::from(is_foreign)];
     let (history, notes, through) = (Arc::clone(caller.history), caller.notes.clone(), caller.through);

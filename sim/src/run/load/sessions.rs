@@ -14,8 +14,8 @@ use crate::workload::{BRIEF, Session};
 /// Number of sessions: few enough that each is deleted many times.
 const SESSIONS: u64 = 3;
 
-/// Number of brief sessions, which every visit deletes. The time between two visits to the same brief session is
-/// about the time that a node needs for a purge.
+/// Number of brief sessions. A brief session deletes itself after every visit. The time between two visits to the same
+/// brief session is about the time that a node needs for a purge.
 const BRIEF_SESSIONS: u64 = 16;
 
 /// Number of attempts of one visit, all under the same idempotency key.

@@ -14,7 +14,7 @@ use crate::world::state::State;
 
 const CODE: &str = "restorable";
 
-/// The shards whose replicas get new records.
+/// The shards for which the changes write a record in the table Replica.
 pub(super) fn shards_of(changes: &[Change]) -> BTreeSet<ShardId> {
     let shard = |change: &Change| match change {
         Change::Put { table: disk_tables::REPLICA, key, .. } => key.first_chunk().copied(),

@@ -25,7 +25,7 @@ fn can_rot(table: Table, key: &[u8], value: &[u8]) -> bool {
     }
 }
 
-/// Chooses a record that has an equal copy in `others`, and one of its bits. Without a copy, no node could repair it.
+/// Chooses a record and a bit to flip. The record must have an equal copy in `others`, so that a node can repair it.
 fn choose(records: &Records, others: &[Arc<Records>], pick: u32) -> Option<(Table, Vec<u8>, u64)> {
     let tables = match pick.is_multiple_of(2) {
         true => [disk_tables::OBJECT, disk_tables::PIECE],

@@ -15,7 +15,7 @@ pub(super) struct WritePromise {
     open: BTreeMap<NodeId, (Next, Instant)>,
     /// The holders that have confirmed the piece. No later event takes a confirmation back.
     stored: BTreeSet<NodeId>,
-    /// The holders whose latest answer says that the disk is full, and that have missed no answer since then.
+    /// The holders whose latest answer was that the disk is full. A holder leaves this set if it then fails to answer.
     full: BTreeSet<NodeId>,
     until: Instant,
     has_ended: bool,

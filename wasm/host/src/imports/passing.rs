@@ -39,7 +39,7 @@ impl ImportData {
         Self { environment, ..Self::default() }
     }
 
-    /// Gives the guest access to its actor. `is_new` says that a handler begins, so that its limits count from zero.
+    /// Gives the guest access to its actor. `is_new` is true at the start of a handler, and resets its usage counters.
     pub(crate) fn begin(&mut self, access: GuestAccess, is_new: bool) {
         self.access = Some(access);
         if is_new {

@@ -23,7 +23,7 @@ impl Builds<'_> {
         !self.is_version_newer() || (1..=self.old.version).contains(&self.new.readable_from)
     }
 
-    /// Whether the old build reads a part of the state in the form that the new build uses.
+    /// Whether the old build reads `part` of the state in the new build's own form, and not from `migrate_back`.
     fn share_form(self, part: &str) -> bool {
         let has_older_form = self.is_version_newer() && self.new.older_form.is_some();
         self.share_states() && (!has_older_form || collection_of(part, &self.old.state).is_some())

@@ -129,9 +129,9 @@ impl SnapshotReceiver {
         self.newer.is_some()
     }
 
-    /// Switches to the later snapshot that the leader has offered, if there is one. Returns whether it has
-    /// switched. The switch waits until the last chunk is checked and all received objects are on the disk. Then
-    /// these objects are compared with the later snapshot, and those that the leader has cut since are deleted.
+    /// Switches to the later snapshot that the leader has offered, if there is one. Returns whether it has switched.
+    /// The switch waits until the last chunk is checked and all received objects are on the disk. The follower then
+    /// compares these objects with the later snapshot, and deletes the objects that the leader has cut in the meantime.
     pub(super) fn begin_newer(&mut self, context: &mut Context<'_>) -> bool {
         if self.assembly.is_none() || self.has_objects() || self.loading > 0 {
             return false;

@@ -94,8 +94,8 @@ impl Pending {
 
     /// Takes the calls whose deadline has passed, with their slots.
     ///
-    /// The earliest deadline is recomputed only after it has passed, not after each answer. So all calls are
-    /// scanned only about once in the duration of the default timeout.
+    /// The earliest deadline is recomputed only after it has passed, not after each answer. So this function scans all
+    /// calls only about once per default timeout.
     pub(super) fn expire(&mut self, now: Instant) -> Vec<(u64, Sent)> {
         if now < self.earliest {
             return Vec::new();

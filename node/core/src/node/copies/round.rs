@@ -63,7 +63,7 @@ impl RoundProgress {
 pub(in crate::node) struct Confirmation {
     /// The hash of the holders in the last round. `None` if that round was incomplete.
     holders: Option<blake3::Hash>,
-    /// Whether `ask` has returned false, which means that its caller waits for another round.
+    /// Whether the last call of `ask` returned false. Its caller then waits for another round.
     is_awaited: bool,
 }
 

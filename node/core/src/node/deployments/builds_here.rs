@@ -21,13 +21,13 @@ pub(in crate::node) struct BuildsHere {
     known: AtomicU64,
     /// The highest decision number in the steps that this node has read.
     met: AtomicU64,
-    /// Steps may name decisions that the deployment actor does not know. Such decisions are ignored up to this number.
+    /// The node ignores decision numbers in steps up to this one, because the deployment actor does not know them.
     ignored: AtomicU64,
     /// Whether this node is asking others for the newest table.
     asks: AtomicBool,
     /// For how many seconds other members have known a decision that this node does not know.
     seconds_behind: AtomicUsize,
-    /// Whether this node has had all builds that run actors, at some moment since it started.
+    /// Whether this node has caught up since it started: at some moment, it had loaded all builds that run actors.
     caught_up: AtomicBool,
 }
 
@@ -91,7 +91,7 @@ impl BuildsHere {
         self.met.fetch_max(decision, Ordering::AcqRel);
     }
 
-    /// Whether other nodes have run actors after a decision that this node does not know yet.
+    /// Whether this node has read a step that names a decision that the node does not know yet.
     pub(in crate::node) fn is_behind(&self) -> bool {
         self.met.load(Ordering::Acquire) > self.decision().max(self.ignored.load(Ordering::Acquire))
     }
@@ -105,8 +105,8 @@ impl BuildsHere {
         self.asks.store(false, Ordering::Release);
     }
 
-    /// Ignores the decisions that steps name but the deployment actor does not know. Such decisions exist if
-    /// the deployment actor's state was restored from older data.
+    /// Ignores the decision numbers that this node has found in steps, because the deployment actor does not know them.
+    /// This happens if the deployment actor's state was restored from older data.
     pub(super) fn ignore_met(&self) {
         self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
     }
@@ -129,8 +129,8 @@ impl BuildsHere {
         self.caught_up.load(Ordering::Relaxed)
     }
 
-    /// The ids of the builds that run actors and that this node has yet to load. Omits those that it cannot load, and
-    /// those that it has failed to fetch `fetches` times in a row.
+    /// The ids of the builds that run actors but are not loaded on this node yet. Omits a build if the node cannot load
+    /// it, or has failed to fetch it `fetches` times in a row.
     pub(super) fn unloaded(&self, fetches: usize) -> Vec<String> {
         let state = self.state.lock();
         let is_awaited = |build: &&DeployedBuild| match state.bundles.get(&build.build.object) {
@@ -228,7 +228,7 @@ impl BuildsHere {
     }
 }
 
-/// Whether the nodes are loading a build that is to run actors.
+/// Whether the nodes are still loading this build in order to activate it.
 pub(super) fn is_loading(build: &DeployedBuild) -> bool {
     matches!(build.build.state, BuildState::Fetching | BuildState::Verifying)
 }
@@ -254,8 +254,8 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
             }
             let (current, ramping) = table.of_type(name);
             let is_coming = is_loading(build) && (waits(build) || code(build, name).is_some());
-            // After the deployment, this node may have started with a newer application that has a type of
-            // this name.
+            // This node's application may have gained a type of this name since the deployment. The deployed build
+            // replaces that type only with `take_over`.
             let may_run = |build: &&DeployedBuild| build.take_over || native.get(name).is_none();
             // If no other code has the type, a ramping build runs all of its actors.
             match current.filter(may_run).or_else(|| ramping.filter(|_| native.get(name).is_none())) {

@@ -87,7 +87,7 @@ fn check_leader(node: &Node, address: &ActorAddress) -> Result<(), Failure> {
 /// of the actor, or starts a search for another build.
 struct DirectHost {
     node: Arc<Node>,
-    /// The value of `node` as a host, so that methods can return a reference to it.
+    /// The same node as `node`, but as a trait object, so that methods can return a reference to it.
     host: Arc<dyn Host>,
     actor: ActorAddress,
     /// Stays empty. The node's own directory contains the activation that other calls reach.

@@ -89,8 +89,8 @@ pub(super) async fn decide(node: &Arc<Node>, event: DeploymentEvent) -> Result<B
     Ok(build)
 }
 
-/// Waits until the nodes have loaded new builds, and lets these builds run. Ends after some time, and the next round
-/// continues.
+/// Waits until the nodes have loaded new builds, and lets these builds run. Returns after a time limit; the next round
+/// then continues the work.
 async fn complete(node: &Arc<Node>) {
     let limits = node.options.limits.deployments;
     let until = node.environment.clock.now() + limits.activation;
@@ -150,7 +150,7 @@ fn progress(build: &DeployedBuild, reports: &[DeploymentReport], silent: usize) 
     is_progress.then(|| DeploymentEvent::Loaded { build_id: build_id.clone(), loaded, nodes })
 }
 
-/// Whether an event would let a build run that some nodes are still loading.
+/// Whether the event would activate the build although some nodes are still loading it.
 fn has_stragglers(build: &DeployedBuild, event: &DeploymentEvent, reports: &[DeploymentReport]) -> bool {
     let object = &build.build.object;
     let still_loads = |report: &DeploymentReport| {

@@ -26,7 +26,7 @@ pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// The size of the pages in which work and actors are read.
 pub(super) const PAGE: usize = 1000;
 
-/// Describes the first stored work that needs each type of a replaced build.
+/// For each type of a replaced build, describes the first stored state and the first reminder that need this build.
 pub(super) async fn find(node: &Node, old: &LoadedBuild) -> Result<Vec<String>, NodeRequestError> {
     let members: Vec<NodeId> = members(&node.view()).map(|(member, _)| *member).collect();
     let mut reasons = Vec::new();

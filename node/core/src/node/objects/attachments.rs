@@ -15,8 +15,8 @@
 //! The actor answers between two turns, when all its steps are committed. So a "no" is final: the turn that has
 //! made the attachment has ended without a step. While the actor does not answer, the object stays.
 //!
-//! **Deliberately absent.** A time limit for steps: neither a long outage nor a wrong clock can remove an object that
-//! a state contains.
+//! **Deliberately absent.** A time limit for the step that contains an attachment. So neither a long outage nor a wrong
+//! clock can remove an object that a state contains.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,7 +175,7 @@ async fn keys_of(node: &Node, actor: String) -> Option<BTreeSet<String>> {
     codec::decode(&answer).ok()
 }
 
-/// Keys of attachments, after their actors have answered.
+/// The keys of attachments, divided by what their actors have answered.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Compared {
     /// The attachments that the states of their actors contain.
@@ -184,8 +184,8 @@ struct Compared {
     gone: Vec<String>,
 }
 
-/// Compares the keys that the catalog has for each actor with the answers of the actors. An actor that has not answered
-/// may have all of its attachments.
+/// Compares the keys that the catalog has for each actor with the answers of the actors. If an actor has not answered,
+/// none of its attachments counts as gone.
 fn compare(of_actors: &[(String, Vec<String>)], answers: Vec<Option<BTreeSet<String>>>) -> Compared {
     let mut compared = Compared::default();
     for ((_, keys), answer) in of_actors.iter().zip(answers) {

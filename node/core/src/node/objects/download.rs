@@ -101,7 +101,7 @@ impl Download {
         }
     }
 
-    /// Drops the early requests after an error, because they have probably failed for the same reason.
+    /// Drops the read-ahead requests after an error, because they have probably failed for the same reason.
     fn forget_requests(&mut self) {
         for part in &mut self.next {
             if let Part::Requested(range, _) = part {

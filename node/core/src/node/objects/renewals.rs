@@ -1,4 +1,4 @@
-//! Limits the pieces that a tenant keeps on the disks by offering them again.
+//! Limits how many stored pieces a tenant can keep from expiring by offering them again.
 //!
 //! **Problem.** If an upload offers a piece that is already stored, it *renews* the piece: the new claim keeps it for
 //! another day. A tenant could renew all its [unfinished pieces](super::unfinished) every day, and add new ones.
@@ -16,7 +16,7 @@ use super::of_tenant::LargeObjects;
 use super::upload::claim_all;
 use crate::objects::LargeObjectError;
 
-/// An upload whose claims the next round deletes.
+/// The id of an upload that has already expired. The next round deletes its claims.
 fn expired_upload() -> UploadId {
     UploadId::new(UnixTime(0), 0)
 }
@@ -56,8 +56,8 @@ pub(super) async fn count_object(
     if try_count(objects, bytes) {
         return Ok(0);
     }
-    // Check that all pieces are available before they count. The claims of an expired upload renew nothing. Without the
-    // check, a client that retries while a piece is unavailable would use up its tenant's limit.
+    // Check that all pieces are available before they count. Otherwise a client that retries while a piece is
+    // unavailable would use up its tenant's limit. The check uses an expired upload, so that it renews no piece.
     claim_all(objects, expired_upload(), id, false).await?;
     let period = (node.environment.clock.now(), objects.limits().kept);
     node.transfers.unfinished.lock().add(period, tenant, bytes, limit_bytes)?;

@@ -144,8 +144,8 @@ async fn repair(node: &Node, piece: &Piece) {
     }
 }
 
-/// Whether a piece that was not found is lost, which means that it still has a claim. A piece and its first claim are
-/// written together, and both may have arrived since the first read. So the piece is read again.
+/// Whether a piece is lost: it has a claim, but is not on the disk. The caller did not find the piece, but the piece
+/// and its first claim may have arrived together since then. So this function reads the piece again.
 fn is_lost(disk: &dyn Reads, piece: &Piece) -> bool {
     matches!(claim_of(disk, piece), Ok(Some(_)))
         && matches!(disk.get(disk_tables::PIECE, &piece_key(piece)), Ok(None))

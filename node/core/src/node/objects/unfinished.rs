@@ -1,4 +1,4 @@
-//! Limits the pieces that a tenant stores without making objects of them.
+//! Limits the pieces that a tenant stores in uploads that it does not complete.
 //!
 //! **Problem.** The catalog counts only complete objects. The pieces of other uploads stay for a day, so a tenant could
 //! fill the disks without reaching its limit.

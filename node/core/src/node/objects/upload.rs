@@ -65,7 +65,7 @@ impl Upload {
             return Err(LargeObjectError::BrokenUpload);
         }
         let (id, rest) = writer.finish();
-        // The check comes before the root piece is stored. After that, a client with the id could read the object.
+        // Check the id before the root piece is stored. Once it is stored, a client with the id can read the object.
         if expected.is_some_and(|expected| expected != id) {
             return Err(LargeObjectError::OtherContent { found: id });
         }

@@ -99,7 +99,8 @@ impl Progress {
             Stage::Waiting => return None,
             Stage::Table(table) => bytes(table, &self.next),
             Stage::Pieces => {
-                // `next` is the key of a claim. With 0 as its first byte, it gives the position among the pieces.
+                // `next` is the key of a claim. Replacing its first byte with 0 gives the corresponding position among
+                // the keys of pieces.
                 let claim = self.next.get(1..).unwrap_or_default();
                 bytes(disk_tables::PIECE, &[&[0][..], claim].concat())
             }

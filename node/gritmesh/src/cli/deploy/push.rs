@@ -20,8 +20,8 @@ use crate::cli::upload::{JSON, REQUEST_TIME_MAX, WHOLE_TIME_MAX, store};
 /// Timeout for the request that activates a bundle. A node answers after a minute, even if other nodes still load it.
 const ACTIVATION_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// The pause between two reads of a bundle that is watched. A changed bundle is sent when two reads find the
-/// same content, because a compiler may still write the file.
+/// The pause between two reads of a bundle that is watched. A compiler may still be writing the file, so a changed
+/// bundle is sent only after two reads have found the same content.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// Number of digits of the bundle's hash in a derived version.

@@ -10,7 +10,7 @@ use super::perform::CallStyle;
 use crate::history::{Action, Operation};
 use crate::run::load::caller::{CallerNode, TIMEOUT_MS};
 
-/// A burst to a shelf makes only this share of its calls, because a shelf's steps take much longer to simulate.
+/// A burst that targets a shelf makes only this share of its calls, because a shelf's steps are slow to simulate.
 const OF_SHELVES: f64 = 0.3;
 
 /// The actor that gets the calls of a burst.
