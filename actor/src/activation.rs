@@ -92,8 +92,8 @@ pub(crate) enum Next<S> {
 pub(crate) struct Start {
     /// The actors that wait until the activation is loaded.
     pub(crate) chain: Chain,
-    /// Whether the activation may load on its first caller's thread. If so, it may run up to `turns` turns
-    /// there.
+    /// Whether the activation may load on its first caller's thread. If so, it may run up to `turns` turns on that
+    /// thread.
     pub(crate) here: bool,
     pub(crate) turns: u32,
 }
@@ -289,7 +289,7 @@ impl<S> Activation<S> {
             self.info.panicked(&message);
         }
         drop(commits);
-        // The task finds the mailbox closed, and drops its handler.
+        // Wakes the task of a waiting turn. The task then finds the mailbox closed, and drops its handler.
         waiting.into_iter().for_each(Waker::wake);
         self.refuse_all(jobs, &stopped());
     }

@@ -33,7 +33,8 @@ pub(crate) mod terminal_error;
 
 pub use gritmesh_codec as codec;
 
-// Some source files are also compiled into the guest library, so both libraries provide the following modules.
+// Some source files are also compiled into the guest library. They import the modules below, so both libraries must
+// provide these modules.
 
 /// The addresses of actors.
 pub(crate) mod address {

@@ -1,5 +1,5 @@
-//! Checks whether Gritmesh became slower. Measures the ratios of its figures to the limits of the machine
-//! (floors) and to other systems (peers). Then compares these ratios with those on the page of figures.
+//! Checks whether Gritmesh became slower. Measures the ratios of its figures to the limits of the machine (floors) and
+//! to other systems (peers). Then compares these ratios with those in `docs/figures.md`.
 //!
 //! The check compares ratios, never single figures, because the machine may be different or busier than
 //! before. The two sides of a ratio are measured alternately.
@@ -14,7 +14,7 @@ use crate::{durable, http, local, page, remote};
 
 /// The maximum number of runs for each figure, so that the check takes only minutes.
 pub(crate) const RUNS_MAX: usize = 3;
-/// The lowest accepted value of a ratio, relative to its value on the page of figures.
+/// The check fails if a ratio falls below this fraction of its value in the page of figures, `docs/figures.md`.
 const SHARE_MIN: f64 = 0.8;
 
 /// A comparison of a figure with a reference. The reference is a floor, a peer's figure or another figure.
@@ -48,7 +48,7 @@ const RATIOS: [Ratio; 13] = [
     more("http_echo_64", "floor_stream_64"),
 ];
 
-/// Measures both sides of every ratio, and compares the ratios with those on the page of figures.
+/// Measures both sides of every ratio, and compares the ratios with those in the Markdown page at `path`.
 pub(crate) fn compare(runs: usize, peers: &Peers, path: &Path) -> Result<()> {
     let committed = std::fs::read_to_string(path)
         .with_context(|| format!("{}: `./run bench --report` writes it", path.display()))?;
@@ -81,7 +81,7 @@ pub(crate) fn compare(runs: usize, peers: &Peers, path: &Path) -> Result<()> {
 }
 
 impl Ratio {
-    /// Returns the ratio in these figures. Inverts it if lower figures are better, so that a higher ratio is
+    /// Computes the ratio from the medians in `rows`. Inverts it if lower figures are better, so that a higher ratio is
     /// always better.
     fn of(&self, rows: &[Row]) -> Result<f64> {
         let median = |name: &str| {

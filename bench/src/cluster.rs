@@ -20,9 +20,9 @@ const POLL: Duration = Duration::from_millis(5);
 /// disturb the load.
 const POLL_UNDER_LOAD: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of concurrent node processes.
+/// The number of node processes that `many` starts on one machine.
 const MANY: usize = 25;
-/// How long to wait after all nodes are ready, because shards still move then.
+/// How long to wait after all nodes are ready, because shards keep moving between the nodes for a while.
 const SETTLING: Duration = Duration::from_secs(15);
 /// How long the processor time of idle nodes is measured.
 const IDLE: Duration = Duration::from_secs(10);
@@ -72,8 +72,8 @@ enum Death {
     Silence,
 }
 
-/// Kills or silences one of five nodes, and measures when the other four detect the death and when an actor
-/// of the dead node answers again.
+/// Kills or suspends one of five nodes. Measures when the other four declare the node down, and when an actor of that
+/// node answers again.
 fn detection(figures: &mut Figures, binary: &PathBuf, death: Death) -> Result<()> {
     let cluster = Cluster::start(binary, 5)?;
     let victim = cluster.host_of("counter/alice")?;
@@ -187,7 +187,7 @@ impl Cluster {
             .args(["--http", &format!("127.0.0.1:{}", self.http[node]), "--seeds", &self.peers.join(",")])
             .arg("--data")
             .arg(self.directory.path().join(node.to_string()))
-            // A stopping node would wait for the connections of the HTTP client `agent`, which stay open.
+            // Shortens the shutdown, in which a node would wait for the open connections of the HTTP client `agent`.
             .env("GRITMESH_TIMEOUTS__LAME_DUCK", "100ms")
             .stdout(Stdio::null())
             .stderr(File::options().create(true).append(true).open(log)?);
@@ -222,7 +222,7 @@ impl Cluster {
         let mut others = (0..self.nodes.len()).filter(|other| *other != node).cycle();
         while let Some(other) = others.next().filter(|_| self.is_listed(lost, node)) {
             ensure!(started.elapsed() < TIMEOUT, "the lost node is not forgotten");
-            // The request fails while any node still considers the lost one alive.
+            // The request fails while any node still considers the lost node alive, so the loop repeats it.
             let _ = self.post(other, "/v1/node/forget", &format!("{{\"node\":\"{lost}\"}}"));
             std::thread::sleep(POLL_UNDER_LOAD);
         }

@@ -21,14 +21,14 @@ use crate::load;
 use crate::member::{Member, MemberConfig};
 use crate::transfer::quiet;
 
-/// The number of uploads. Each has stored equally many pieces.
+/// The number of uploads. All uploads have the same number of pieces.
 const UPLOADS: usize = 100;
 /// The age of the uploads. An upload must be a day old before a node asks the catalog whether it is still needed.
 const AGE_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 /// The first byte of the key of a piece, and of a claim on a piece. `docs/format.md` describes these rows.
 const PIECE: u8 = 0;
 const CLAIM: u8 = 1;
-/// The number of rows in one file of the database, and in one read when the floor is measured.
+/// The number of rows in each database file, and the number of rows that the floor measurement reads at a time.
 const ROWS_IN_FILE: usize = 100_000;
 const ROWS_IN_READ: usize = 256;
 /// How long calls are measured after the collection, for comparison.
@@ -36,7 +36,7 @@ const AFTER: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-/// Measures the collection of this number of pieces, a hundredth of which is garbage.
+/// Measures the garbage collection of a store with `pieces` pieces, a hundredth of which are garbage.
 pub(crate) fn measure(pieces: usize) -> Result<Figures> {
     let pieces = pieces.max(1).next_multiple_of(UPLOADS);
     let directory = tempfile::tempdir()?;

@@ -16,7 +16,7 @@ use gritmesh_store_rocksdb::RocksDisk;
 /// token and an object id. A step key adds the number of a step. All other keys are longer.
 const OBJECT_KEY_BYTES: usize = 40;
 const STEP_KEY_BYTES: usize = 48;
-/// The length of a pack's id. A row with a value of this length only records which pack contains an object.
+/// The length of a pack's id. If a row's value has this length, the row only says which pack contains an object.
 const PLACE_BYTES: usize = 32;
 
 /// The size of all written rows, by kind.

@@ -23,7 +23,8 @@ pub(crate) const BLOCK_BYTES: usize = 64 * 1024;
 /// The number of blocks in one write, and the maximum number of pending writes. Both are the same as in a node.
 const WRITE_BLOCKS: usize = 64;
 const WRITES_WAITING: usize = 2;
-/// The first byte of a request: the child stores the blocks that follow, or sends those that it has.
+/// The first byte of a request. With `STORE`, the child process stores the blocks that follow. With `LOAD`, it sends
+/// its stored blocks.
 const STORE: u8 = 0;
 const LOAD: u8 = 1;
 
@@ -120,7 +121,7 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
             }
         }
         stream.flush()?;
-        // Dropping a libp2p stream resets it, so the client must close it first.
+        // Waits until the client closes the stream, because dropping a libp2p stream resets it.
         let _ = stream.read(&mut [0]);
         Ok(())
     })

@@ -110,7 +110,7 @@ struct Caller {
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     since: Instant,
-    /// When the first call that began after `since` was answered.
+    /// The time of the first answer to a call that began after `since`.
     answered: Option<Instant>,
 }
 

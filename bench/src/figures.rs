@@ -24,8 +24,8 @@ impl Figures {
         self.samples.get(name).map_or(f64::NAN, |samples| median(samples))
     }
 
-    /// Describes the figures that miss their goal, because their median is not below it or because they have
-    /// no samples.
+    /// Describes the figures that miss their goal. A goal is an upper limit: a figure misses it if the median is not
+    /// below the limit, or if the figure has no samples.
     pub(crate) fn missed(&self, goals: &[(&str, f64)]) -> Vec<String> {
         let medians = goals.iter().map(|&(name, goal)| (name, self.median(name), goal));
         let missed = medians.filter(|(_, median, goal)| median.is_nan() || median >= goal);

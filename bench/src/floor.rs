@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/gritmesh-bench/floor/1");
-/// The protocol of the stream that only sends bytes.
+/// The protocol of the stream that measures bandwidth. It carries raw bytes without frames.
 const FLOOD: StreamProtocol = StreamProtocol::new("/gritmesh-bench/flood/1");
 /// The number of bytes that the child process sends in one write.
 const FLOOD_BLOCK: usize = 64 * 1024;

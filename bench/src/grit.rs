@@ -23,7 +23,7 @@ const NODES: usize = 3;
 /// The client stores the object through node `WRITER`, and reads it through node `READER`.
 const WRITER: usize = 0;
 const READER: usize = 1;
-/// The number of parts that the client reads, and the size of each.
+/// The number of ranges that the client reads from the object to measure the time to the first byte, and their size.
 const PARTS: usize = 500;
 const PART_BYTES: usize = 1000;
 const TIMEOUT: Duration = Duration::from_secs(600);

@@ -34,10 +34,10 @@ pub(crate) const GOALS: [(&str, f64); 9] = [
     ("hostile_guests_step_p99_to_before", 2.0),
 ];
 
-/// Figures and their minima.
+/// Figures, each with the lowest value that the benchmark accepts.
 pub(crate) const MINIMA: [(&str, f64); 1] = [("guest_steps_to_native", 0.8)];
 
-/// Further minima if workerd is measured.
+/// Like `MINIMA`, for the figures that exist only if workerd is measured.
 pub(crate) const WORKERD_MINIMA: [(&str, f64); 2] =
     [("guest_http_hello_to_workerd", 1.0), ("guest_http_object_to_workerd", 2.0)];
 

@@ -48,13 +48,13 @@ async fn run(figures: &mut Figures, port: u16) -> Result<()> {
 /// Connections to a server on this machine, each of which repeats one `POST`.
 pub(crate) struct HttpLoad<'a> {
     pub(crate) port: u16,
-    /// `{}` stands for the number of the connection.
+    /// The URL path. Each connection replaces `{}` in it with its own number.
     pub(crate) path: &'a str,
     pub(crate) body: &'a str,
     pub(crate) connections: usize,
 }
 
-/// Makes this many requests through all connections together.
+/// Makes `requests` requests in total, spread over all connections.
 pub(crate) async fn measure_load(load: &HttpLoad<'_>, requests: usize) -> Result<Loaded> {
     let mut connections = BTreeMap::new();
     for number in 0..load.connections {

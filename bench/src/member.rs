@@ -28,15 +28,15 @@ use serde::{Deserialize, Serialize};
 use crate::figures::percentile_us;
 use crate::load;
 
-/// The timeout for expected events.
+/// How long to wait for an expected event before the benchmark fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The polling interval.
 const POLL: Duration = Duration::from_millis(20);
 /// Shards count as settled after this time without a change.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// The maximum number of callers that fill a node. All callers make the same number of calls, so the number of
-/// filled actors is rounded down to a multiple of the number of callers.
+/// The maximum number of concurrent callers that fill a node with actors. All callers make the same number of calls, so
+/// the number of actors is rounded down to a multiple of the number of callers.
 pub(crate) const FILL_CALLERS: usize = 256;
 
 /// A durable actor with a text.

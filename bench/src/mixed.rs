@@ -24,7 +24,7 @@ const LOADS: [(usize, usize); 2] = [(1, 20), (64, 1)];
 /// How often the files of the database are listed. Each file exists for at least some seconds, so none is
 /// missed.
 const LISTED_EVERY: Duration = Duration::from_millis(100);
-/// The rows for the floor: the number of writes, the rows in each, and the size of a value.
+/// The size of the floor measurement: the number of writes, the rows in each write, and the bytes in each value.
 const WRITES: usize = 200;
 const ROWS: usize = 64;
 const VALUE_BYTES: usize = 16;

@@ -21,7 +21,7 @@ pub(crate) const ALL_PAYEES: usize = ACTORS - 1;
 const DEPOSIT: u64 = 1_000_000;
 /// The number of callers that activate the actors.
 const CALLERS: usize = 64;
-/// The kinds of calls repeat after this number of calls.
+/// The length of the repeating pattern that decides the kind of each call.
 const KINDS: usize = 10;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
@@ -56,8 +56,8 @@ impl MixedLoad {
         Ok(())
     }
 
-    /// Makes one call. The number determines the actor, the method and the idempotency key, so each number must be
-    /// used only once.
+    /// Makes the call with this sequence number. `number` determines the actor, the method and the idempotency key, so
+    /// each number must be used only once.
     pub(crate) async fn call(&self, number: usize) -> Result<()> {
         let round = number / KINDS;
         let (from, to) = transfer(round, self.payees);
@@ -93,7 +93,7 @@ impl MixedLoad {
     }
 }
 
-/// The number of steps that a call makes.
+/// The number of steps that the call with the sequence number `number` makes.
 pub(crate) const fn steps(number: usize) -> usize {
     match number % KINDS {
         0..=5 => 1,

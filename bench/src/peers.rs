@@ -1,4 +1,5 @@
-//! Measures the peers. Each has its own processes, and the same load as Gritmesh.
+//! Measures the peers: other systems that Gritmesh is compared with. Each peer runs in its own processes, under the
+//! same load as Gritmesh.
 //!
 //! The actor libraries and the client of etcd are in a separate workspace (`bench/peers`), so that no other
 //! package depends on them. iroh-blobs also has its own workspace (`bench/blobs`). The etcd server comes from

@@ -66,7 +66,7 @@ impl Process {
         Ok(rate)
     }
 
-    /// Makes one step of an actor. Returns how many steps the actor has made.
+    /// Calls an actor so that it commits one step. Returns how many steps the actor has made in total.
     pub(crate) fn put(&mut self, id: &str) -> Result<f64> {
         let [writes] = numbers(&self.role.ask(&format!("put {id}"))?)?;
         Ok(writes)

@@ -31,8 +31,8 @@ pub(crate) fn measure(runs: usize, heads: usize) -> Result<Figures> {
         figures.add("recovery_opened", "ms", milliseconds(started));
         process.ready()?;
         figures.add("recovery_ready", "ms", milliseconds(started));
-        // Checks one of the first actors and one of the last. The newest steps may be only in the database's
-        // write-ahead log.
+        // Check one of the first actors and one of the last, because the newest steps may be only in
+        // the database's write-ahead log.
         for number in [run, heads - 1 - run] {
             let step = process.put(&format!("r{number}"))?;
             ensure!(

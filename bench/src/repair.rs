@@ -34,8 +34,8 @@ const CALLS: usize = 320 * CALLERS;
 const BEFORE: Duration = Duration::from_secs(10);
 /// Once all pieces are copied, the repair counts as finished when no further piece is copied for this long.
 const QUIET: Duration = Duration::from_secs(2);
-/// While pieces are still missing, the measurement ends when no piece is copied for this long. The nodes pause
-/// for up to 40 s after an incomplete round.
+/// While pieces are still missing, the measurement ends when no piece is copied for this long. The time is longer than
+/// the pause of up to 40 s that a node makes after an incomplete round through its pieces.
 const STUCK: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -160,7 +160,7 @@ impl Stored {
         Ok(Self { objects, id: stored.id, bytes: stored.bytes, pieces: verified.pieces })
     }
 
-    /// Lets a node lose its disk, and waits until it has a copy of every piece again.
+    /// Makes one node lose its disk, and waits until the node has a copy of every piece again.
     async fn lose_copies(&self, cluster: &mut Cluster, binary: &Path) -> Result<Copied> {
         let (before, lost) = (sent_pieces(cluster)?, Instant::now());
         let mut up = Command::new(binary);
@@ -196,7 +196,7 @@ fn sent_pieces(cluster: &Cluster) -> Result<f64> {
     nodes.map(|node| cluster.metric(node, "gritmesh_copied_pieces_total")).sum()
 }
 
-/// The copying of all pieces to one node.
+/// The measurements of one repair, in which all pieces are copied to the node that lost its disk.
 struct Copied {
     bytes: u64,
     /// The number of copies that were still missing at the end.
@@ -206,8 +206,8 @@ struct Copied {
     /// When the first and the last piece were copied.
     begun: Instant,
     ended: Instant,
-    /// The total of the pauses between `begun` and `ended`. If the new node joins before the others know of the loss,
-    /// it gets most shards at once, and the rest only after `timeouts.replace_after`.
+    /// The total of the pauses between `begun` and `ended`. A pause occurs if the new node joins before the others know
+    /// of the lost disk. The node then gets most shards immediately, and the rest only after `timeouts.replace_after`.
     paused: Duration,
 }
 

@@ -251,7 +251,7 @@ fn rounded(value: f64) -> String {
     }
 }
 
-/// Replaces the table between the marks in a document.
+/// Replaces the text between the markers `BEGIN` and `END` in a document with `table`.
 fn replaced(document: &str, table: &str) -> Result<String> {
     let (before, rest) = document.split_once(BEGIN).context("the README has no mark where figures begin")?;
     let (_, after) = rest.split_once(END).context("the README has no mark where figures end")?;

@@ -38,7 +38,8 @@ const FILLED_AFTER_S: f64 = 120.0;
 const MINUTES_MIN: u32 = 3;
 const MB: f64 = 1e6;
 
-/// Figures and the values that they must stay below. Growth compares the last third of the run with the first third.
+/// Figures and the values that they must stay below. A `growth` figure compares the last third of the
+/// run with the first third.
 pub(crate) const GOALS: [(&str, f64); 4] = [
     ("retention_disk_to_live_max", 2.0),
     ("retention_disk_growth", 1.1),

@@ -18,10 +18,11 @@ pub(crate) const MINIMA: [(&str, f64); 2] =
 
 const NODES: u16 = 5;
 
-/// The virtual time over which the speed under a light load is measured.
+/// The virtual duration of the run that measures the simulator's speed under a light load.
 const SPEED_OVER: Duration = Duration::from_secs(300);
 
-/// The number of complete runs in one sample of the speed with faults. Each seed gives different faults.
+/// The number of complete runs in one sample of the simulator's speed with faults. Each run has its own
+/// seed, and so its own faults.
 const CHAOS_RUNS: u64 = 10;
 
 /// The number of clusters that are started for one sample.
@@ -30,8 +31,8 @@ const STARTS: u64 = 100;
 /// All processes of a cluster must have started within this virtual time.
 const START_LIMIT: Duration = Duration::from_secs(1);
 
-/// The sizes of the clusters whose gossip is measured, each with the virtual duration of the measurement. A
-/// thousand whole nodes would take too long for a benchmark; `gritmesh sim scale` covers that size.
+/// The sizes of the clusters whose gossip is measured, each with the virtual duration of the measurement. A simulation
+/// of a thousand complete nodes would take too long for a benchmark; `gritmesh sim scale` covers that size.
 const SIZES: [(u16, Duration); 2] = [(10, Duration::from_secs(60)), (100, Duration::from_secs(30))];
 
 /// The virtual duration of the run with stalling nodes. No healthy node should be declared dead in this hour.

@@ -19,11 +19,11 @@ const NODES: usize = 3;
 const CALLERS: usize = 256;
 /// The number of runs of each list command.
 const LISTS: usize = 21;
-/// The number of actors on the first page.
+/// The number of actors on the first page of a list of actors.
 const PAGE: usize = 100;
 const LETTERS: usize = 10_000;
-/// The number of accounts that get the dead letters. Each gets only a hundred, because an actor keeps at most
-/// 500 dead letters of messages from outside.
+/// The number of accounts that get the dead letters. Each account gets only a hundred letters, because an actor keeps
+/// at most 500 dead letters of messages from outside.
 const ACCOUNTS: usize = 100;
 const SENDERS: usize = 16;
 /// A condition that a tenth of the counters meet.
@@ -64,7 +64,7 @@ pub(crate) fn measure(actors: usize) -> Result<Figures> {
     Ok(figures)
 }
 
-/// Makes one step of each counter. Returns the steps per second.
+/// Calls each counter once, so that it commits one step. Returns the steps per second.
 async fn fill(cluster: &Cluster, actors: usize) -> Result<f64> {
     let client = cluster.client().await?;
     let caller = client.clone();
@@ -92,7 +92,7 @@ fn counters(cluster: &Cluster) -> Result<usize> {
     }
 }
 
-/// Creates dead letters by messages that withdraw money. The accounts are empty, so they refuse the messages.
+/// Creates dead letters: sends messages that withdraw money. The accounts are empty, so they refuse the messages.
 fn make_letters(cluster: &Cluster) -> Result<()> {
     let send = |sender: usize| {
         for letter in (sender..LETTERS).step_by(SENDERS) {

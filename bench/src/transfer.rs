@@ -1,5 +1,5 @@
-//! Measures the snapshot transfer of a shard to a new replica. The floors are a bare libp2p stream, and such
-//! a stream whose bytes are also written to a disk. All of them share the same cores.
+//! Measures the snapshot transfer of a shard to a new replica. Two baselines (floors) serve for comparison: a bare
+//! libp2p stream, and a stream whose bytes are also written to a disk. All processes share the same cores.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -104,7 +104,7 @@ pub(crate) fn quiet(process: u32) -> Result<()> {
 /// The result of a write.
 type Loaded = Result<(), DiskError>;
 
-/// Writes the bytes of a stream to the disk as a node writes the objects of a snapshot.
+/// A baseline for transfers: writes the bytes of a stream to disk in the way a node writes the objects of a snapshot.
 struct DiskFloor {
     disk: Arc<RocksDisk>,
     directory: tempfile::TempDir,

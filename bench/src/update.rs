@@ -23,8 +23,8 @@ const MEMBERS: usize = NODES + 1;
 /// The builds that all nodes get, one after the other. The last build can run all messages and reminders of the
 /// earlier builds, so no message or reminder may remain at the end.
 const UPDATES: [Build; 3] = [Build::Next, Build::First, Build::Next];
-/// The number of tills that are called. It is high enough that every shard has some. Each till has its own
-/// journal.
+/// The number of `Till` actors that are called. It is high enough that every shard has some. Each till
+/// has its own `Journal` actor.
 const TILLS: usize = 256;
 /// Every eleventh call sets a reminder, and the others send messages: ten messages for each reminder.
 const CALLS_PER_REMINDER: usize = 11;
@@ -53,7 +53,7 @@ pub(crate) const LOAD_PERCENT: u32 = 50;
 pub(crate) fn measure(messages: usize, load_percent: u32) -> Result<Figures> {
     let mut figures = Figures::default();
     let runtime = load::runtime()?;
-    // A sale of the next build sends two messages instead of one, so the builds differ in their capacity.
+    // In the next build, a sale sends two messages instead of one, so the builds differ in their capacity.
     let next = runtime.block_on(capacity_of_next_build())?;
     figures.add("update_capacity_next", "calls/s", next);
     let mut cluster = Cluster::start_with(NODES, || Build::First.up())?;
@@ -107,12 +107,12 @@ async fn run(
     let books = Books::settled(client, &Sent::of_tills(&ended)).await?;
     figures.add("update_messages", "messages", books.messages as f64);
     figures.add("update_reminders", "reminders", books.reminders as f64);
-    // A loss ends the measurement with an error, so this is always 0.
+    // A lost message ends the measurement with an error, so this figure is always 0.
     figures.add("update_lost", "messages", books.wrong.len() as f64);
     check(&ended, &books.wrong)
 }
 
-/// Measures the capacity of a cluster of its own, in which all nodes run the next build.
+/// Starts a separate cluster in which all nodes run the next build, and measures its capacity in calls per second.
 async fn capacity_of_next_build() -> Result<f64> {
     let cluster = Cluster::start_with(NODES, || Build::Next.up())?;
     let client = cluster.client().await?;
@@ -192,7 +192,7 @@ fn check(ended: &[Ended], wrong: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// How often the handlers of a till can have run. A call that failed may have run or not, so each count is a range.
+/// The expected number of runs of a till's handlers. A failed call may have run or not, so each count is a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Sent {
     sales: RangeInclusive<u64>,
@@ -214,7 +214,7 @@ impl Sent {
     }
 }
 
-/// The counts of all actors.
+/// The numbers of messages and reminders that have run, summed over all actors.
 #[derive(Debug, Default)]
 struct Books {
     messages: u64,

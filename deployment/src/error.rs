@@ -28,7 +28,8 @@ pub enum DeploymentError {
         /// The requested share of the actors, in percent.
         percent: u8,
     },
-    /// A build already runs a larger share. A lower share would return actors to a build that may not know their state.
+    /// A build already runs a larger share of the actors than requested. A lower share would move actors back to an
+    /// older build, which may not be able to read their state.
     #[error(
         "build {build_id} runs {percent} % of the actors, and a share cannot shrink, because no actor may return to \
          older code alone: `gritmesh deploy rollback {name}` returns all of them"
@@ -100,7 +101,8 @@ pub enum DeploymentError {
         build_id.as_ref().map_or_else(|| "the former code".to_owned(), |id| format!("build {id}"))
     )]
     Unreadable {
-        /// The id of the earlier build. `None` if the actors would return to code that the bundle has taken over.
+        /// The id of the earlier build. `None` if the bundle has taken the actor types over from other code, and the
+        /// actors would return to that code.
         build_id: Option<String>,
         /// The number of actors whose states the earlier build cannot read.
         actors: u64,
@@ -125,7 +127,7 @@ pub enum DeploymentError {
 }
 
 impl DeploymentError {
-    /// The error that a failure contains. `None` if the failure has another cause.
+    /// Decodes the deployment error in a call's failure. `None` if the failure has another cause.
     pub fn of(failure: &Failure) -> Option<Self> {
         let is_refusal = failure.code == FailureCode::ActorError;
         is_refusal.then(|| rmp_serde::from_slice(&failure.data).ok()).flatten()

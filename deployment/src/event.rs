@@ -1,4 +1,4 @@
-//! The inputs of the table: requests of operators, and reports of nodes.
+//! The inputs of the table of builds: requests of operators, and reports of nodes.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ pub enum DeploymentEvent {
     Unloadable {
         /// The id of the build.
         build_id: String,
-        /// The reason of one of these nodes.
+        /// Why the loading failed, as one of the nodes reported it.
         reason: String,
     },
     /// The nodes were asked whether they still need a build that a newer one has replaced.

@@ -29,14 +29,14 @@ pub struct DeployedBuild {
     pub schema: String,
     /// Whether the build may replace types that the nodes host themselves.
     pub take_over: bool,
-    /// The build that must be current when this one gets its first actors.
+    /// The id of the build that must be current when this build gets its first actors. Otherwise this build gets none.
     expected: Option<String>,
     /// The number of the decision that recorded an operator's last request to run this build.
     requested: u64,
     /// The last decision that made the build the current one; 0 if there is none.
     promoted: u64,
-    /// The decisions that replaced this build as the current one, oldest first. A rollback undoes the newest such
-    /// decision among all builds of the bundle.
+    /// The numbers of the decisions that made another build current in place of this one, oldest first. A rollback
+    /// undoes the newest of these decisions among all builds of the bundle.
     #[serde(default)]
     replaced: Vec<u64>,
     /// Whether the last request for the build was a rollback.
@@ -47,7 +47,8 @@ pub struct DeployedBuild {
 }
 
 impl DeployedBuild {
-    /// Whether an actor belongs to the share of a ramp. An actor stays in the ramp while the share grows.
+    /// Whether the actor with this id is in the share that this build's ramp runs. An actor stays in
+    /// the share when the share grows.
     pub fn is_in_ramp(&self, id: &str) -> bool {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&blake3::hash(id.as_bytes()).as_bytes()[..8]);
@@ -129,8 +130,8 @@ impl BuildTable {
         })
     }
 
-    /// Why a build cannot be pruned, as far as the table knows. If the result is empty, only running or
-    /// waiting work can still need the build.
+    /// Why a build cannot be pruned, as far as the table knows. An empty result is not final: running or waiting work
+    /// on the nodes may still need the build.
     pub fn why_needed(&self, build: &DeployedBuild) -> Vec<String> {
         let Build { name, types, state, ramp_percent, .. } = &build.build;
         let is_last = |actor_type: &&String| {
@@ -274,7 +275,8 @@ impl BuildTable {
                 build.build.state = BuildState::Draining;
                 build.replaced.push(self.decision);
             }
-            // A rollback keeps only the decisions before the undone one, so the next rollback goes further back.
+            // A rollback forgets the decision that it undoes and all later ones, so the next rollback
+            // goes further back.
             build.replaced.retain(|decision| undone.is_none_or(|undone| *decision < undone));
         }
         self.limit_returns(&name);

@@ -59,7 +59,7 @@ pub enum Event<'a> {
         /// The reason for the refusal.
         refusal: &'a Refusal,
     },
-    /// The oldest unconfirmed [`Effect::PersistCluster`] is on disk.
+    /// The cluster id is on disk. Each event confirms one [`Effect::PersistCluster`], in the order of the effects.
     ClusterPersisted,
     /// Changes this node's weight, which decides how many shards the node gets. Zero drains the node.
     SetWeight(u16),
@@ -197,7 +197,7 @@ pub struct Counters {
     /// Number of times that this process was suspended or stalled, so that it handled a deadline much too
     /// late.
     pub stalls: u64,
-    /// Probes of other members by this node that were not answered.
+    /// Number of this node's probes that got no answer.
     pub probes_failed: u64,
     /// Number of times that this node was falsely declared down and rejoined.
     pub rejoins: u64,

@@ -29,8 +29,9 @@ impl Health {
         self.failed.insert(node, now);
     }
 
-    /// The factor by which a suspected member gets more time before it is declared down. It is greater than 1 only if
-    /// the probes of at least two members failed, and these are most of the recently probed members.
+    /// The factor by which a suspected member gets more time before it is declared down. It is greater
+    /// than 1 only if the probes of at least two members failed, and these members are the majority of
+    /// those that this node has probed recently.
     pub(crate) fn stretch(&self, now: Instant, others: usize, probe_period: Duration) -> u32 {
         let failed = self.failed.values().filter(|at| now - **at <= WINDOW).count();
         let probes = WINDOW.as_nanos() / probe_period.as_nanos().max(1);

@@ -66,8 +66,8 @@ impl Identity {
         Self::from_parts(self.body.info.clone(), self.body.renewals.saturating_add(1), true)
     }
 
-    /// An identity with the same node id that differs from every real identity. It stands for a former
-    /// identity of this node whose content is unknown.
+    /// An identity with this node id that equals no real identity. The codec uses it as the receiver of a packet that
+    /// is addressed to a former identity of this node, because the packet contains only a fingerprint.
     pub(crate) fn unmatched(&self) -> Self {
         Self { node_id: self.node_id, fingerprint: !self.fingerprint, body: self.body.clone() }
     }

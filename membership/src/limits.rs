@@ -25,9 +25,9 @@ limits! {
         /// Minimum time between two member lists sent to the same peer. A list is large, so without this
         /// limit a peer could cause much traffic with few requests.
         serve_pause: Duration = Duration::from_millis(200), small ["1s"];
-        /// Maximum number of down members that are contacted at the same time.
+        /// Maximum number of down members that this node contacts in each periodic check for returned members.
         called_at_once: usize = 2, small ["1"];
-        /// Maximum number of down members that are contacted at the same time after a down member has returned.
+        /// Maximum number of down members that this node contacts in one batch after another down member has returned.
         called_in_a_row: usize = 16, small ["1"];
         /// How long a member that is down or has left is remembered.
         remembered: Duration = Duration::from_secs(24 * 60 * 60), small ["5s"];
@@ -38,11 +38,12 @@ limits! {
         /// large enough for a node that joins a cluster of a thousand, because it hears of all members at
         /// once.
         unmet: usize = 1024, small ["1", "3"];
-        /// The time after its start during which a process stops if it finds another process with the same identity.
+        /// How long a process counts as just started. In this time, it stops if it finds a process with
+        /// the same identity.
         young: Duration = Duration::from_secs(30), small ["2s"];
-        /// How long a broadcast suppresses earlier versions. The time is longer than an earlier version can be in
-        /// flight. It is limited, because otherwise a false broadcast with the highest version would suppress all
-        /// later broadcasts forever.
+        /// How long a node ignores older versions of a broadcast after it has received a newer one. An older version is
+        /// never in flight for this long. The time is limited, because otherwise a false broadcast with the highest
+        /// version would suppress all later broadcasts forever.
         version_memory: Duration = Duration::from_secs(30), small ["1s"];
         /// Maximum number of lists of actor types that are requested at the same time.
         types_asked: usize = 16, small ["1"];

@@ -16,11 +16,11 @@ use gritmesh_testkit::SimulatedWorld;
 use crate::ClusterEvent;
 use crate::testing::world::{Node, World};
 
-/// Cluster sizes that can be measured. Each round removes one member more than it adds, and some must remain
-/// after five rounds. Clusters above the upper bound do not fit into the memory of a typical machine.
+/// Cluster sizes that can be measured. The lower bound leaves some members after all five rounds, each of which shrinks
+/// the cluster by one. Clusters above the upper bound do not fit into the memory of a typical machine.
 pub const MEMBERS: std::ops::RangeInclusive<u16> = 10..=5000;
 
-/// How often a measurement causes each kind of change.
+/// The number of rounds in a measurement. Each round causes each kind of change once.
 const ROUNDS: u16 = 5;
 
 /// How long the cluster runs before the measurements. In this time, the members compare their initial lists.

@@ -326,7 +326,8 @@ impl Membership {
         self.handle_answers();
     }
 
-    /// Schedules a timer of foca. For suspicions, this machine computes the time itself.
+    /// Schedules a timer that foca has requested. A suspicion timer ignores `after`: this machine
+    /// decides when it is due.
     fn schedule(&mut self, after: Duration, timer: SwimTimer) {
         let context = &mut self.context;
         let SwimTimer::ChangeSuspectToDown { member_id, .. } = &timer else {
@@ -334,8 +335,8 @@ impl Membership {
         };
         let node = member_id.node_id();
         if let Some(message) = self.suspicions.handle_failed_probe(node, context) {
-            // All members must count the suspicion from the same time. So this message goes to all of them, even if
-            // they are more than `limits.told`.
+            // All members must measure the suspect's silence from the same moment. So this message goes to every
+            // member, even if there are more than `limits.told`.
             for to in self.members.other_active(usize::MAX, context) {
                 if to != node {
                     context.send(to, &message);

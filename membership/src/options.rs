@@ -56,14 +56,14 @@ pub struct Options {
     pub decision: u64,
     /// The first and the longest pause between two dials of one seed. The pause doubles with each dial.
     pub dial_retry: (Duration, Duration),
-    /// For how long after a connection reset a failed dial is a sign that the peer's process has ended.
+    /// A failed dial within this time after a connection reset is a sign that the peer's process has ended.
     pub reset_window: Duration,
     /// The pause between the two dials after a connection reset.
     pub redial_after: Duration,
-    /// If this node handles a deadline later than this delay allows, it assumes that its process was suspended,
-    /// and postpones all its deadlines.
+    /// If this node handles a deadline late by more than this time, it assumes that its process was suspended, and
+    /// postpones all its deadlines.
     pub stall_after: Duration,
-    /// The time that this node has after a stall to read the queued messages, before its deadlines continue.
+    /// After a stall, this node postpones its deadlines by this extra time, so that it reads the queued messages first.
     pub stall_grace: Duration,
     /// How long another process with this node's identity may keep running before this process stops.
     pub duplicate_patience: Duration,

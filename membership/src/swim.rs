@@ -235,7 +235,7 @@ fn config(options: &Options, members: usize) -> Config {
         max_transmissions: NonZeroU8::new(transmissions).unwrap_or(NonZeroU8::MIN),
         // Not used: the machine decides when a suspicion ends.
         suspect_to_down_after: options.suspicion,
-        // The machine decides when to forget a member. With this option, foca would start another timer each
+        // The machine decides when to forget a member. If this option were set, foca would start another timer each
         // time a member goes down.
         remove_down_after: None,
         max_packet_size: at_least_one(options.limits.packet_bytes),

@@ -125,8 +125,8 @@ impl Life {
             }
             7 => self.is_partitioned(),
             8 => self.all_stop(number),
-            // In a larger cluster, a member may not have sent anything for so long that others believe a
-            // false report of its death.
+            // Only in small clusters. In a larger one, a member can be silent for so long that others believe a false
+            // report of its death.
             9 if self.size < 7 => self.is_falsely_reported(number),
             _ => self.pair_is_cut(number),
         }

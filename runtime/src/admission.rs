@@ -28,7 +28,7 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     /// The configured name of the cluster. Empty if it has no name.
     pub cluster_name: String,
-    /// The actor types that the node hosts, and an entry that names its build, sorted.
+    /// The actor types that the node hosts, plus one entry that names the node's build. The list is sorted.
     pub types: Vec<String>,
 }
 
@@ -96,7 +96,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The code in logs and metrics. It never changes.
+    /// The name of the refusal in logs and metrics. It never changes.
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::WrongSecret => "wrong_secret",

@@ -135,10 +135,10 @@ pub trait Disk: Reads {
     /// The batch is shared, so that the caller can keep it for a retry.
     fn write(&self, batch: Arc<Batch>, done: OnPersisted);
 
-    /// Bulk-loads rows that need no order relative to the batches, such as those of a snapshot transfer.
-    /// Calls `done` when the rows are durable and readable. If the process crashes before that, any subset of
-    /// the rows may be on the disk. Accepts only [`Change::Put`]. By default, the rows are written as one
-    /// batch.
+    /// Bulk-loads rows, such as those of a snapshot transfer. The load is not ordered relative to written
+    /// batches. Calls `done` when the rows are durable and readable. If the process crashes before that, any
+    /// subset of the rows may be on the disk. Accepts only [`Change::Put`]. By default, the rows are written
+    /// as one batch.
     fn load(&self, rows: Arc<[Change]>, done: OnPersisted) {
         self.write(Batch::synced(rows.to_vec()).into(), done);
     }

@@ -28,14 +28,14 @@ pub trait Spawn: Send + Sync {
     /// Runs a future to its end, concurrently with all others.
     fn spawn(&self, task: BoxFuture<()>);
 
-    /// Runs long or blocking work, such as a compilation, without delaying any task. An implementation without
-    /// threads runs the work at once.
+    /// Runs long or blocking work, such as a compilation, without delaying any task. An implementation
+    /// without threads runs the work immediately, on the calling thread.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
 
-    /// Runs a function of the application that should take microseconds, but may hang. If the function hangs,
-    /// all tasks still continue. An implementation without threads runs the function at once.
+    /// Runs a function of the application that should take microseconds, but may hang. If the function hangs, all
+    /// tasks still continue. An implementation without threads runs the function immediately, on the calling thread.
     fn spawn_isolated(&self, work: Box<dyn FnOnce() + Send>) {
         work();
     }
@@ -44,8 +44,8 @@ pub trait Spawn: Send + Sync {
     fn sleep_until(&self, due: Instant) -> BoxFuture<()>;
 
     /// Checks whether the task may continue or must yield to other tasks. `Pending` means that it must yield;
-    /// the task is woken again at once. Without this check, a task whose calls never wait would starve other
-    /// tasks.
+    /// the task is woken again immediately. Without this check, a task whose calls never wait would starve
+    /// other tasks.
     fn poll_proceed(&self, cx: &mut Context<'_>) -> Poll<()>;
 }
 

@@ -175,7 +175,7 @@ pub enum LossReason {
 }
 
 impl LossReason {
-    /// The reason in log lines.
+    /// The text by which log lines name the reason.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Reset => "reset",
@@ -220,8 +220,8 @@ pub enum DialError {
         /// The address at which this process has answered.
         address: SocketAddr,
     },
-    /// Another process at that address uses this node's identity. Two sides with the same key disconnect
-    /// before the handshake, so the other process does not notice this attempt.
+    /// Another process at that address uses this node's identity. A connection between two processes with the
+    /// same key closes before the handshake, so the other process does not notice this attempt.
     #[error("the node at {address} has this node's identity: the data directory was copied")]
     DuplicateIdentity {
         /// The address at which the other process listens.
@@ -230,7 +230,7 @@ pub enum DialError {
 }
 
 /// Receives the network's events. The network calls the handler on the thread that has read from the peer. So
-/// the node can answer at once, and all envelopes that the handler sends leave in one write.
+/// the node can answer immediately, and all envelopes that the handler sends leave in one write.
 pub trait NetworkHandler: Send + Sync {
     /// Handles one event.
     fn handle(&self, event: NetworkEvent<'_>);

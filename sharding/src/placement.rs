@@ -162,15 +162,15 @@ impl Placement {
         self.reports.table()
     }
 
-    /// Whether all moves that this node waits for are complete. Moves for which `is_impossible` holds are
-    /// ignored, because they will never happen.
+    /// Whether all moves that this node waits for (see `awaited`) are complete. Moves for which
+    /// `is_impossible` holds are ignored, because they will never happen.
     pub fn is_settled(&self, is_impossible: impl Fn(&Move) -> bool) -> bool {
         let has_targets = self.table().is_some() && self.targets.are_known();
         has_targets && self.awaited().all(|awaited| is_impossible(&awaited))
     }
 
-    /// The moves that this node waits for. It does not wait for the removal of surplus voters. It also does
-    /// not wait for the transfer of leadership to another node, because the current leader may have a reason
+    /// The moves that must be complete before this node counts as settled. The removal of surplus voters is
+    /// left out. So is a transfer of leadership to another node, because the current leader may have a reason
     /// to stay.
     pub fn awaited(&self) -> impl Iterator<Item = Move> + '_ {
         self.moves().filter(|it| match it.missing {
@@ -270,8 +270,8 @@ impl Placement {
     /// Whether a shard would lose its leader or a replica that it needs if this node stopped now.
     fn is_needed(&self) -> bool {
         let awaits_me = |shard: &Shard| {
-            // Calls that wait on this node need the shard's next leader. So the node stays while the table
-            // still names it as the leader.
+            // Calls that are waiting on this node must be sent to the shard's next leader. So the node keeps
+            // running while the table still names it as the leader.
             let has_moved = shard.leader != Some(self.me);
             has_moved
                 && shard.replicas.contains(&self.me)

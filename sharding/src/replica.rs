@@ -192,8 +192,8 @@ impl Replica {
         self.removal.query_if_leaderless(self.now, &self.consensus, &mut self.outbox);
     }
 
-    /// Proposes a command, and returns the index and the term of its entry. Once it is committed, a
-    /// [`Progress`] contains it with `own` set. If the [`Role`] changes before, it may be lost.
+    /// Proposes a command, and returns the index and the term of its entry. Once the command is committed, a
+    /// [`Progress`] contains it with `own` set. If the [`Role`] changes first, the command may be lost.
     ///
     /// # Errors
     /// If the command was not accepted, for a reason in [`ProposeError`]. It is then never committed.
@@ -264,7 +264,8 @@ impl Replica {
             Next::Step(step) => self.propose_change(step),
             Next::CatchingUp(behind) => Reconfigured::CatchingUp(behind),
             Next::Unanswered => {
-                // A hibernating leader sends no heartbeats, so it would never get the answers.
+                // The leader must wake: while it hibernates it sends no heartbeats, so the desired voters
+                // would never answer.
                 self.wake(now);
                 Reconfigured::Waiting
             }
@@ -303,8 +304,9 @@ impl Replica {
         self.consensus.leads() && !self.consensus.members().quarantined().is_empty()
     }
 
-    /// Whether another voter answers this leader and has caught up. If not, a transfer to it would fail and leave
-    /// the shard without a leader for a while. This call wakes a hibernating voter, which may then answer soon.
+    /// Whether the voter on `node` answers this leader and has caught up. If not, a leadership transfer to it
+    /// would fail and leave the shard without a leader for a while. This call wakes a hibernating voter,
+    /// which may then answer soon.
     pub fn can_transfer_to(&mut self, now: Instant, node: NodeId) -> bool {
         self.observe_time(now);
         let voter = possible_transferees(&self.consensus).find(|it| it.node == node).map(|it| it.replica);
@@ -338,8 +340,8 @@ impl Replica {
         }
     }
 
-    /// Reports that this node has fetched a snapshot. The caller writes it in one batch with the changes that
-    /// the next [`Replica::advance`] returns.
+    /// Reports that this node has fetched a snapshot. The caller writes the snapshot in one batch with the
+    /// changes that the next [`Replica::advance`] returns.
     ///
     /// # Errors
     /// If the snapshot is no longer needed, or this replica is not a member in the snapshot's configuration.

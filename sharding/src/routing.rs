@@ -71,7 +71,7 @@ pub struct Hosting {
     classes: BTreeMap<NodeId, Class>,
     /// The hosts of each known type, sorted by the type's name.
     types: Vec<TypeHosts>,
-    /// The hosts of all types that are not in `types`: the nodes whose types are unknown.
+    /// The assumed hosts of any type that is not in `types`. They are the nodes whose type lists are unknown.
     unlisted: TypeHosts,
 }
 
@@ -117,7 +117,7 @@ impl Hosting {
             name: String::new(),
             hosted_by: (0..lists.len()).map(|class| class == usize::from(UNKNOWN)).collect(),
             // After a start, the types of half of the cluster may be unknown for a moment. This ring is
-            // needed only in that moment, so a coarse ring is enough, and it is faster to build.
+            // needed only in that moment, so a ring with fewer points is enough, and it is faster to build.
             ring: Some(rings.of(&unknown, Ring::coarse)),
             nodes: Arc::new([]),
         };
@@ -244,8 +244,9 @@ impl Routing {
         };
         match host {
             None => Route::Unhosted { actor_type: actor_type.to_owned() },
-            // The call does not go to another host, because the next leader may host the type. That leader would
-            // activate the actor too, and the activation on the other host would have to stop immediately.
+            // The shard has no leader. The call does not go to another host, because the next leader may host
+            // the type. That leader would activate the actor too, and the activation on the other host would
+            // have to stop immediately.
             Some(_) if !led => Route::NoLeader { shard },
             Some(node) => Route::Node { node, shard, version },
         }

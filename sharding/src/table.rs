@@ -164,8 +164,8 @@ impl ShardTable {
         self.places.get(&id).map(|place| &self.shards[*place])
     }
 
-    /// Replaces the known descriptor of a shard if this one is newer. A peer may have sent it, so its term
-    /// and epoch are limited by [`TERM_JUMP_MAX`] and [`EPOCH_JUMP_MAX`].
+    /// Replaces the known descriptor of a shard if this one is newer. A peer may have sent it, so the
+    /// increase of its term and epoch is limited by [`TERM_JUMP_MAX`] and [`EPOCH_JUMP_MAX`].
     pub fn update(&mut self, mut descriptor: Descriptor) -> UpdateResult {
         if let Err(error) = descriptor.check() {
             return UpdateResult::Refused(error);
@@ -232,8 +232,8 @@ impl ShardTable {
         Ok(merged)
     }
 
-    /// Caps each term at `TERM_JUMP_MAX` and each epoch at `EPOCH_JUMP_MAX`, as for the first report about a shard. A
-    /// node without a table applies this to a table that it receives from a peer.
+    /// Caps each term at `TERM_JUMP_MAX` and each epoch at `EPOCH_JUMP_MAX`, like a peer's first report about
+    /// a shard. A node that has no table yet calls this on the table that it receives from a peer.
     #[must_use]
     pub fn limit_jumps(mut self) -> Self {
         for shard in &mut self.shards {

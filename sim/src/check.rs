@@ -40,7 +40,7 @@ mod violations;
 use self::found::Found;
 use crate::history::History;
 
-/// Maximum number of findings reported by one checker.
+/// Maximum number of violations that one checker reports.
 const FINDINGS_MAX: usize = 20;
 
 /// Runs every checker.

@@ -86,7 +86,7 @@ pub struct Sim {
     builds: Builds,
     nemesis: Nemesis,
     invariants: Invariants,
-    /// The number of references returned by [`Sim::actor`].
+    /// The number of actor references that [`Sim::actor`] has returned so far.
     references: usize,
     captures: StateCaptures,
     /// The nodes that [`Sim::client`] reaches.
@@ -159,8 +159,8 @@ impl SimBuilder {
         self
     }
 
-    /// Gives each node its own types and resources, in addition to those of all nodes. They may include access to
-    /// the trace.
+    /// Gives each node its own types and resources, in addition to those of all nodes. `of_node` gets a writer for the
+    /// trace, which it may provide as a resource.
     #[must_use]
     pub fn registry(mut self, of_node: impl Fn(NodeIndex, TraceWriter) -> Registry + 'static) -> Self {
         self.per_node = Some(Rc::new(of_node));
@@ -192,14 +192,14 @@ impl SimBuilder {
         self
     }
 
-    /// Changes the options of the simulated machines and network: latencies, losses, drift, trace.
+    /// Changes the options of the simulated computers and network: latencies, losses, drift, trace.
     #[must_use]
     pub fn world(mut self, world: WorldOptions) -> Self {
         self.world = world;
         self
     }
 
-    /// Starts all nodes at once, and returns before they are ready.
+    /// Starts all nodes at the same time, and returns before they are ready.
     pub fn launch(self) -> Sim {
         let shared = self.registry;
         let registry = Rc::new(move |node, notes| {
@@ -326,12 +326,12 @@ impl Sim {
         self.world.now()
     }
 
-    /// The simulated machines and network on which the nodes run.
+    /// The simulated computers and network on which the nodes run.
     pub const fn world(&self) -> &World {
         &self.world
     }
 
-    /// The simulated machines and network on which the nodes run, for changes.
+    /// Mutable access to the simulated computers and network on which the nodes run.
     pub const fn world_mut(&mut self) -> &mut World {
         &mut self.world
     }
@@ -344,7 +344,7 @@ impl Sim {
         self.stop_node(node);
     }
 
-    /// Stops a node whose process ends. From then on, clients use other nodes. Does nothing if the node does not run.
+    /// Stops a node, if it runs, because its process ends. From then on, clients use other nodes.
     fn stop_node(&mut self, node: u16) {
         if let Some(node) = self.members[usize::from(node)].node.take() {
             node.stop();

@@ -38,7 +38,7 @@ pub struct Diagram<'a> {
     pub gossip: bool,
 }
 
-/// How a line is drawn.
+/// How a line of the trace is drawn.
 enum Shape {
     Text,
     Mark(NodeIndex, char),
@@ -133,7 +133,7 @@ impl<'a> Diagram<'a> {
         rows
     }
 
-    /// The messages that arrive within the shown lines, each as sender, receiver and numbers.
+    /// The messages that arrive within the shown lines, each as sender, receiver and the `numbers` of its trace record.
     fn arrivals(&self) -> BTreeSet<(NodeIndex, NodeIndex, [u64; 2])> {
         let arrived = self.lines.iter().filter(|line| line.record.kind == Kind::Arrived);
         arrived.filter_map(|line| Some((line.record.peer?, line.record.node?, line.record.numbers))).collect()
@@ -195,7 +195,7 @@ fn draw_line(cells: &mut [char], from: usize, to: usize, stroke: char) {
 }
 
 impl Lifelines {
-    /// The state before the first line. If the first event of a node is a start, the node was down before.
+    /// Finds the nodes that are down before the first line of the trace: those whose first event is a start.
     fn at_first(lines: &[Line]) -> Self {
         let mut seen = BTreeSet::new();
         let mut down = BTreeSet::new();

@@ -109,17 +109,17 @@ pub struct History {
     pub object_marks: BTreeMap<ObjectMark, u64>,
     /// Whether a node has lost its disk in this run.
     pub disk_is_replaced: bool,
-    /// Set if lost or damaged copies were not repaired in time: the time at which the run gave up, and a missing copy.
+    /// Set if lost or damaged copies were not repaired in time: when the run gave up, and which copy was missing.
     pub not_restored: Option<(Instant, String)>,
-    /// The actors that are deleted again and again. `None` if the run has none.
+    /// What clients saw of the *sessions*, actors that are deleted again and again. `None` if the run has none.
     pub sessions: Option<Sessions>,
-    /// The actors whose builds are deployed during the run. `None` if the run has none.
+    /// What clients saw of the *carts*, actors whose builds are deployed during the run. `None` if the run has none.
     pub carts: Option<DeployedCarts>,
     /// The calls to sandboxed actors. `None` if the run has no such actors.
     pub guests: Option<Vec<GuestCallRecord>>,
-    /// The actors whose whole state is in collections. `None` if the run has none.
+    /// What clients saw of the *inventories*, actors whose whole state is in collections. `None` if the run has none.
     pub inventories: Option<Inventories>,
-    /// The errands of couriers. `None` if the run has none.
+    /// The *errands*: messages and reminders that test retries and pauses. `None` if the run has none.
     pub errands: Option<Errands>,
     /// The final state. `None` if the cluster did not recover from the faults.
     pub final_state: Option<FinalState>,
@@ -159,9 +159,9 @@ pub enum Violation {
     Storm,
     /// Records are damaged although no bit has flipped.
     Damage,
-    /// A step was refused: its actor was loaded too early, or was active on two nodes.
+    /// A shard refused a step, because its actor was loaded too early or was active on two nodes.
     Refused,
-    /// An answer was removed before its retention ended.
+    /// A node removed the stored answer of an idempotency key before its retention ended.
     Forgotten,
     /// A node accepted a jump of its wall clock too early.
     Clock,
@@ -171,7 +171,7 @@ pub enum Violation {
     Paused,
     /// After the planned stop of a node, a shard has lost its majority, or has needlessly removed the node's replica.
     Restart,
-    /// A large object can be lost or was read wrongly, or a catalog has miscounted its objects.
+    /// A large object is at risk of being lost or was read wrongly, or a catalog has miscounted its objects.
     Object,
     /// A call was refused although the build of some node can run it.
     Build,
@@ -297,7 +297,7 @@ impl History {
         self.bits_flip || self.disk_is_replaced
     }
 
-    /// The fate of each operation, by number.
+    /// The result of each operation as far as its client knows, indexed by the operation's number.
     pub fn fates(&self) -> Vec<Fate> {
         let mut attempts: Vec<Vec<&RecordedCall>> = vec![Vec::new(); self.operations.len()];
         for call in &self.calls {

@@ -71,7 +71,7 @@ pub fn gossip(nodes: u16, duration: Duration) -> Gossip {
     Gossip { bytes_per_node_second: bytes as f64 / f64::from(nodes) / duration.as_secs_f64(), formed_after }
 }
 
-/// The nodes that were declared dead because of stalls.
+/// How often nodes were declared dead while one node was stalled repeatedly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deaths {
     /// How many times a node was stalled.

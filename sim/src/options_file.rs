@@ -102,7 +102,7 @@ fn lists(plan: &Plan) -> String {
 
 const TAKES_ALL: &str = "writing to a string cannot fail";
 
-/// Formats words as TOML comments of several lines.
+/// Formats a list of words as a TOML comment of several lines. Each line starts with `begin`.
 fn wrapped(begin: &str, words: &[String]) -> String {
     const PER_LINE: usize = 8;
     let lines = words.chunks(PER_LINE).map(|words| format!("  {begin} {}\n", words.join(", ")));

@@ -69,7 +69,7 @@ use crate::history::{DeployedCarts, Errands, History, Inventories, Sessions};
 use crate::options::TraceOptions;
 use crate::workload;
 
-/// The finding code for a failure to write the trace to its sink.
+/// The `code` under which a run reports that it could not write its trace to the sink.
 pub(crate) const UNWRITTEN_TRACE: &str = "trace";
 
 /// Number of shards of a run: enough that every node leads some, and few enough that a run is fast.
@@ -318,7 +318,7 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
         _ => NodeOptions::default().answers_kept,
     };
     // If wall clocks jump, nodes may also treat the pieces of a new upload as expired. So they keep pieces as long as
-    // in production. They also do so if builds are deployed, because a bundle is not pinned at once.
+    // in production. They also do so if builds are deployed, because a new bundle has no pin at first.
     if clocks_jump || plan.classes.deployments {
         limits.objects.kept = NodeLimits::default().objects.kept;
     }

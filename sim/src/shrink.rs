@@ -24,7 +24,7 @@ use std::thread;
 use crate::options::TraceOptions;
 use crate::run::{Report, RunOptions, run};
 
-/// Number of seeds with which a smaller run is tried, including its own.
+/// Number of seeds with which a smaller run is tried, including the seed that the run already has.
 const SEEDS_TRIED: u64 = 3;
 
 /// The progress of a search, reported after every few runs.
@@ -77,7 +77,7 @@ pub(crate) fn smallest_failing(
     search.smallest
 }
 
-/// Performs several runs in parallel. Returns the index of the first one whose first finding has this code.
+/// Performs several runs in parallel. Returns the index of the first whose earliest violation has the kind `code`.
 fn first_with(code: &str, smaller: &[RunOptions]) -> Option<usize> {
     let codes: Vec<Option<&str>> = thread::scope(|scope| {
         let begin = |options: RunOptions| scope.spawn(move || first_code(&run(options)));
@@ -88,7 +88,7 @@ fn first_with(code: &str, smaller: &[RunOptions]) -> Option<usize> {
     codes.into_iter().position(|found| found == Some(code))
 }
 
-/// The code of the first finding.
+/// The kind of the earliest violation in a report, such as the name of the broken invariant.
 fn first_code(report: &Report) -> Option<&'static str> {
     report.findings.first().map(|finding| finding.code)
 }

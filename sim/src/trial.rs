@@ -74,8 +74,8 @@ impl Trial {
         };
         print(&results.warnings(self.name));
         if let Some((options, failure)) = results.into_first_failure() {
-            // A failure has no page if a handler has blocked its thread. Such a run is not shrunk, because the handler
-            // would block every smaller run, too.
+            // A run in which a handler has blocked its thread is not shrunk, because the handler would block every
+            // smaller run, too. Such a failure has no HTML page.
             match smaller::time_limit().filter(|_| failure.page.is_some()) {
                 None => panic!("{}", self.report(&options, &failure)),
                 Some(limit) => panic!("{}", smaller::report(self, &options, &failure, limit)),
@@ -186,7 +186,7 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         names: false,
         aims: false,
         updates: trial.update.is_some(),
-        // Only actors of the simulator's own load are deleted.
+        // Only the simulator's own load has actors that this class can delete.
         deletions: false,
         // Only the simulator's own load has builds to deploy.
         deployments: false,
@@ -231,7 +231,7 @@ fn wait(ended: &Receiver<(usize, Ended)>, running: &mut BTreeMap<usize, Running>
 struct Results {
     /// The failed runs, in the order in which they started.
     failures: BTreeMap<usize, (RunOptions, Failure)>,
-    /// The non-deterministic functions that handlers used. The value is the number and seed of the first run to use it.
+    /// The non-deterministic functions that handlers used, each with the number and seed of the first run that used it.
     uses: BTreeMap<String, (usize, String)>,
 }
 

@@ -157,7 +157,7 @@ impl World {
         self.shared.lock().host(node).disk.writes_waiting()
     }
 
-    /// The number of bytes that all nodes together have written to connections in one class, including frame headers.
+    /// The bytes of one traffic class that all nodes together have written to connections, including frame headers.
     pub fn bytes_written(&self, class: TrafficClass) -> u64 {
         self.shared.lock().network.written[class as usize]
     }
@@ -168,12 +168,12 @@ impl World {
         self.seed.child("driver").child(label)
     }
 
-    /// All findings so far.
+    /// All findings so far. A finding is a violation that the run has detected.
     pub fn findings(&self) -> Vec<RunFinding> {
         self.shared.lock().findings.clone()
     }
 
-    /// The number of findings that were counted but not kept.
+    /// The number of findings that were only counted, because the list of findings was full.
     pub fn findings_left_out(&self) -> u64 {
         self.shared.lock().findings_left_out
     }
@@ -188,7 +188,7 @@ impl World {
         self.shared.lock().find_at(at, None, code, detail);
     }
 
-    /// Sets the instant at which the world stops, even if its caller advances it further.
+    /// Sets an instant at which virtual time stops, even if a caller asks the world to run longer.
     pub(crate) fn interrupt(&mut self, at: Option<Instant>) {
         self.shared.lock().interrupt = at;
     }
@@ -236,7 +236,7 @@ impl World {
 }
 
 fn default_address(node: NodeIndex) -> SocketAddr {
-    // 10.0.0.1 is the first node. Each network has 254 hosts, because no host address ends in 0 or 255.
+    // 10.0.0.1 is the first node. Each /24 subnet has 254 hosts, because no host address ends in 0 or 255.
     let (network, host) = (node.0 / 254, node.0 % 254 + 1);
     let [high, low] = network.to_be_bytes();
     SocketAddr::new(Ipv4Addr::new(10, high, low, host as u8).into(), PEER_PORT)

@@ -35,7 +35,7 @@ pub enum BlobBody {
     Data(Vec<u8>),
     /// The pieces of a larger blob.
     Index {
-        /// 1 if the pieces are leaves, plus one for each level of indices in between.
+        /// The level of this index: 1 if its pieces are leaves, otherwise one more than the level of its pieces.
         level: u8,
         /// The total number of bytes in all pieces.
         length: u64,
@@ -154,7 +154,7 @@ impl<'a> BlobView<'a> {
         }
     }
 
-    /// The number of index levels above the leaves, including this one.
+    /// The level of this object: 0 for a leaf, 1 for an index of leaves, and so on.
     pub fn level(&self) -> u8 {
         match &self.archived.body {
             ArchivedBodyRecord::Data(_) => 0,

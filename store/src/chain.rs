@@ -5,7 +5,7 @@ use crate::id::{ObjectId, ObjectKind};
 use crate::objects::{Objects, read_checked};
 use crate::step::Step;
 
-/// Limit of steps in one verification. At a microsecond for each step, this takes ten seconds.
+/// Maximum number of steps in one verification. At a microsecond for each step, so many steps take ten seconds.
 pub const CHAIN_STEPS_MAX: u64 = 10_000_000;
 
 /// Iterates over the steps from `head` back, newest first. Each step is read on demand and checked against its

@@ -187,7 +187,7 @@ impl Collector<'_> {
                 Err(error) => return Err(error),
             };
             let message = Message::view(&bytes).map_err(|error| GritError::Object { id, error })?;
-            // Sequence numbers decrease, so cycles are impossible.
+            // The sequence numbers must decrease by one, so a cycle of messages fails here and cannot loop forever.
             if message.sequence() != expected {
                 let error = ObjectError::BrokenLink { what: "an outbox" };
                 return Err(GritError::Object { id, error });

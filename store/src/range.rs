@@ -20,7 +20,7 @@ pub struct BlobRange {
 pub enum RangePart {
     /// The bytes of the object that are in the range.
     Data(Vec<u8>),
-    /// The objects to read instead, in order.
+    /// The object is an index. These ranges of its pieces must be read next, in order.
     Pieces(Vec<BlobRange>),
 }
 
@@ -40,8 +40,8 @@ impl BlobRange {
         matches!(self.expected, Some((0, _)))
     }
 
-    /// Takes the range from the bytes of its object. The caller has checked the hash of the bytes. This function checks
-    /// the object's level and length against the index above it.
+    /// Extracts the range from `bytes`, the encoded object. The caller must check their hash first. This function
+    /// checks the object's level and length against the index above it.
     ///
     /// # Errors
     /// If the bytes are not a blob, if they do not match the index above, or if the blob has more index
@@ -54,7 +54,7 @@ impl BlobRange {
             Some(expected) if expected != (level, length) || blob.headers().next().is_some() => {
                 return Err(failed(ObjectError::BrokenLink { what: "a blob" }));
             }
-            // An index of a higher level than necessary would give the same bytes a second id.
+            // An index of a higher level than necessary would give the same bytes a second id, so it is refused.
             None if level > 0 && length <= span(level - 1) => {
                 return Err(failed(ObjectError::NotCanonical { kind: ObjectKind::Blob }));
             }

@@ -13,9 +13,9 @@
 //! An attacker who has a proof can test guesses of the secret offline. So a listener sends its proof only to
 //! a peer that has already proven that it knows the secret.
 //!
-//! Either side may answer `Decision::Refused` at any point. If both nodes dial each other at once, exactly
+//! Either side may answer `Decision::Refused` at any point. If both nodes dial each other at the same time, exactly
 //! one connection must stay, and both must agree on which one. If each side chose by itself, they could
-//! choose differently. So the node with the lower id decides alone, for one connection at a time.
+//! choose differently. So only the node with the lower id decides, for one connection at a time.
 //!
 //! A new connection does not replace an existing one that still answers. If both lead to the same process, the new
 //! connection is redundant. If the new one leads to another process with the same key, that process runs on a
@@ -37,7 +37,7 @@ use crate::peer::{Peer, SessionCommand, SessionHandle, Slot};
 use crate::shared::Shared;
 
 /// Maximum number of pending commands for the task that manages a connection. Each new connection to the same
-/// peer sends one command, a liveness check, and libp2p allows only a few such connections.
+/// peer sends one command, a liveness check, and libp2p allows only a few connections to one peer.
 const SESSION_COMMANDS_MAX: usize = 8;
 
 /// The result of an admission.

@@ -117,8 +117,8 @@ pub(crate) async fn run(
 struct Driver {
     shared: Arc<Shared>,
     swarm: StreamSwarm,
-    /// The callers that wait for outbound connections. libp2p limits how many such connections can be
-    /// pending.
+    /// The callers that wait for outbound connections. The map is bounded, because libp2p limits the number of pending
+    /// outbound connections.
     dials: BTreeMap<ConnectionId, DialOrigin>,
     /// Notified when the last connection has closed.
     closing: Option<oneshot::Sender<()>>,

@@ -18,7 +18,7 @@
 //!   while the stream's task writes another one.
 //! * `link`: the task of one stream. It passes received envelopes to the handler and writes the outbox. An
 //!   answer needs no task switch, because the same task does both.
-//! * `admission`: the handshake. If two nodes dial each other at once, one of them decides which connection
+//! * `admission`: the handshake. If two nodes dial each other at the same time, one of them decides which connection
 //!   stays.
 //! * `session`: manages one connection and reports its loss, with the envelopes that were not sent.
 //! * `keepalive`: detects a peer that no longer answers.

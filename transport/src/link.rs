@@ -24,8 +24,7 @@ use crate::shared::Shared;
 /// Number of successive reads before a link yields to other tasks. One read can return a few hundred calls.
 const READS_BEFORE_YIELD: usize = 8;
 
-/// Initial size of a read buffer. Most streams have little traffic, and a node has four of them for each
-/// peer.
+/// Initial size of a read buffer. Most streams have little traffic, and a node has four such buffers for each peer.
 const READ_BYTES_MIN: usize = 8 * 1024;
 
 /// Maximum size of the read buffer that a link keeps. The buffer grows beyond this size only for a large

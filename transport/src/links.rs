@@ -16,7 +16,7 @@ use crate::peer::Peer;
 use crate::shared::Shared;
 use crate::streams::{Opened, StreamKind};
 
-/// The links of one connection, and the envelopes that ended links did not send.
+/// The links of one connection. Also collects the envelopes that a link has not sent when it ends.
 pub(crate) struct Links {
     peer: Arc<Peer>,
     tasks: JoinSet<LinkReport>,
@@ -106,7 +106,7 @@ impl Links {
         self.tasks.abort_all();
     }
 
-    /// Returns the tags of the envelopes that ended links took from their queues but did not send.
+    /// Returns the tags of the envelopes that a link took from its queue but did not send before it ended.
     pub(crate) fn take_unsent(&mut self) -> Vec<Tag> {
         std::mem::take(&mut self.unsent)
     }

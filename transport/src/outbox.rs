@@ -157,8 +157,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Exchanges a written batch for the queued envelopes. If nothing is queued and a waker is given, the
-    /// link counts as sleeping, and the next envelope wakes it.
+    /// Clears `batch`, which the link has written, and moves the queued envelopes into it. If nothing is queued and a
+    /// waker is given, the link counts as sleeping, and the next envelope wakes it.
     pub(crate) fn refill(&self, batch: &mut Batch, park: Option<&Waker>) -> Refill {
         batch.clear();
         let mut state = self.state.lock();

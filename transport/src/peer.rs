@@ -154,7 +154,7 @@ impl Peer {
         route.not_before = Some(Instant::now() + pause);
     }
 
-    /// Resets the backoff after a connection that did not fail immediately.
+    /// Resets the backoff. Call this when a connection has lasted for a while.
     pub(crate) fn reset_backoff(&self) {
         let mut route = self.route.lock();
         route.failures = 0;

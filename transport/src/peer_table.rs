@@ -15,7 +15,7 @@ use crate::peer::Peer;
 /// All known or connected peers.
 #[derive(Default)]
 pub(crate) struct PeerTable {
-    /// The peers by id. Readers need no lock. A writer must hold `change`.
+    /// The peers by id. Readers need no lock. A writer must hold the lock `change`.
     peers: ArcSwap<BTreeMap<NodeId, Arc<Peer>>>,
     change: Mutex<()>,
 }

@@ -77,8 +77,8 @@ impl Peers {
         self.shared.state.close();
         let peers = self.shared.peers.all();
         let endings = peers.iter().map(|peer| end(&self.shared, peer, SessionCommand::ShutDown));
-        // Sending the goodbye, writing the queues, and waiting for links that do not end each take up to a
-        // second.
+        // The timeout covers three phases of up to a second each: sending the goodbye, writing the queues, and waiting
+        // for links that do not end.
         let _ = timeout(CLOSE_TIME_MAX * 4, join_all(endings)).await;
         if matches!(*self.stage.lock(), Stage::Running(_)) {
             let (done, closed) = oneshot::channel();

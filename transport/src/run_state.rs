@@ -46,7 +46,7 @@ impl RunState {
         self.closed.load(SeqCst)
     }
 
-    /// Reports no more events. The handler may own the network, so this breaks a reference cycle.
+    /// Drops the handler, which ends all reports. If the handler owns the network, this breaks a reference cycle.
     pub(crate) fn release_handler(&self) {
         self.handler.store(None);
     }

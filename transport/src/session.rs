@@ -94,7 +94,8 @@ async fn control_stream(streams: &mut Streams, is_dialler: bool) -> Opened {
 
 fn open(streams: &Streams, kind: StreamKind) -> oneshot::Receiver<Opened> {
     let (reply, opened) = oneshot::channel();
-    // The channel has room for one request of each kind. If the connection is closed, the reply is dropped.
+    // The channel is never full: it has room for one request of each kind. If the connection is closed, `reply` is
+    // dropped, so the receiver gets an error.
     let _ = streams.opens.try_send(OpenRequest { kind, reply });
     opened
 }
@@ -217,7 +218,7 @@ impl<'a> Session<'a> {
             SessionEvent::Control(Err(_)) | SessionEvent::Arrived(None) => Some(self.loss_reason()),
             SessionEvent::LinkEnded(end) => match end {
                 LinkEnd::Malformed | LinkEnd::Stopped => Some(LossReason::Local),
-                // During a graceful close, the peer reads every link to its end before it closes.
+                // During a graceful close, the peer reads each link to its end. So this side waits for the other links.
                 LinkEnd::Broken if self.draining_until.is_some() && !self.links.is_empty() => None,
                 LinkEnd::Broken => Some(self.loss_reason()),
             },
@@ -288,7 +289,7 @@ impl<'a> Session<'a> {
         self.send(ControlMessage::Ping(number)).await
     }
 
-    /// Sends a control message. It is small, so a peer that does not accept it in time is unreachable.
+    /// Sends a control message. The message is small, so a peer that does not accept it in time counts as unreachable.
     async fn send(&mut self, message: ControlMessage) -> Option<LossReason> {
         match timeout(CLOSE_TIME_MAX, self.control.send(self.version, &message)).await {
             Ok(Ok(())) => None,
@@ -315,7 +316,8 @@ impl<'a> Session<'a> {
         }
         self.links.command(LinkCommand::Stop);
         self.links.until_ended().await;
-        // The remaining links are blocked in the network handler. Their envelopes may have been sent.
+        // Links that still run are blocked in the network handler, so they are aborted. Their envelopes may have been
+        // sent, and are not reported as unsent.
         self.links.abort();
         if self.began.elapsed() < CLOSE_TIME_MAX {
             self.peer.increase_backoff(self.shared.jitter());

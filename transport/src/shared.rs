@@ -96,8 +96,8 @@ impl Shared {
         self.rng.lock().below(STEPS) as f64 / STEPS as f64
     }
 
-    /// Reports all queued envelopes for a peer without a connection as unsent. The caller must hold the lock
-    /// `Peer::slot`.
+    /// Empties the queues of a peer that has no connection, and reports their envelopes as unsent. The caller must hold
+    /// the lock `Peer::slot`.
     pub(crate) fn fail_queued(&self, peer: &Peer, reason: LossReason) {
         let mut unsent = Vec::new();
         peer.drain(&mut unsent);

@@ -12,8 +12,9 @@ use parking_lot::Mutex;
 /// of a log shows the problem, and long enough that the warnings do not fill the log.
 const WARNED_PERIOD: Duration = Duration::from_mins(1);
 
-/// Maximum number of remembered pairs of address and refusal. Misconfigured nodes alone do not reach this
-/// number. Warnings about further pairs are subject only to the rate limit for log lines about unknown peers.
+/// Maximum number of remembered pairs of address and refusal. It exceeds the number of misconfigured nodes that a
+/// cluster can be expected to have. If the table is full, a new pair is not remembered. Only the general rate limit for
+/// log lines about unknown peers then limits its warnings.
 const REMEMBERED_MAX: usize = 256;
 
 /// Remembers recent warnings, and decides whether a further one is logged.

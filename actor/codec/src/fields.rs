@@ -67,8 +67,8 @@ pub(crate) fn decode_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Code
     decode(bytes).map_err(|error| mismatch(bytes, |alone| decode::<T>(alone).err()).unwrap_or(error))
 }
 
-/// Returns an error that names the first field that does not fit. Each field is tried alone, as a struct with
-/// one field. `refusal` decodes that struct, and returns the error.
+/// Returns an error that names the first field whose value the type cannot decode. Each field is tried separately, as a
+/// struct with only this field. `refusal` decodes that struct, and returns the error.
 fn mismatch(bytes: &[u8], refusal: fn(&[u8]) -> Option<CodecError>) -> Option<CodecError> {
     encoded_fields(bytes)?.iter().find_map(|field| {
         let alone = [&start_of(1)?[..], &field.bytes].concat();

@@ -10,7 +10,8 @@ use super::value::{DEPTH_MAX, decode, encode};
 /// The maximum number of bytes that [`abridged`] keeps of a text or of binary data.
 const KEPT_BYTES: u8 = 64;
 
-/// A list or map with more parts than this is neither a tuple nor a struct, so [`abridged`] can shorten it.
+/// [`abridged`] shortens a list or map only if it has more parts than this. A smaller list or map may be a tuple or a
+/// struct, which needs all its parts.
 const FIXED_PARTS: usize = 64;
 
 /// The number of parts to which [`abridged`] shortens a long list or map.
@@ -99,7 +100,7 @@ fn rewrite_scalar(rest: &mut &[u8], how: Rewrite, out: &mut Vec<u8>) -> Option<(
     let (value, after) = rest.split_at(rest.len() - reader.get_ref().len());
     *rest = after;
     let kept = usize::from(KEPT_BYTES);
-    // A header has at most 5 bytes.
+    // `value` includes a MessagePack header of at most 5 bytes, so this length means more than `kept` bytes of content.
     let is_cut = how == Rewrite::Abridge && value.len() > kept + 5;
     match value[0] {
         0xd9..=0xdb if is_cut => {

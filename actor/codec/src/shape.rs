@@ -34,7 +34,7 @@ pub enum Shape {
     Char,
     Text,
     Bytes,
-    /// A collection in the schema of an earlier release, which does not describe its content.
+    /// A collection with unknown content. Schemas of earlier releases do not describe the content of collections.
     Collection,
     /// A `Map` or a `List`, with the shapes of its keys and values. The keys of a `List` are its positions.
     Entries(Box<Self>, Box<Self>),
@@ -49,7 +49,7 @@ pub enum Shape {
     Struct(BTreeMap<String, Self>),
     /// A struct's field without a default. Data without the field cannot be read.
     Required(Box<Self>),
-    /// A struct's field with several names.
+    /// A struct's field that has aliases in addition to its name.
     Aliased(Box<Self>),
     /// An enum, with the content of each variant.
     Enum(#[serde(deserialize_with = "variants")] BTreeMap<String, Self>),

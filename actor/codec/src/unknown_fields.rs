@@ -94,8 +94,8 @@ impl Structs {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UnknownFields {
     own: Vec<EncodedField>,
-    /// For each inner struct with unknown fields: all names of the field that contains the struct, including
-    /// aliases, and the unknown fields.
+    /// One entry for each inner struct that has unknown fields. The entry has the name and aliases of the field that
+    /// contains the struct, and then the struct's unknown fields.
     inner: Vec<(Vec<&'static str>, Self)>,
 }
 
@@ -113,8 +113,8 @@ impl UnknownFields {
         Self { own, inner: Vec::new() }
     }
 
-    /// The unknown fields of a struct inside a type, whose encoding is `bytes`. `path` lists the fields from the
-    /// type to this struct.
+    /// Finds the unknown fields of a struct inside the type `of`. `bytes` is the encoded struct. `path` lists the
+    /// fields that lead from the type to this struct.
     fn inside(of: KnownFields, path: &[&str], bytes: &[u8], structs: &Structs, removed: &[&str]) -> Self {
         let mut unknown = Self::default();
         let Some(known) = header(bytes).and_then(|_| of.at(path, structs)) else {
@@ -175,7 +175,7 @@ pub fn known_fields<T: DeserializeOwned>() -> Option<&'static [&'static str]> {
     KnownFields::of::<T>().at(&[], &Structs::default())
 }
 
-/// Finds the fields of a type. Only the wrapped function is compiled once for each type.
+/// Finds the field names of a type. It wraps a function pointer, so that only this function is compiled for each type.
 #[derive(Clone, Copy)]
 pub(super) struct KnownFields(fn(PlaceReader<'_>));
 
@@ -230,7 +230,7 @@ struct PlaceReader<'a> {
     structs: &'a Structs,
     /// Whether the reader is inside the outermost struct.
     is_inner: bool,
-    /// Whether the reader is inside an `Option`. It enters no nested `Option`, because a type may contain itself.
+    /// Whether the reader is inside an `Option`. If so, it skips a nested `Option`, because a type may contain itself.
     is_optional: bool,
     place: &'a mut Place,
 }
@@ -300,7 +300,7 @@ impl<'de> MapAccess<'de> for OneField<'_> {
         let name: StrDeserializer<'_, Error> = name.into_deserializer();
         let field = seed.deserialize(name)?;
         if let Some(value) = &mut self.value {
-            // Serde reads the name of a field as a variant of an enum. An alias gives the same variant.
+            // Identifies the field by the enum variant that serde decodes its name to. Aliases give the same variant.
             value.place.field = format!("{:?}", discriminant(&field));
         }
         Ok(Some(field))

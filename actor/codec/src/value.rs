@@ -9,7 +9,8 @@ use super::error::CodecError;
 /// Maximum nesting depth of a value. Deeper input is refused before it can exhaust the stack.
 pub(super) const DEPTH_MAX: usize = 128;
 
-/// Maximum nesting depth if enum variants count as levels. By this measure, stored states may exceed [`DEPTH_MAX`].
+/// Maximum nesting depth if enum variants also count as levels. It is higher than [`DEPTH_MAX`], because stored states
+/// may exceed that limit when their variants are counted.
 const VARIANT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 
 /// Encodes a value.
@@ -40,7 +41,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// Refuses enums that are nested too deeply. The decoder's depth limit ignores enums, so a recursive enum could exhaust
 /// the stack. Guests skip the check: it would cost points, and a stack overflow in a guest ends only the handler.
 fn check_variants(bytes: &[u8]) -> Result<(), ReadError> {
-    // A variant with a value is a map with one entry, which begins with one of these bytes.
+    // MessagePack encodes a variant with a value as a map with one entry. Such a map begins with one of these bytes.
     let may_be_variants = || bytes.iter().filter(|byte| matches!(byte, 0x81 | 0xde | 0xdf)).count();
     let harmless = VARIANT_DEPTH_MAX - DEPTH_MAX;
     if cfg!(target_arch = "wasm32") || bytes.len() <= harmless || may_be_variants() <= harmless {

@@ -99,7 +99,7 @@ impl SerdeArguments {
     fn read(attributes: &[Attribute]) -> Self {
         let mut read = Self::default();
         for attribute in attributes.iter().filter(|attribute| attribute.path().is_ident("serde")) {
-            // Serde itself reports invalid arguments.
+            // The error is ignored, because serde's own macro reports invalid arguments.
             let _ignored = attribute.parse_nested_meta(|meta| read.add(&meta));
         }
         read
@@ -122,8 +122,8 @@ impl SerdeArguments {
                 self.set(&meta.path, value.value());
             }
         } else {
-            // `skip_deserializing` does not count as skipped. Serde still writes such a field, and that fails for a
-            // collection whose entries are not in the store.
+            // A field with `skip_deserializing` does not count as skipped, because serde still writes it. If the field
+            // is a collection, that write fails unless the collection's entries are in the store.
             self.is_skipped |= meta.path.is_ident("skip") || meta.path.is_ident("skip_serializing");
             self.is_flattened |= meta.path.is_ident("flatten");
         }

@@ -67,8 +67,8 @@ impl CommitDeadlines {
         !std::mem::replace(&mut self.0.lock().has_task, true)
     }
 
-    /// Removes and returns the answers whose deadline has passed, with the time of the next check. If there
-    /// is no next check, the task ends.
+    /// Removes and returns the answers whose deadline has passed. Also returns the time of the next check. If no answer
+    /// is left, that time is `None`, and the task that watches the deadlines ends.
     pub(crate) fn take_late(&self, now: Instant, waker: &Waker) -> (Vec<Arc<dyn Expire>>, Option<Instant>) {
         let mut inner = self.0.lock();
         let after = inner.waiting.split_off(&(now, u64::MAX));

@@ -62,7 +62,7 @@ impl Directory {
         (created, true)
     }
 
-    /// Removes the activation at this pointer. A newer activation of the same actor stays.
+    /// Removes an actor's activation, but only if `activation` points to it. A newer activation of the actor stays.
     pub(crate) fn remove(&self, address: &ActorAddress, activation: *const ()) {
         let token = address.token();
         let mut partition = self.partition(token).write();
@@ -76,9 +76,9 @@ impl Directory {
         }
     }
 
-    /// Ends all activations without calling `deactivate`, as a crash does. An activation keeps its host in memory,
-    /// and the host keeps its directory in memory. So a node is freed only if it calls this method or closes
-    /// its activations.
+    /// Ends all activations without calling `deactivate`, as a crash does. This breaks a reference cycle: an activation
+    /// holds its host, and the host holds the directory with the activation. So a node is freed only if it calls this
+    /// method or closes its activations.
     pub fn clear(&self) {
         for partition in &self.partitions {
             let mut removed: Vec<_> = std::mem::take(&mut *partition.write()).into_iter().collect();

@@ -27,7 +27,7 @@ impl<S: Send + 'static> Activation<S> {
     /// Does the work of [`Self::accept`]. The type of the job is erased, because the compiler would otherwise build
     /// this function for each method of each actor.
     fn accept_any(self: &Arc<Self>, job: &mut dyn Accepted<S>, here: bool) {
-        // If the caller is itself a handler, this thread runs only the turn of that handler's call.
+        // If the caller is itself a handler, this thread runs only one turn, so the handler waits for no other call.
         let turns = if job.header().chain.is_empty() { self.limits().turns_at_once } else { 1 };
         let entered = self.enter(&mut || job.take_boxed());
         match entered {
@@ -98,7 +98,7 @@ trait Accepted<S> {
     fn begin(&mut self, state: Box<S>, activation: &Arc<Activation<S>>) -> Box<dyn Turn<S>>;
 }
 
-/// The option is empty after the job was taken.
+/// Wraps a job so that it can be taken out through a reference. The option is `None` after the job was taken.
 impl<S, J: Job<S> + 'static> Accepted<S> for Option<J> {
     fn header(&self) -> &Header {
         self.as_ref().expect("the job is not taken yet").header()

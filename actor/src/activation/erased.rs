@@ -17,13 +17,13 @@ pub trait AnyActivation: Recipient {
     fn token(&self) -> Token;
     /// The type's name, options and durability.
     fn info(&self) -> &TypeInfo;
-    /// Starts to load a new activation after its first call was delivered. An activation without a queued
-    /// call leaves memory at once. Loading begins on this thread, and moves to a task if it has to wait.
-    /// Loading begins in a task if `here` is false, if the first queued job is a message, or if the first
-    /// queued job is a call at the end of a long call chain.
+    /// Starts to load a new activation after its first call was delivered. An activation without a queued call leaves
+    /// memory immediately. Loading normally begins on this thread, and moves to a task if it has to wait. But it begins
+    /// in a task if `here` is false, if the first queued job is a message, or if the first queued job is a call at the
+    /// end of a long call chain.
     fn start(self: Arc<Self>, here: bool);
-    /// Closes the activation after the current turn, then drops the guard and returns queued calls to the
-    /// host. A durable actor holds the guard until each of its steps is committed or refused.
+    /// Closes the activation after the current turn. Then drops `guard`, and passes queued calls back to the host. A
+    /// durable actor holds `guard` until each of its steps is committed or refused.
     fn close(self: Arc<Self>, guard: Option<Arc<ReleaseGuard>>);
     /// Closes the activation if it is idle and has run no turn after the time `since_s`, in seconds since the
     /// node started. Returns whether the activation closes.

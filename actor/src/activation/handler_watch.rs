@@ -26,8 +26,8 @@ pub trait HandlerWatch: Send + Sync {
     fn panicked(&self, address: &ActorAddress, message: &str);
 }
 
-/// Polls application code. If there is a watch, the poll runs inside [`HandlerWatch::polls`]. `future`
-/// catches its own panics.
+/// Polls application code. If there is a watch, the poll runs inside [`HandlerWatch::polls`]. `future` must catch its
+/// own panics, because this function does not.
 pub(crate) fn poll_watched<F: Future>(
     watch: Option<&dyn HandlerWatch>,
     (actor_type, method): (&'static str, &'static str),

@@ -76,8 +76,8 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// The message with which an actor releases large objects. `attachments` are the keys of the attachments that the
-    /// actor's state no longer contains. `None` if the host needs no message.
+    /// Returns the message that an actor sends to release large objects. `attachments` are the keys of the attachments
+    /// that the actor's state no longer contains. `None` if the host needs no such message.
     fn detach(&self, _actor: &ActorAddress, _attachments: Vec<String>) -> Option<Outgoing> {
         None
     }

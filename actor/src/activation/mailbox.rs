@@ -114,8 +114,8 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         self.queue.iter().any(|job| job.is_query())
     }
 
-    /// Whether queries may run while the current turn waits. After a rollback they may not, because another
-    /// node may have made newer steps.
+    /// Whether queries may run while the current turn waits. They may not after a rollback, because another node may
+    /// have made newer steps. They also may not if `waiting_max` queries already wait in their own tasks.
     pub(crate) const fn may_run_queries(&self, waiting_max: u32) -> bool {
         !self.rolled_back && self.waiting_queries < waiting_max
     }

@@ -23,8 +23,8 @@ const PAUSES_MAX: u32 = 128;
 /// microseconds, which is also the cost of queueing a call.
 const PAUSES_TOTAL: u32 = 512;
 
-/// Hints that an actor is likely to be idle very soon. The hint may be wrong, so callers check again under
-/// the lock of the activation.
+/// A hint that an actor is likely to be idle very soon, because a thread runs the actor's turn on its stack. The hint
+/// may be wrong, so callers check again under the lock of the activation.
 pub(crate) struct OnStack {
     runs: AtomicBool,
     /// Whether calls or messages are queued. They run before a new call, so a new caller queues its call at

@@ -13,8 +13,8 @@ use gritmesh_runtime::sync::Mutex;
 /// node does not know whether the actor's newest step is committed.
 #[derive(Default)]
 pub(crate) struct PendingCommits {
-    /// The guards that report that the activation has left memory. They are dropped with the last pending
-    /// commit, but not before the activation is closed.
+    /// Guards whose drop reports that the activation has left memory. They are dropped when the activation is closed
+    /// and no commit is pending any more.
     guards: Mutex<Vec<Arc<ReleaseGuard>>>,
     outstanding: AtomicUsize,
     /// The wakers of the turns that wait until fewer commits are pending: the next turn, and queries that run

@@ -43,7 +43,7 @@ impl<S: Send + 'static> Queries<S> {
                 return;
             }
         }
-        // Other tasks run before the remaining queries.
+        // Yields to other tasks. The remaining queries run at the next poll.
         cx.waker().wake_by_ref();
     }
 

@@ -26,9 +26,9 @@ pub(crate) struct TurnRunner<S> {
     queries: Queries<S>,
     alarm: Option<(Instant, BoxFuture<()>)>,
     turns_at_once: u32,
-    /// Whether this value runs as a task. Only a task watches deadlines: it needs a timer, and a caller's
-    /// thread may belong to another executor or to none. So if a turn has to wait, it moves from the caller's
-    /// stack to a task at once.
+    /// Whether this runner runs as a task. Only a task watches deadlines, because that needs a timer, and a caller's
+    /// thread may belong to another executor or to none. So a turn that has to wait moves immediately from the caller's
+    /// stack to a task.
     is_task: bool,
     finished: bool,
 }

@@ -217,7 +217,7 @@ async fn open_after_trial<A: 'static>(
     trials: Arc<MigrationTrials>,
 ) -> TurnEnd<StateCell<A>> {
     let info = &activation.info;
-    // This only reads the state for the trial. `open` reads it again, because this node may lose the shard meanwhile.
+    // This read is only for the trial. `open` reads the state again, as the node may lose the shard during the trial.
     let stored = Arc::clone(&info.host).open(&info.address).map(|opened| opened.load());
     let tried = match stored {
         Ok(Some(stored)) if codec.needs_migration(&stored) => {

@@ -111,8 +111,8 @@ struct RefusalRetry {
     key: Arc<[u8]>,
     /// How many times the call was repeated, each time with another idempotency key.
     repeats: u32,
-    /// How many times the calling handler has refused the message for which it runs. The call is repeated at
-    /// most this many times.
+    /// How many times the calling handler has refused the message that it is handling. The call is repeated at most
+    /// this many times.
     refusals: u32,
 }
 
@@ -262,7 +262,7 @@ fn start<A: Handler<M>, M: Message>(
     };
     let mut message = Some(message);
     let mut answer = None;
-    // Most calls find their actor idle. Only the others need a job and a reply channel, so both are created
+    // Most calls find their actor idle, and need neither a job nor a reply channel. So this closure creates both only
     // on demand.
     let mut job = || -> Box<dyn Job<StateCell<A>>> {
         let message = message.take().expect("the message is taken once");

@@ -148,7 +148,7 @@ impl Context<'_> {
         self.resource::<ActorEnvironment>()?.variable(name).map(str::to_owned)
     }
 
-    /// A file that belongs to the application, by its path. It comes from the same place as a [variable](Self::env).
+    /// Returns the application's file at `path`. Files come from the same source as [variables](Self::env).
     pub fn asset(&self, path: &str) -> Option<Arc<[u8]>> {
         self.resource::<ActorEnvironment>()?.asset(path).cloned()
     }

@@ -83,9 +83,9 @@ pub const fn assert_volatile<A: Volatile>() {}
 
 /// A field of a durable actor, with the names under which a collection may be stored.
 ///
-/// Both `VisitCollection` and `VisitPlain` have a method `visit`. Method resolution finds the method of
-/// [`VisitCollection`] first, because its receiver needs one reference less. So a collection is recognised
-/// even behind a type alias, and `visit` ignores any other field.
+/// Both `VisitCollection` and `VisitPlain` have a method `visit`. If the field is a collection, method resolution picks
+/// [`VisitCollection`], because its receiver needs one reference less. For any other field, it picks `VisitPlain`,
+/// which does nothing. This way, a collection is recognised even behind a type alias.
 #[derive(Debug)]
 pub struct Field<'a, T>(pub &'a mut T, pub &'static [&'static str]);
 
@@ -121,7 +121,7 @@ impl<T> FieldType<T> {
 
 /// A type that derives `Fields`.
 pub trait ListStructs {
-    /// Adds the structs of the type.
+    /// Adds the type, and the structs inside it that derive `Fields`, to `structs`.
     fn list(&self, structs: &mut Structs);
 }
 
@@ -139,8 +139,8 @@ pub trait ListNothing {
 
 impl<T> ListNothing for &FieldType<T> {}
 
-/// A type that contains no collection. The compiler derives `Unpin` for every type of a state, except for
-/// collections and the types that contain them.
+/// A type that contains no collection. The check uses `Unpin`: every type in a state is `Unpin`, except for collections
+/// and the types that contain them.
 ///
 /// `Box`, `Arc` and `BTreeMap` are always `Unpin`, so a collection inside them is refused only at run time.
 #[diagnostic::on_unimplemented(
@@ -156,13 +156,13 @@ impl<T: Unpin> WithoutCollection for T {}
 /// Makes the compiler report a type that contains a collection.
 pub fn assert_no_collection<T: WithoutCollection>(_: FieldType<T>) {}
 
-/// A collection. Method resolution chooses between `InsideCollection` and `InsidePlain` as it does for
-/// [`Field`].
+/// Selects the value type of a collection, for the check against nested collections. Method resolution chooses between
+/// `InsideCollection` and `InsidePlain` as it does for [`Field`].
 pub trait InsideCollection {
     /// The type of the values.
     type Inner;
 
-    /// The type that must not contain a collection.
+    /// Returns the type of the collection's values, which must not contain another collection.
     fn inside(&self) -> FieldType<Self::Inner>;
 }
 
@@ -179,7 +179,7 @@ pub trait InsidePlain {
     /// The type itself.
     type Inner;
 
-    /// The type that must not contain a collection.
+    /// Returns the type itself, which must not contain a collection.
     fn inside(&self) -> FieldType<Self::Inner>;
 }
 

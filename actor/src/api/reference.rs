@@ -72,7 +72,7 @@ impl<A> ActivationCache<A> {
         self.activation.get().map(ArcSwap::load)
     }
 
-    /// Caches the activation, unless this is the first call through the reference.
+    /// Caches the activation. The first call through a reference caches nothing, because it may be the only call.
     fn insert(&self, activation: &Arc<Activation<StateCell<A>>>) {
         if !self.called.load(Relaxed) {
             return self.called.store(true, Relaxed);
@@ -181,8 +181,8 @@ impl<A: Send + 'static> ActorRef<A> {
         let header = Header::new(self.address.clone(), method, deadline);
         let header = header.with_origin(InvocationSource::of_key(key));
         match one_way {
-            // No actor waits for a message, so its chain contains only the sender, which the receiver may
-            // read.
+            // No actor waits for a message, so the chain only names the sender. The receiving handler can read who the
+            // sender is.
             true => header.one_way(true).with_chain(Chain::sent_by(self.chain.caller())),
             false => header.with_chain(self.chain.clone()),
         }
@@ -208,9 +208,9 @@ impl<A: Send + 'static> ActorRef<A> {
     /// caller can run the call itself. If the actor is busy, queues the job that `make` returns. `None` if
     /// this process has no activation of the actor.
     ///
-    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue.
-    /// Spinning helps only an awaited call to a volatile actor. All other calls and messages need a `Job` even
-    /// if the actor is idle.
+    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue. Spinning
+    /// avoids the cost of a `Job`, but only for an awaited call to a volatile actor. All other calls and messages need
+    /// a `Job` even if the actor is idle.
     #[inline]
     pub(crate) fn enter(
         &self,

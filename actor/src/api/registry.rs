@@ -217,7 +217,7 @@ impl Registry {
         self.failed_message_hook.as_ref()
     }
 
-    /// The resource of a type.
+    /// The provided resource whose Rust type has this `TypeId`.
     pub fn resource(&self, of_type: TypeId) -> Option<Arc<dyn Any + Send + Sync>> {
         self.resources.get(&of_type).cloned()
     }

@@ -39,7 +39,7 @@ pub struct TypeSchema {
     pub durable: bool,
     /// The version of the type's states; 0 if the states have no version.
     pub version: u32,
-    /// The oldest version that can read these states; 0 if only this version and later ones can.
+    /// The oldest version of the type that can read the states of this version; 0 if no older version can.
     pub readable_from: u32,
     /// Whether the type migrates states of older versions.
     pub migrates: bool,
@@ -54,7 +54,7 @@ pub struct TypeSchema {
     /// and the fields of inner structs that derive `Fields`. If the state is not a struct with named fields, its shape
     /// is listed under an empty name.
     pub state: BTreeMap<String, Shape>,
-    /// The collections whose entries are stored under an alias, with that alias. Absent in JSON if there are none.
+    /// Maps each collection whose entries are stored under an alias to that alias. Absent in JSON if there are none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stored_as: BTreeMap<String, String>,
     /// Fields that the type has declared as removed.
@@ -71,7 +71,7 @@ pub struct MethodSchema {
     pub aliases: Vec<String>,
     /// Whether the method only reads.
     pub query: bool,
-    /// Whether calls from outside are refused. Absent in JSON if they are not.
+    /// Whether calls from outside are refused. Absent in JSON if false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
     /// The parameters in order.

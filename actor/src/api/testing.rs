@@ -228,7 +228,7 @@ impl<A: Actor> TestActor<A> {
         self.host.called()
     }
 
-    /// The reminders that are set, sorted by name. They do not fire: call their methods instead.
+    /// The reminders that are set, sorted by name. They never fire in a test, so the test must call their methods.
     pub fn reminders(&self) -> Vec<ReminderInfo> {
         self.host.store().reminders()
     }

@@ -55,8 +55,8 @@ impl<A: Handler<M>, M: Message> Payload for TypedPayload<A, M> {
             let here = header.runs_inline(activation.limits());
             return activation.accept(Envelope { header, payload: *self }, here);
         }
-        // The actor is sandboxed, or the caller has the Rust type of another build. The actor gets the arguments as
-        // bytes, as if the call came from another node.
+        // The downcast has failed: the actor is sandboxed, or the caller uses the Rust type of another build. So the
+        // actor gets the arguments as bytes, as if the call came from another node.
         let (arguments, sink) = (self.encode(), self.sink);
         match arguments {
             Ok(arguments) => {
@@ -96,7 +96,7 @@ impl<A: Handler<M>, M: Message> Job<StateCell<A>> for Envelope<TypedPayload<A, M
     ) -> Box<dyn Turn<StateCell<A>>> {
         let Self { mut header, payload } = self;
         let caller_waits = header.awaited_until();
-        // The condition is constant, so the compiler builds only one of the two turns for each method.
+        // The condition is constant, so the compiler builds only the durable or the volatile turn for each method.
         if A::DURABLE {
             header.bind_key(|| payload.encode().ok());
             let TypedPayload { message, sink, .. } = payload;

@@ -55,7 +55,7 @@ impl Chain {
         }
     }
 
-    /// Who made the call; `None` if an actor waits for it.
+    /// Who made the call, if the chain has no waiting actors. `None` otherwise.
     pub const fn sender(&self) -> Option<&Caller> {
         match self.last {
             Some(_) => None,

@@ -36,7 +36,7 @@ impl Header {
     /// Creates the header of a call from code in a node's process. The call has no idempotency key, and its
     /// caller waits for the answer.
     pub fn new(address: ActorAddress, method: Cow<'static, str>, deadline: Instant) -> Self {
-        // Routing reads the token several times, so the address must store it.
+        // Routing reads the token several times, so it is computed once and cached in the address.
         let token = address.token();
         Self {
             address: address.with_token(token),

@@ -42,16 +42,16 @@ pub enum InvocationSource {
     Keyed {
         /// The idempotency key. It is unique only within the called actor.
         key: Arc<[u8]>,
-        /// The method and arguments that the key is bound to, if any.
+        /// The hash of the request that the key is bound to. `None` if the key is not bound.
         request: Option<RequestHash>,
     },
     /// A message that a client has sent. The actor's shard keeps it until it has run.
     Outside {
         /// The name under which the shard keeps the message.
         name: Arc<str>,
-        /// The message's idempotency key. A call of the client may have the same key.
+        /// The message's idempotency key. The client may use the same key for a call.
         key: Arc<[u8]>,
-        /// The method and arguments that the key is bound to, if any.
+        /// The hash of the request that the key is bound to. `None` if the key is not bound.
         request: Option<RequestHash>,
         /// How many times the handler has refused the message.
         refusals: u32,
@@ -64,15 +64,15 @@ pub enum InvocationSource {
         from: ActorAddress,
         /// The position of the message among all messages from this sender to this receiver.
         sequence: u64,
-        /// The id of the message's object.
+        /// The id of the Grit object that contains the message.
         id: [u8; 32],
         /// How many times the handler has refused the message.
         refusals: u32,
         /// The sequence number of the oldest message that the sender still holds for this receiver. The receiver has
         /// processed all earlier messages, even if it has no record of them.
         held_from: u64,
-        /// The log index that the sender's shard had applied at this delivery attempt. A purged receiver has no record
-        /// of the sender. So the receiver's shard compares this index with the fence to detect a late duplicate.
+        /// The log index that the sender's shard had applied at this delivery attempt. The receiver's shard compares it
+        /// with the fence to detect a late duplicate, because a purged receiver has no record of the sender.
         log_index: u64,
         /// The arguments of the message, which its dead letter needs. `None` until the message reaches its receiver.
         arguments: Option<Arc<[u8]>>,

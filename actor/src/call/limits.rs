@@ -13,20 +13,19 @@ limits! {
         turns_at_once: u32 = 64, small ["1", "2"];
         /// Maximum length of a chain of nested calls on one stack. A longer chain continues in a task.
         inline_links: usize = 8, small ["0", "1"];
-        /// Maximum number of pending commits of one actor. The actor's next turn waits until fewer commits
-        /// are pending, unless it is a query. The default is the same as the default capacity of a mailbox.
-        /// If more commits are pending, the store is too slow, and further steps would only increase the work
-        /// that is lost if a step is refused.
+        /// Maximum number of pending commits of one actor. At this limit, the actor's next turn waits, unless it is a
+        /// query. The default equals the default capacity of a mailbox. If an actor reaches the limit, the store is too
+        /// slow. Further steps would only increase the work that is lost if a step is refused.
         outstanding: usize = 1_000, small ["1", "3"];
         /// Maximum number of queries of one actor that wait, for example for another actor, while other handlers
         /// of the actor run. Each such query has its own copy of the plain fields, of up to 1 MiB. When the limit
         /// is reached, further queries do not run while a handler waits.
         waiting_queries: u32 = 16, small ["0", "1"];
-        /// Maximum number of queued calls and messages of any actor. In production there is no common limit:
-        /// each actor type sets its own.
+        /// Upper limit for the mailbox capacity of every actor type. The default has no effect, so in production only
+        /// the capacity of each type applies.
         mailbox: usize = usize::MAX, small ["1", "4"];
-        /// Maximum time that any idle actor stays in memory. In production there is no common limit: each
-        /// actor type sets its own. The default is the highest number of seconds that fits into 32 bits.
+        /// Upper limit for the time that an idle actor of any type stays in memory. The default, `u32::MAX` seconds,
+        /// has no effect, so in production only the idle time of each type applies.
         idle_after: Duration = Duration::from_secs(u32::MAX as u64), small ["0s"];
     }
 }

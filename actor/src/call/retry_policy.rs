@@ -20,18 +20,18 @@ pub struct RetryPolicy {
     /// The waits between the attempts. `None` selects the node's default backoff, which grows from half a second
     /// to a minute.
     pub backoff: Option<Backoff>,
-    /// Whether a recurring reminder continues with its next time while one of its firings is retried. If not,
-    /// it waits for the end of the retries.
+    /// Whether a recurring reminder keeps firing on schedule while one of its firings is retried. If false, the
+    /// reminder waits until the retries end.
     pub reminder_goes_on: bool,
 }
 
-/// Waits that double with each refusal. Each wait is up to an eighth longer, so that messages that failed at
-/// the same moment are retried at different times.
+/// The waits between retries, which double with each refusal. Each wait is extended by up to an eighth, so that
+/// messages that failed at the same moment are retried at different times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     /// The wait after the first refusal.
     pub min: Duration,
-    /// The wait at which the doubling ends.
+    /// The longest wait. The waits stop doubling when they reach it.
     pub max: Duration,
 }
 

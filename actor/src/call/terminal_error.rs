@@ -2,9 +2,9 @@
 
 use std::error::Error;
 
-/// An error of a handler that a retry cannot avoid. If a handler refuses a message or reminder with a terminal
-/// error, the message or reminder becomes a dead letter at once. Errors that do not implement this trait are
-/// not terminal.
+/// A handler's error that would occur again on a retry. If a handler refuses a message or reminder with a terminal
+/// error, the message or reminder becomes a dead letter immediately. Errors that do not implement this trait are not
+/// terminal.
 ///
 /// ```
 /// use gritmesh_actor::TerminalError;

@@ -54,7 +54,7 @@ impl AttachmentList {
 
     /// The attachments whose names have the prefix `beginning`, sorted by name.
     fn list_named(&self, beginning: &str) -> Result<Vec<(String, Attachment)>, Failure> {
-        // `~` ends the range, because no name of a large blob has a character that sorts after `~`.
+        // The range ends at the prefix followed by `~`. No character in the name of a large blob sorts after `~`.
         let end = (!beginning.is_empty()).then(|| format!("{beginning}~"));
         let entries =
             self.stored.range(beginning.as_bytes(), end.as_deref().map(str::as_bytes), ATTACHMENTS_MAX)?;
@@ -115,7 +115,8 @@ impl AttachmentList {
         known.append(&mut self.new);
         removed.iter().for_each(|(name, _)| self.stored.remove(name.as_bytes()));
         for (name, key) in added {
-            // A caller may pass a blob without an attachment. Refuse the turn, so the message is not retried forever.
+            // A caller may pass a blob that is not attached to this actor. The turn is then refused, because a retry of
+            // the message would fail again and again.
             let foreign = || SaveError::Refused(Failure::new(FailureCode::Panicked, FOREIGN_BLOB));
             let attachment = known.get(key).ok_or_else(foreign)?;
             let encoded = codec::encode(attachment).map_err(|error| SaveError::Store(malformed(&error)))?;
@@ -152,8 +153,8 @@ impl AttachmentList {
         if self.stored.is_changed() { self.stored.flush().map(Some) } else { Ok(None) }
     }
 
-    /// Returns the message that releases the removed objects. It belongs to the step that removes them, so it is
-    /// sent only if the objects are no longer in the committed state.
+    /// Returns the message that releases the objects of removed attachments. The message is part of the step that
+    /// removes the attachments. So it is sent only after the removal is committed.
     pub(crate) fn take_message(&mut self, host: &dyn Host, actor: &ActorAddress) -> Option<Outgoing> {
         let detached = std::mem::take(&mut self.detached);
         if detached.is_empty() { None } else { host.detach(actor, detached) }

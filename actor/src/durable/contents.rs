@@ -17,7 +17,7 @@ use crate::durable::migration_budget::{CHANGED_COLLECTION_BYTES, MigrationBudget
 use crate::durable::state_error::StateError;
 use crate::durable::value_codec::ValueCodec;
 
-/// Number of entries that are removed at once when a collection is emptied.
+/// Number of entries in one read when a collection is emptied, or when all its entries are visited.
 const PAGE: usize = 1_000;
 
 /// A field of which only the changes are stored. Implemented only by the collections of this crate.
@@ -50,8 +50,8 @@ pub(crate) mod sealed {
     pub trait Sealed {}
 }
 
-/// The entries of a collection. The lock is never contended. It exists because a query borrows the actor with
-/// `&self`, and a read may record a failure.
+/// The entries of a collection. They are behind a lock because a read may record a failure, although a query borrows
+/// the actor only with `&self`. The lock is never contended.
 #[derive(Default)]
 pub struct Contents {
     entries: Mutex<Inner>,

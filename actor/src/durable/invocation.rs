@@ -43,12 +43,12 @@ pub(crate) trait HandlerReply: Send {
     /// Encodes the outcome of the handler.
     fn encode(&self) -> Result<Vec<u8>, Failure>;
 
-    /// Returns the callback that answers the caller after the commit. The answer is the outcome of the handler, or the
-    /// failure `instead`. `encoded` is the answer as bytes, if it was already encoded for another purpose.
+    /// Returns the callback that answers the caller after the commit. It sends the failure in `instead`, if any, or
+    /// else the handler's outcome. `encoded` is the answer as bytes, if it was already encoded for another purpose.
     fn on_commit(&mut self, instead: Option<Failure>, encoded: Option<Result<Vec<u8>, Failure>>) -> OnCommit;
 
-    /// Returns the callback that answers the caller after the commit, with an encoded result that is not the outcome of
-    /// the handler.
+    /// Returns a callback that sends the encoded `result` to the caller after the commit. The outcome of the handler is
+    /// not sent.
     fn relay(&mut self, result: Result<Vec<u8>, Failure>) -> OnCommit;
 }
 

@@ -26,8 +26,8 @@ const MARK: &[u8] = b"\xab$large_blob";
 /// [`Attachments::create_blob`](crate::Attachments::create_blob) or
 /// [`Attachments::keep_blob`](crate::Attachments::keep_blob). The default value has no bytes.
 ///
-/// A copy in an answer or a message does not keep the object. If another actor needs the object, too, that actor
-/// passes the [id](Self::id) to `keep_blob`.
+/// A copy of this value in an answer or a message does not make the cluster keep the object. If another actor needs the
+/// object, too, that actor passes the [id](Self::id) to `keep_blob`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeBlob {
     // `read_key` relies on the names, the types and the order of the fields.
@@ -110,7 +110,7 @@ impl ChangedBlobs {
 /// Which changed entries of a collection are searched for large blobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Watched {
-    /// No entries, because they are pieces of bytes and not encoded values.
+    /// No entries are searched, because the collection stores pieces of bytes and not encoded values.
     #[default]
     Nothing,
     /// Only entries that contain blobs after the change. The collection had no blobs, so no entry can have lost one.
@@ -158,7 +158,7 @@ impl BlobWatch {
     }
 
     /// Called when this collection's entries replace those of another collection. `replaced` is the `BlobWatch` of that
-    /// other collection. Returns whether the caller must record all entries again.
+    /// other collection. Returns whether the caller must search all entries for large blobs again.
     pub(crate) fn replace(&mut self, replaced: &Self) -> bool {
         self.watched = self.watched.max(replaced.watched);
         self.clear();

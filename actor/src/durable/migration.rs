@@ -120,7 +120,7 @@ impl<A: Send + 'static> Turn<StateCell<A>> for MigrationTurn<A> {
                 return Poll::Ready(TurnEnd::State(cell));
             }
             let _ = catch_panic(|| drop(cell));
-            // Nothing has panicked, but `Panicked` closes the activation. The next call loads the new, empty actor.
+            // Nothing has panicked: `Panicked` only closes the activation. The next call loads an empty actor.
             return Poll::Ready(TurnEnd::Panicked);
         }
         if header.method == ATTACHMENTS {

@@ -3,15 +3,15 @@
 //! A node refuses a step of more than 1 MiB. If a migration made such a step, its next attempt would make the same step
 //! again, and the migration would never end. So the limits apply to the whole step, and not to each collection.
 
-/// Number of values that one step reads.
+/// Maximum number of collection values that one step of a migration reads.
 const VALUES: usize = 100;
 
 /// Maximum size of the data that one step migrates. The step itself is larger: a tree node holds several values, so the
 /// step also contains the unchanged values of each changed tree node.
 const BYTES: usize = 128 << 10;
 
-/// The estimated size of the tree nodes between a collection's root and a value. A step counts these bytes once for
-/// each collection, with the first changed value.
+/// The estimated size of the tree nodes between a collection's root and a value. The budget of a step counts these
+/// bytes once for each collection, when the step changes the first value of this collection.
 pub(crate) const CHANGED_COLLECTION_BYTES: usize = 16 << 10;
 
 /// The number of values and bytes that one step of a migration already contains.

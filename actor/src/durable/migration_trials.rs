@@ -24,10 +24,11 @@ use gritmesh_runtime::{ActorAddress, Failure};
 use crate::activation::host::Host;
 use crate::durable::state_codec::{StateCodec, mismatch};
 
-/// How long a trial may take. The plain fields have at most 1 MiB, which is converted in milliseconds.
+/// How long a trial migration may take. The plain fields have at most 1 MiB, so a migration needs only milliseconds.
 const TRIAL_LIMIT: Duration = Duration::from_secs(2);
 
-/// The time limit is split into this many sleeps, so that a pause of the whole process uses up only one sleep.
+/// A trial's time limit is split into this many sleeps. So if the whole process is paused, the pause uses up only one
+/// sleep, and not the whole limit.
 const SLEEPS: u32 = 8;
 
 /// Maximum number of overdue trials of one type. Each of them keeps a thread busy. With this many, the node migrates no

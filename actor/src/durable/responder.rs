@@ -35,7 +35,8 @@ impl Responder {
         self.activation.details()
     }
 
-    /// Whether the deadline passed while the call waited for earlier steps or the process was suspended.
+    /// Whether the caller's deadline has passed. This can happen while the call waits for earlier steps, or while the
+    /// process is suspended.
     pub(crate) fn is_late(&self) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= self.info().host.clock().now())
     }
@@ -55,8 +56,8 @@ impl Responder {
         }
     }
 
-    /// Sends the answer after the commit of the step. Without a step, waits for the newest earlier step. The answer is
-    /// the outcome of the handler, or the failure `instead`.
+    /// Sends the answer after the commit of the step. If the turn makes no step, waits for the newest earlier step. The
+    /// answer is the failure in `instead`, if any, and otherwise the outcome of the handler.
     pub(crate) fn answer(
         &self,
         call: &mut dyn HandlerReply,
@@ -111,8 +112,8 @@ impl Responder {
         self.answer(call, state, instead, step);
     }
 
-    /// Ends the turn of a refused message, so that the message is retried. A recurring reminder may go on in the
-    /// meantime.
+    /// Ends the turn of a refused message or reminder, so that the node retries it. A recurring reminder may keep
+    /// firing on schedule during the retries.
     pub(crate) fn retry(
         &self,
         call: &mut dyn HandlerReply,

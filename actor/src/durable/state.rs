@@ -258,7 +258,7 @@ impl DurableState {
         if version >= own {
             return Ok((version, None));
         }
-        // The first step stores the plain fields even if they still have their initial values.
+        // Clearing `initial` makes the first step store the plain fields, even if they still have their initial values.
         self.initial = None;
         let fields = self.encode(codec, state, stored.as_deref())?;
         let has_changed_fields = stored.as_deref() != Some(&fields[..]);
@@ -276,8 +276,8 @@ impl DurableState {
         Ok((self.oldest_value, Some(changes)))
     }
 
-    /// Migrates the next values in the collections, as many as fit into the step. Returns whether no other value
-    /// needs a migration.
+    /// Migrates the next values in the collections, as many as fit into the step. Returns true if all values are now
+    /// migrated.
     fn migrate_values<A>(
         &mut self,
         codec: &StateCodec<A>,
@@ -364,8 +364,9 @@ impl DurableState {
             self.initial = None;
         }
         let known = stored.as_deref().or(self.initial.as_deref());
-        // Plain fields that still have their initial values are stored only if a collection of a versioned type changes
-        // (older builds must see the new version), or if a collection is emptied (its default entries must not return).
+        // Plain fields that still have their initial values are stored in only two cases. If a collection of a
+        // versioned type changes, older builds must see the new version. If a collection is emptied, its entries from
+        // `Default` must not reappear at the next load.
         let needs_fields = stored.is_none()
             && collections.iter().any(|(_, flushed)| codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);

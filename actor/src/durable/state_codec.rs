@@ -116,8 +116,8 @@ impl<A> StateCodec<A> {
         Self { removed, ..self }
     }
 
-    /// Writes the version `number` into each state. `readable_from` is the oldest version that can read such a
-    /// state. The value 0 means that only `number` and later versions can.
+    /// Writes the version `number` into each state. `readable_from` is the oldest version that can read such a state,
+    /// or 0 if no older version can.
     #[must_use]
     pub const fn versioned(self, number: u32, readable_from: u32) -> Self {
         Self { version: Version::new(number, readable_from), ..self }
@@ -136,7 +136,7 @@ impl<A> StateCodec<A> {
     /// Stores each state also in the form of the version `readable_from`. Older versions read only this form.
     ///
     /// # Panics
-    /// If the type does not declare that version, or cannot migrate its states.
+    /// If the type does not declare `readable_from`, or has no `migrate` function.
     #[must_use]
     pub const fn migrating_back(self, migrate_back: MigrateBack<A>) -> Self {
         assert!(
@@ -237,7 +237,7 @@ impl<A> StateCodec<A> {
                     .ok_or("`migrate_back` must return a struct with named fields")?
             }
         };
-        // Older versions must not read the new form, even if `migrate_back` has returned no older form.
+        // `readable_from: 0` keeps older versions from reading the new form, even if `migrate_back` returned `None`.
         Ok(Version { readable_from: 0, ..version }.put(encoded))
     }
 

@@ -157,8 +157,8 @@ impl<A: Send + 'static> DurableTurn<A> {
     }
 
     /// Whether this turn is a call to a query, which makes no step. Such a turn begins even if the maximum number of
-    /// commits is pending. If it waited instead, it would count against the limit `waiting_queries`. At that limit, the
-    /// actor would refuse a query that one of its own handlers waits for.
+    /// commits is pending. Otherwise the query would wait, and count against the limit `waiting_queries`. Once that
+    /// limit is reached, the actor would refuse a further query even if its own handler waits for that query.
     fn is_plain_query(&self, origin: &InvocationSource) -> bool {
         self.responder.method.query && !origin.is_delivery()
     }

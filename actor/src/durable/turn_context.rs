@@ -42,7 +42,7 @@ pub(crate) struct TurnEffects {
     pub(crate) exceeded: Option<Failure>,
     /// Whether the message must not be retried if the handler refuses it.
     pub(crate) no_retry: bool,
-    /// Whether the actor is deleted.
+    /// Whether the handler has asked to delete its actor.
     pub(crate) deletes: bool,
     /// The collection with the actor's attachments, if the turn has changed it. Set when the turn ends.
     pub(crate) attached: Option<(&'static str, Flushed)>,
@@ -193,7 +193,7 @@ impl TurnContext {
                 listed.insert(reminder.name.clone(), reminder.clone());
             }
             ReminderChange::Cancel { name } => {
-                // Removing an unset reminder needs no step.
+                // Cancelling a reminder that is not set changes nothing, so no change is recorded.
                 if listed.remove(name).is_none() && retries.is_empty() {
                     return Ok(());
                 }
@@ -305,7 +305,7 @@ fn take_retries(listed: &mut BTreeMap<String, ReminderInfo>, reminder: &str) -> 
     let first = RetriedFiring::names_begin_with(reminder);
     let retries = listed.range(first.clone()..).map(|(name, _)| name);
     let retries = retries.take_while(|name| name.starts_with(&first));
-    // An application may have set a reminder whose name begins like that of a retried firing.
+    // The prefix is not enough: an application's own reminder may have a name with the same prefix.
     let is_retry =
         |name: &&String| RetriedFiring::read(name).is_some_and(|firing| firing.reminder == reminder);
     let retries: Vec<String> = retries.filter(is_retry).cloned().collect();

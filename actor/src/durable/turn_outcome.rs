@@ -17,11 +17,11 @@ use crate::durable::state::{DurableState, StateChanges};
 pub(crate) enum TurnOutcome {
     /// The changes become a step, if there are any. The answer is that of the handler.
     Keep(StateChanges),
-    /// The state is rolled back. The answer is the contained failure or, for `None`, the handler's error. A message
-    /// counts as processed.
+    /// The state is rolled back, and a message counts as processed. The answer is the failure in this variant, or the
+    /// handler's error if the variant holds `None`.
     Refuse(Option<Failure>),
-    /// The state is rolled back, and the message becomes a dead letter. The reason is the contained failure or, for
-    /// `None`, the handler's error.
+    /// The state is rolled back, and the message becomes a dead letter. Its reason is the failure in this variant, or
+    /// the handler's error if the variant holds `None`.
     DeadLetter(Option<Failure>),
     /// The state is rolled back, and the message is retried.
     Retry(Failure),

@@ -133,7 +133,8 @@ impl<A: Send + 'static> Turn<StateCell<A>> for UnhandledTurn<A> {
     fn expire(&mut self) {}
 }
 
-/// Makes a step for the message, unless another build has already processed it or it must wait.
+/// Makes a step for a message whose handler does not run. Makes no step if another build has already processed the
+/// message, or if the message must wait.
 fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>, state: &mut DurableState) {
     let Envelope { header, payload: UnhandledMessage { payload, reason } } = message;
     let deadline = header.awaited_until();

@@ -12,9 +12,9 @@ use crate::call::codec::{self, UnknownFields};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
 
-/// A function that converts a value of a collection that an older version of the actor type wrote, and
-/// encodes the result. The first argument is that version. For a value that was stored without a version, it
-/// is the oldest version that may have written a part of the actor's state.
+/// A function that migrates one value of a collection, and encodes the result. The first argument is the older version
+/// of the actor type that wrote the value. If the value was stored without a version, this argument is the oldest
+/// version that may have written a part of the actor's state.
 pub type MigrateValue = fn(u32, StoredState<'_>) -> Result<Vec<u8>, StateError>;
 
 /// The bytes before a version: the MessagePack marker of an extension with 4 bytes, and the extension's type,
@@ -82,8 +82,8 @@ impl ValueCodec {
         self.migrate.is_some() && self.oldest < self.version
     }
 
-    /// Re-encodes a value that moves to a collection with the codec `to`. First applies this codec's migration, which
-    /// `to` lacks. Then adds the version of `to`, so that `to` does not migrate it. `None` if no change is needed.
+    /// Re-encodes a value that moves to a collection with the codec `to`. Applies this codec's migration, then adds the
+    /// version of `to`, so that the target collection does not migrate the value again. `None` if no change is needed.
     pub(crate) fn moved(&self, stored: &[u8], to: &Self) -> Result<Option<Vec<u8>>, StateError> {
         let (version, value) = to.split(stored);
         let current = self.migrated(stored)?.or_else(|| to.migration_from(version).map(|_| value.to_vec()));

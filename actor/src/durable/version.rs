@@ -25,7 +25,7 @@ const OLDEST_VALUE: &str = "#oldest_value";
 pub(crate) struct Version {
     /// The number of the version; 0 if the type has none.
     pub(crate) number: u32,
-    /// The oldest version that can read the state; 0 if only this version and later ones can.
+    /// The oldest version that can read the state; 0 if no version before `number` can.
     pub(crate) readable_from: u32,
     /// The oldest version that may have written a value in one of the actor's collections. It is stored only if
     /// it is less than `number`.

@@ -1,4 +1,4 @@
-//! Measures HTTP calls to sandboxed actors on one node, and alternately requests to one workerd process.
+//! Measures HTTP calls to sandboxed actors on one node. For comparison, measures one workerd process in alternation.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -18,7 +18,7 @@ const REQUESTS: usize = 20_000;
 const POLL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// For each comparison: its name, the URL path and the arguments for the node, and the URL path for workerd.
+/// Each comparison has four parts: its name, the node's URL path, the arguments for the node, and workerd's URL path.
 const COMPARED: [(&str, &str, &str, &str); 2] = [
     ("hello", "/v1/call/wempty/e{}/run", "[]", "/hello"),
     ("object", "/v1/call/wcounter/c{}/add", "[1]", "/object/c{}"),

@@ -20,7 +20,7 @@ const MODULE: &[u8] = include_bytes!("../../../wasm/fixtures/empty.wasm");
 
 /// For each kind of actor: its label in the names of figures, and its actor type.
 const KINDS: [(&str, &str); 2] = [("native", "empty"), ("guest", "wempty")];
-/// The number of calls that are not measured. A node runs the first calls of a sandboxed method on another
+/// The number of warm-up calls, which are not measured. A node runs the first calls of a sandboxed method on another
 /// thread, until it knows that the method is quick.
 const CALLS_BEFORE: usize = 1_000;
 const CALLS: usize = 200_000;

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, stock_binary};
 
 /// The number of nodes to which builds are rolled out.
 pub(super) const NODES: usize = 3;
-/// The number of actors that are tried in order to find one on each node.
+/// How many actor ids are tried in the search for one actor on each node.
 const CANDIDATES: usize = 64;
 const POLL: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,8 +76,8 @@ impl Deployer {
         Ok(())
     }
 
-    /// Makes a change, and returns the time until `add(1)` increases each actor's total by `step`. Calls the first
-    /// actor through the first node, and so on.
+    /// Runs `change`, and returns the time until `add(1)` increases each actor's total by `step`. Calls the first actor
+    /// through the first node, and so on.
     fn until_adding(
         &self,
         step: i64,

@@ -1,5 +1,5 @@
-//! Calls of native actors, while every node also runs sandboxed actors that compute endlessly and that take
-//! all the memory they can get.
+//! Measures calls of native actors while every node also runs hostile sandboxed actors. The hostile actors compute
+//! endlessly, or take all the memory that they can get.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -94,12 +94,12 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Whether a native call is a step of a durable actor. The others are calls of volatile actors.
+/// Whether the native call with this number goes to a durable actor. The other calls go to volatile actors.
 fn is_step(number: usize) -> bool {
     number.is_multiple_of(2)
 }
 
-/// Waits until the caller knows that an actor runs on this node.
+/// Waits until `caller` knows that the actor runs on the node with the name `node`.
 async fn until_located(caller: &Node, actor: &ActorAddress, node: &str) -> Result<()> {
     let started = Instant::now();
     while caller.locate(actor).is_none_or(|place| place.name != node) {

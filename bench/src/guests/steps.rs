@@ -48,12 +48,12 @@ async fn add_repeatedly(caller: &Arc<Node>, actor_type: &'static str, calls: usi
     Ok(loaded.await?.per_second)
 }
 
-/// Adds 1 to a counter. The number of the call determines the actor.
+/// Adds 1 to a counter. The call's sequence number, `number`, selects the actor.
 pub(super) async fn add(caller: &Node, actor_type: &str, number: usize) -> Result<()> {
     call(caller, actor_type, number, "add").await
 }
 
-/// Calls a method with the argument 1. The number of the call determines the actor.
+/// Calls a method with the argument 1. The call's sequence number, `number`, selects the actor.
 pub(super) async fn call(caller: &Node, actor_type: &str, number: usize, method: &str) -> Result<()> {
     let address = ActorAddress::new(actor_type, &format!("c{}", number % ACTORS))?;
     let (method, arguments) = (method.to_owned(), ONE.to_vec());

@@ -134,7 +134,7 @@ impl BuildTable {
         }
     }
 
-    /// Activates a build that runs no actors, that could not be loaded before, or that was pruned.
+    /// Activates a build that the table already contains: it runs no actors, failed to load, or was pruned.
     fn activate_again(&mut self, at: usize, new: DeployedBuild) {
         self.renew(at);
         let old = &mut self.builds[at];
@@ -278,7 +278,8 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// The running builds of a bundle that may take over types from other bundles or from the nodes themselves.
+    /// The running builds of the bundle `name` that are allowed to take over types from other bundles
+    /// or from the nodes.
     fn taking_over(&self, name: &str) -> impl Iterator<Item = &DeployedBuild> {
         self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
     }

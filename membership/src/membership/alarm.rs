@@ -8,7 +8,7 @@ use crate::swim::SwimTimer;
 /// What the machine does when a deadline has passed.
 #[derive(Debug)]
 pub(super) enum Alarm {
-    /// A timer of foca, except suspicions.
+    /// Any timer of foca other than the end of a suspicion.
     Swim(SwimTimer),
     /// A member that did not answer this node's probe has had enough time to refute the suspicion.
     Suspicion { timer: SwimTimer, began: Instant },
@@ -43,7 +43,7 @@ pub(super) enum Alarm {
     LostConnectionExpired(NodeId),
     /// A member that was reported down has had enough time to refute the report.
     RefutationDue { identity: Identity, incarnation: foca::Incarnation },
-    /// At least half of the time in which a member can refute a suspicion has passed.
+    /// At least half of a suspected member's time to refute has passed. Ask peers whether they know a refutation.
     RefutationLate { identity: Identity, incarnation: foca::Incarnation },
     /// Dial the next members that are known only from reports.
     DialUnverified,
@@ -53,7 +53,7 @@ pub(super) enum Alarm {
     Claim(NodeId),
     /// A member whose answer was forwarded should have answered directly by now.
     DirectAnswerDue(NodeId),
-    /// The node has left, and the messages about it have been sent.
+    /// This node has announced that it leaves, and its last messages have had time to be sent.
     Left,
 }
 

@@ -26,7 +26,7 @@ const PEERS_MAX: usize = crate::swim::MEMBERS_MAX;
 /// The pause before this node asks a peer with an unknown cluster again.
 const CLUSTER_QUERY_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// The search for this node's cluster, and the peers that may know it.
+/// The state of founding or joining a cluster, with the seed addresses and the connected peers.
 #[derive(Debug)]
 pub(super) struct Cluster {
     state: ClusterState,
@@ -48,8 +48,8 @@ enum ClusterState {
     Persisting {
         cluster: ClusterId,
         founded: bool,
-        // The number of writes in flight. It can be 2: until a founder's own id is on disk, the founder may
-        // still join another cluster instead.
+        // The number of writes of a cluster id in flight. It can be 2: while a founder writes the id of its new
+        // cluster, it may still join another cluster, and then writes that id too.
         writes: u32,
     },
     /// The node belongs to a cluster.
@@ -234,8 +234,8 @@ impl Cluster {
                 self.state = ClusterState::Persisting { cluster, founded: false, writes: 1 };
                 context.out.push(Effect::PersistCluster { cluster, founded: false });
             }
-            // This node is founding a cluster that no other node knows yet. So it joins the peer's cluster
-            // instead.
+            // This node is founding a cluster, but no other node knows that cluster yet. So this node can give it up,
+            // and joins the peer's cluster.
             (ClusterState::Persisting { cluster, founded, writes }, Some(theirs)) if *founded => {
                 (*cluster, *founded) = (theirs, false);
                 *writes += 1;
@@ -334,8 +334,8 @@ impl Cluster {
         if now - context.started > context.options.limits.young {
             return;
         }
-        // After a restart, the previous process of this node may still be running for a moment. So one
-        // refusal is not enough.
+        // After a restart, the previous process of this node may still be running for a moment. So this process stops
+        // only if the refusals continue for `duplicate_patience`.
         let patience = context.options.duplicate_patience;
         let first = match self.duplicate {
             Some((first, last)) if now - last <= patience * 2 => first,

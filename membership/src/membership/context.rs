@@ -13,7 +13,7 @@ use crate::message::{Member as SwimMember, Message};
 use crate::options::Options;
 use crate::swim::Swim;
 
-/// What every part may use. The parts themselves do not depend on each other.
+/// The state that all parts of the membership machine share. The parts do not depend on each other.
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) options: Options,
@@ -95,8 +95,8 @@ impl Context {
         self.send(to, &Message::Introduce { cluster: self.cluster, asks, member });
     }
 
-    /// Sends a member this node's record of it, so that the member can refute a wrong record. Does nothing if this node
-    /// knows the member's incarnation only from reports of peers.
+    /// Sends a member the record that this node has about that member, so that the member can refute a wrong record.
+    /// Does nothing if this node knows the member's incarnation only from reports of peers.
     pub(super) fn notify_member(&mut self, believed: SwimMember) {
         let node = believed.id().node_id();
         if !self.is_unverified(node, believed.id().info().incarnation) {

@@ -81,7 +81,7 @@ impl Detours {
     fn handle_forwarded_answer(&mut self, now: Instant, member: NodeId, relay: NodeId) -> (bool, bool) {
         let reach = self.members.entry(member).or_default();
         if now - reach.answered < self.probe_period && reach.answered > Instant::ZERO {
-            // This is another answer to the same probe.
+            // The member has answered this probe directly too, so it needs no detour.
             return (false, false);
         }
         let waits = reach.missed.is_none();

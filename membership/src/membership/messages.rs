@@ -1,4 +1,4 @@
-//! The messages of peers, the reports in them, and new connections.
+//! Handles new connections, the messages of peers, and the reports about members in these messages.
 
 use foca::State;
 use gritmesh_runtime::admission::Hello;
@@ -57,7 +57,8 @@ impl Membership {
                 if !context.swim.receive(packet) {
                     context.counters.malformed += 1;
                 }
-                // A leaving identity is not applied as alive, because its node is about to declare itself down.
+                // Mark the sender's newer identity as alive, unless it is leaving: then the sender is
+                // about to declare itself down.
                 let renewed = context.swim.shared().lock().evidence.renewed.take();
                 if let Some(renewed) = renewed.filter(|renewed| !renewed.is_leaving()) {
                     context.swim.apply([SwimMember::alive(renewed)], true);

@@ -32,7 +32,7 @@ impl News {
         (!waits).then(|| now.max(self.last + PAUSE))
     }
 
-    /// The schedule after a transmission.
+    /// The state after news was sent at `now`: no further transmission is scheduled.
     pub(super) const fn sent(now: Instant) -> Self {
         Self { last: now, waits: false }
     }

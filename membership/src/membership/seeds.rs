@@ -11,8 +11,8 @@ use gritmesh_runtime::{Instant, Rng};
 /// `Options::found_after`: the name's addresses must stay the same for that time before this node founds a cluster.
 const NAME_RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of addresses of one name that are dialled. A large cluster may have more nodes, but a few
-/// of them are enough to join.
+/// Maximum number of addresses that this node dials for one host name. A large cluster may have more nodes, but a node
+/// needs to reach only some of them to join.
 const ADDRESSES_MAX: usize = 1024;
 
 /// A seed address, with the result of the last dial and the pause until the next one.
@@ -94,8 +94,8 @@ impl Seeds {
     pub(super) fn new(texts: &[String], own: &[String], retry: (Duration, Duration)) -> Self {
         let seed = |text: &String| {
             let kind = text.parse().map_or_else(|_| Kind::Name(Name::default()), Kind::Address);
-            // A host name may resolve to other nodes too. So only an IP address or `localhost` can belong to this node
-            // alone.
+            // A host name may also resolve to other nodes. So a seed address counts as this node's own only if it is an
+            // IP address or `localhost`.
             let is_single_node = matches!(kind, Kind::Address(_)) || text.starts_with("localhost:");
             Seed {
                 text: text.clone(),
@@ -122,7 +122,7 @@ impl Seeds {
         self.list.first().is_none_or(|first| first.own)
     }
 
-    /// The first seed address, if it is a host name, and this node's own addresses.
+    /// Returns the first seed address together with this node's own addresses. `None` unless that seed is a host name.
     pub(super) fn first_name(&self) -> Option<(&Name, &BTreeSet<SocketAddr>)> {
         match self.list.first() {
             Some(Seed { kind: Kind::Name(name), own: false, .. }) => Some((name, &self.own)),
@@ -153,9 +153,9 @@ impl Seeds {
         })
     }
 
-    /// Whether this node and the seed addresses that satisfy a condition form a majority of the seed nodes. This
-    /// node counts exactly once, even if the dial of a seed address led back to it. A name satisfies the
-    /// condition if one of its addresses does.
+    /// Whether a majority of the seed nodes satisfies the condition `holds`. This node always satisfies
+    /// it, and counts exactly once, even if the dial of a seed address led back to it. A host name
+    /// satisfies the condition if one of its addresses does.
     pub(super) fn majority(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
         let others = || self.list.iter().filter(|seed| !seed.own && !seed.led_back);
         let agreeing = others().filter(|seed| match &seed.kind {

@@ -18,8 +18,8 @@ use crate::identity::Identity;
 use crate::message::{Member as SwimMember, Message, is_active};
 use crate::swim::SwimTimer;
 
-/// The tolerated difference between the times at which two nodes last heard from a member. If a peer reports a time
-/// that is earlier by more than this, this node answers with its own time.
+/// Nodes exchange when they last heard from a suspected member. If a peer's time is earlier than this node's time by
+/// more than this tolerance, this node answers with its own time.
 const HEARD_SLACK: Duration = Duration::from_millis(20);
 
 /// Minimum time between two notifications to the same member. A notification contains this node's record of the member.
@@ -36,7 +36,7 @@ pub(super) struct Suspicions {
     health: Health,
 }
 
-/// When this node last heard from a member, and when it last sent the member its record.
+/// When this node last heard from a member, and when it last sent the member its record about that member.
 #[derive(Clone, Copy, Debug)]
 struct LastHeard {
     at: Instant,
@@ -54,7 +54,8 @@ impl Suspicions {
         self.heard.remove(&node);
     }
 
-    /// Ignores the time for which this process was suspended.
+    /// Moves all last-heard times forward by `late`, so that a suspension of this process does not
+    /// count as silence of the members.
     pub(super) fn ignore_stall(&mut self, late: Duration) {
         self.heard.values_mut().for_each(|heard| heard.at += late);
     }
@@ -76,7 +77,7 @@ impl Suspicions {
         }
     }
 
-    /// Whether this node may send a member its record again. If so, `NOTIFY_PAUSE` starts again.
+    /// Whether this node may notify a member again of its record about that member. If so, `NOTIFY_PAUSE` starts again.
     pub(super) fn may_notify(&mut self, node: NodeId, now: Instant) -> bool {
         let Some(heard) = self.heard.get_mut(&node) else { return true };
         let may = now - heard.notified >= NOTIFY_PAUSE;
@@ -86,7 +87,7 @@ impl Suspicions {
         may
     }
 
-    /// When a suspicion that began at `began` ends.
+    /// The time at which this node declares a suspected member down, if the suspicion began at `began`.
     fn due(&self, began: Instant, node: NodeId, context: &Context) -> Instant {
         let options = &context.options;
         let others = context.swim.active_others();
@@ -95,15 +96,15 @@ impl Suspicions {
         let due = if context.is_cluster_small() {
             heard + options.detection
         } else {
-            // The time need not grow with the cluster, because members forward a refutation immediately.
+            // The suspicion need not last longer in a larger cluster, because members forward a refutation immediately.
             began + options.suspicion
         };
         let time = due.max(at_least) - began;
         began + time * self.health.stretch(context.now, others, options.probe_period)
     }
 
-    /// Handles a probe that a member has not answered. This node notifies the suspect. In a small cluster,
-    /// returns a message for all other members.
+    /// Handles a probe that a member has not answered. This node notifies the suspect. In a small cluster, returns a
+    /// message that tells all other members when this node last heard from the suspect.
     pub(super) fn handle_failed_probe(
         &mut self,
         node: NodeId,
@@ -151,8 +152,8 @@ impl Suspicions {
         let SwimTimer::ChangeSuspectToDown { member_id, .. } = &timer else { return None };
         let node = member_id.node_id();
         let known = context.known(node);
-        // Since the suspicion began, the member may have proven that the suspected identity was a false
-        // report. Then the timer is ignored, because foca would restore the false identity.
+        // Since the suspicion began, the member may have proven that the suspected identity came from a false report.
+        // Then this node ignores the timer, because firing it would make foca restore the false identity.
         if known.as_ref().is_some_and(|known| known.id() != member_id) {
             return None;
         }
@@ -180,8 +181,8 @@ pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mu
     context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
 }
 
-/// Schedules two questions to peers about a suspected member, both within the time `wait`. The first question may be
-/// how the member learns of the suspicion. The second question then fetches the member's refutation.
+/// Schedules two requests that ask peers for a suspected member's refutation, both within the time `wait`. The member
+/// may learn of the suspicion only through the first request. The second request then fetches its refutation.
 fn schedule_questions(identity: &Identity, incarnation: Incarnation, wait: Duration, context: &mut Context) {
     for after in [wait / 2, wait * 3 / 4] {
         context.set_alarm(after, Alarm::RefutationLate { identity: identity.clone(), incarnation });

@@ -51,7 +51,8 @@ impl ListExchange {
         }
     }
 
-    /// Asks a random one of these peers for the member list, until one has answered.
+    /// Asks a random peer from `peers` for the member list, and schedules a retry. Does nothing once a
+    /// list has arrived.
     pub(super) fn pull(&mut self, peers: &[NodeId], context: &mut Context) {
         if self.has_list || peers.is_empty() {
             self.asking = false;
@@ -165,7 +166,7 @@ impl ListExchange {
     }
 }
 
-/// Begins the periodic work.
+/// Schedules the first periodic comparison of member lists, and the first contact with members that are down.
 pub(super) fn start_periods(context: &mut Context) {
     schedule_comparison(context);
     let contact = context.add_jitter(context.options.announce_to_down_period);

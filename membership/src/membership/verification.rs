@@ -30,8 +30,8 @@ const DIAL_BATCH: (usize, Duration) = (64, Duration::from_millis(100));
 /// Minimum time between two dials that search for another process with this node's identity.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long this node looks for another process with its identity. If the dialled address answers with this
-/// identity within this time, the process exists.
+/// How long a search for another process with this node's identity is valid. If the dialled address answers with this
+/// node's identity within this time, the other process exists.
 const SEARCH_VALIDITY: Duration = Duration::from_secs(10);
 
 /// How long a peer's report of a later incarnation of this node counts. If the report is true, the peer
@@ -112,10 +112,10 @@ impl Verifications {
         }
     }
 
-    /// Handles a report that a later incarnation of this node exists. If it has another address, this node
-    /// dials the address, and stops only if the other process really exists. If it has the same address, this
-    /// process may run on an old copy of the data directory. It stops if it has just started and most peers
-    /// report the same. `peers` counts the connected peers of this node's cluster.
+    /// Handles a report that a later incarnation of this node exists. If that incarnation has another address, this
+    /// node dials the address, and stops only if the other process really exists. If the address is the same, this
+    /// process may run on an old copy of the data directory. Then this process stops if it has just started and most
+    /// peers report a later incarnation. `peers` counts the connected peers of this node's cluster.
     pub(super) fn handle_later_incarnation(
         &mut self,
         from: NodeId,
@@ -141,8 +141,8 @@ impl Verifications {
             now - *reported_at <= STALE_REPORT_VALIDITY && is_connected(peer)
         });
         let (reporters, peers) = (self.stale.len(), peers());
-        // One report is enough only if there is no other member that could confirm it. The number of peers alone
-        // does not show that, because a member may be disconnected.
+        // One report is enough only if no other member could confirm it. A member may be disconnected, so this checks
+        // the number of members as well as the number of connected peers.
         let is_only_member = peers == 1 && context.swim.active_others() <= 1;
         if reporters * 2 > peers && (reporters > 1 || is_only_member) {
             let seen = self.stale.values().map(|(seen, _)| *seen).min().unwrap_or(theirs.incarnation);
@@ -170,8 +170,8 @@ pub(super) fn suspect_unverified(
         |member: &SwimMember| is_active(member.state()) && member.id().info().incarnation == incarnation;
     let is_unverified = context.is_unverified(node, incarnation);
     let Some(member) = context.known(node).filter(|member| is_unverified && stays(member)) else { return };
-    // The time depends on the number of connected peers, not of all members. Otherwise many invented members
-    // would extend the time until they are declared down.
+    // The time to refute grows with the number of connected peers, not of all members. Otherwise a faulty peer that
+    // invents many members would also delay the moment when they are declared down.
     let wait = context.options.suspicion.mul_f64(growth(connected + 1));
     context
         .swim
@@ -206,8 +206,8 @@ pub(super) fn resolve_self_report(speaker: &Identity, context: &mut Context) -> 
     let known = context.known(node).filter(|known| known.id().win_addr_conflict(speaker))?;
     let known_start = known.id().info().incarnation;
     let is_only_reported = match known_start == speaker.info().incarnation {
-        // Only a false report explains such a large gap in renewals. With a smaller gap, this node keeps the newer
-        // identity. The peer learns of that identity, and takes an even newer one.
+        // If the known identity has far more renewals than the peer's own, it must come from a false report. With a
+        // smaller gap, this node keeps the known identity. The peer learns of it, and takes an even newer one.
         true => known.id().renewals() > speaker.renewals().saturating_add(RENEWALS_JUMP_MAX),
         false => context.is_unverified(node, known_start),
     };

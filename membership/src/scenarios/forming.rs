@@ -211,7 +211,7 @@ fn the_same_seed_gives_the_same_run() {
 fn two_nodes_that_change_at_the_same_time_learn_of_each_other() {
     for seed in 0..10 {
         let mut world = World::new(seed);
-        // In a large cluster, a node tells only some of the others.
+        // In a large cluster, a node notifies only some members directly. Here it notifies none.
         world.options.limits.told = 0;
         [1, 2].into_iter().for_each(|number| world.start(number, &[1, 2]));
         world.advance(Duration::from_secs(10));

@@ -216,7 +216,7 @@ fn put_header(buffer: &mut Vec<u8>, header: &Header<Identity>) {
 pub(crate) struct SwimCodec(pub(crate) Shared);
 
 impl SwimCodec {
-    /// Writes everything or nothing.
+    /// Appends the bytes that `put` encodes to `buf`. If they do not all fit, appends nothing and returns an error.
     fn write(&self, mut buf: impl BufMut, put: impl FnOnce(&mut Vec<u8>)) -> Result<(), WireError> {
         let mut exchange = self.0.lock();
         exchange.scratch.clear();
@@ -257,8 +257,8 @@ impl Codec<Identity> for SwimCodec {
     fn encode_member(&mut self, member: &Member, buf: impl BufMut) -> Result<(), WireError> {
         let known = {
             let exchange = self.0.lock();
-            // A record that is based only on reports is never sent to the member that it describes. Foca requires
-            // a member here, so the codec writes this node instead.
+            // If this node knows the receiver's incarnation only from reports, it never sends the receiver that record.
+            // Foca requires a member here, so the codec writes this node instead.
             let (node, start) = (member.id().node_id(), member.id().info().incarnation);
             let is_only_reported =
                 exchange.receiver == Some(node) && exchange.evidence.is_unverified(node, start);

@@ -28,15 +28,14 @@ use super::codec::{MEMBERS_MAX, SharedState};
 use crate::identity::Identity;
 use crate::message::{Member, is_active};
 
-/// Maximum amount by which one report of a peer can raise a member's number of renewals. A node may believe a
-/// greater number if it does not know the member yet. The member's own report corrects the number later.
+/// Maximum amount by which one report of a peer can raise a member's number of renewals (new identities of one
+/// process). The first report about an unknown member may exceed it. The member's own report corrects that later.
 pub(crate) const RENEWALS_JUMP_MAX: u32 = 1 << 12;
 
 /// If a member has been silent for this long, a report that it is dead is believed immediately.
 const SILENCE: Duration = Duration::from_millis(1200);
 
-/// Maximum number of reports that are stored between two checks by the machine. One packet contains far
-/// fewer.
+/// Maximum number of reports that wait here until the membership machine handles them. One packet contains far fewer.
 const NOTED_MAX: usize = 2048;
 
 /// A connected peer.
@@ -58,9 +57,10 @@ pub(crate) struct Evidence {
     pub(crate) newly_unverified: Vec<NodeId>,
     /// Gossip that a member is gone, although this node is still connected to that member.
     pub(crate) claims: Vec<Member>,
-    /// Identities that members have sent for themselves, although this node knows newer ones.
+    /// Identities that members have sent as their own, although this node knows newer identities of these members.
     pub(crate) contradicted: Vec<Identity>,
-    /// A newer identity that a member has sent for itself in a packet that foca ignores.
+    /// A sender's newer identity, from a packet that foca ignores because it is not addressed to this
+    /// node's current identity.
     pub(crate) renewed: Option<Identity>,
     /// Reports of later incarnations of this node, with the reporting peer.
     pub(crate) later_incarnations: Vec<(NodeId, Identity)>,
@@ -138,8 +138,8 @@ impl SharedState {
                 .is_none_or(|known| claimed.renewals() <= known.renewals().saturating_add(RENEWALS_JUMP_MAX))
     }
 
-    /// Whether a new identity of a member is accepted. If the member is not connected with this incarnation,
-    /// it is recorded as unverified, as long as there is room.
+    /// Whether this node accepts a new identity of a member. If no connection proves the identity's incarnation, the
+    /// member is recorded as unverified. If there is no room for that record, the identity is rejected.
     fn is_acceptable(&mut self, member: &Member) -> bool {
         let (node, incarnation) = (member.id().node_id(), member.id().info().incarnation);
         let contact = self.evidence.contacts.get(&node);

@@ -65,7 +65,7 @@ pub(crate) struct Node {
     links: BTreeSet<NodeId>,
     asleep_until: Option<Instant>,
     ticking: Option<Instant>,
-    /// When the last write completes.
+    /// When the node's last disk write completes.
     written: Instant,
 }
 

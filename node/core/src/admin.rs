@@ -38,9 +38,9 @@ pub(crate) fn is_administrative(method: &str) -> bool {
     method.starts_with(MARK) && ![MIGRATE, DELETE, ATTACHMENTS].contains(&method)
 }
 
-/// A search for a sent message reads at most this many of the newest steps, so it misses the messages of older
-/// steps. That rarely matters: only a dead letter without its arguments needs the search, and
-/// only earlier releases have written such letters.
+/// A search for a sent message reads at most this many of the newest steps, so it misses the messages of older steps.
+/// That rarely matters: the search is needed only for a dead letter that was stored without its arguments, and only
+/// earlier releases have stored letters in that way.
 const SENT_STEPS_MAX: usize = 10_000;
 
 /// The number of steps that a task verifies before it yields to others. Verifying them takes a few
@@ -186,8 +186,8 @@ fn missing(address: &ActorAddress, step: Option<ObjectId>, error: ShardStateErro
     }
 }
 
-/// The failure for a part of an actor's history that cannot be read. Its code is one that nodes of earlier
-/// releases can decode. The node that asked replaces the code with a more exact one, see [`translated`].
+/// The failure for a part of an actor's history that cannot be read. It uses a general failure code, so that nodes of
+/// earlier releases can decode it. The requesting node replaces the code with a more exact one, see [`translated`].
 pub(crate) fn failed(error: ShardStateError) -> Failure {
     match error {
         ShardStateError::NotFound => {

@@ -35,7 +35,7 @@ pub struct Client {
 
 /// Provides a [`Client`] with nodes, a clock and tasks.
 pub trait Gateway: Send + Sync {
-    /// The node through which the next reference sends its calls.
+    /// Chooses the node for a new actor reference. The reference sends its calls through that node.
     fn node(&self) -> Arc<Node>;
 
     /// The clock for the client's timeouts and pauses.

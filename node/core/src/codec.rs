@@ -21,7 +21,7 @@ impl LogCodec for StepLog {
     }
 
     fn decode(&self, index: u64, stub: &[u8], disk: &dyn Reads) -> Result<Bytes, CommandReadError> {
-        // The entry may raise the shard to a format level that this node does not support.
+        // Check the format level first: the entry may raise the shard to a level that this node does not support.
         let known = Commands::check_level(&Bytes::copy_from_slice(stub), self.format_level);
         known.and_then(|()| gritmesh_shard::attach_packs(stub, index, disk)).map_err(|error| match error {
             ShardStateError::Disk(error) => CommandReadError::Disk(error),

@@ -154,8 +154,8 @@ impl Control {
             From::ViewChanged => self.handle_view_change(now, out),
             From::DetoursChanged => self.publish(out),
             From::Notify(event) => {
-                // A dead member answers no more calls, so the pending calls to it end now. A member that leaves
-                // answers its calls before it closes its connections.
+                // A dead member answers no more calls, so the pending calls to it end now. The calls to a member that
+                // leaves continue, because it answers them before it closes its connections.
                 if let ClusterEvent::NodeDown(info) = &event {
                     out.push(Effect::Gone(info.node_id));
                 }
@@ -373,7 +373,8 @@ impl Machine for Control {
                 self.tell_membership(now, event);
             }
             Event::Leave => {
-                // Announce the stop here too, so that a node that leaves without a handover also keeps its replicas.
+                // Announce a stop first, so that the node keeps its replicas even if it leaves without
+                // an earlier `Event::Stop`.
                 self.tell_membership(now, membership::Event::AnnounceStop);
                 self.tell_membership(now, membership::Event::Leave);
             }

@@ -37,7 +37,7 @@ use crate::machine::{Effects, Machine};
 
 /// The interface between the drivers of all machines and their node: a clock, timers and deferred work.
 pub(crate) trait Performer: Send + Sync {
-    /// Work that waits until the machine is released, such as starting handlers.
+    /// Work that waits until the machine is unlocked, such as starting handlers.
     type Deferred;
 
     /// The clock of the machines.
@@ -92,9 +92,9 @@ impl<P: Performer> Drop for PanicGuard<'_, P> {
 struct Inbox<E> {
     events: Vec<E>,
     running: bool,
-    /// The instants of all timers that are set, earliest last. Timers cannot be cancelled, so a distant timer
-    /// stays in the list while earlier timers fire. Without the list, the driver would set the distant timer
-    /// again after each earlier one.
+    /// The instants of all timers that are set, earliest last. Timers cannot be cancelled, so a timer for a late
+    /// deadline stays set while earlier timers fire. The list keeps the driver from setting a duplicate of that timer
+    /// after each earlier one.
     armed: Vec<Instant>,
 }
 
@@ -120,7 +120,7 @@ impl<M: Machine> Driver<M> {
         self.post_all(performer, std::iter::once(event));
     }
 
-    /// Posts several events at once.
+    /// Posts several events together, and runs the machine if no other thread does.
     pub(crate) fn post_all<P: Perform<M>>(
         &self,
         performer: &Arc<P>,

@@ -10,8 +10,8 @@ use gritmesh_runtime::{Incarnation, NodeId};
 
 use crate::limits::CallLimits;
 
-/// The maximum size of a window: how many of the last numbers it covers. Each engine of a peer has its own
-/// window. [`CallLimits::out_of_order`] can make windows smaller.
+/// The maximum size of a window of recent call numbers. The filter keeps one window for each engine of a peer.
+/// [`CallLimits::out_of_order`] can make windows smaller.
 pub(crate) const NUMBERS_REMEMBERED: u64 = 1024;
 const WORDS: usize = (NUMBERS_REMEMBERED / 64) as usize;
 
@@ -22,7 +22,7 @@ const INCARNATIONS_REMEMBERED: usize = 4;
 /// Remembers the numbers of the last calls from all connected peers, and from some disconnected ones.
 #[derive(Debug)]
 pub(crate) struct DuplicateFilter {
-    /// The known incarnations of each peer, in the reverse order of their first connections.
+    /// The known incarnations of each peer, ordered by the time of their first connection, latest first.
     peers: BTreeMap<NodeId, VecDeque<Peer>>,
     /// Disconnected peers, the longest absent first.
     absent: VecDeque<NodeId>,

@@ -266,7 +266,7 @@ impl Engine {
             Ok(Loaded::Unknown) => {}
             Ok(Loaded::Fetching(id)) => self.install(now, id, out),
             Ok(Loaded::Abandoned(id)) if self.is_here(id) => {}
-            // The replica was removed while its objects were being written, so they are deleted too.
+            // The replica was removed during this write, so delete the objects that the write has stored.
             Ok(Loaded::Abandoned(id)) => self.shared.remove_objects(id),
             Err(error) => self.halt(now, format!("the disk failed: {error}"), out),
         }

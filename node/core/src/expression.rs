@@ -79,7 +79,7 @@ pub struct Expression {
     program: Program,
     environment: Arc<Env>,
     reads_state: bool,
-    /// The number of names in the expression.
+    /// How often names occur in the expression. Each occurrence may copy the whole state.
     reads: usize,
     /// The nesting depth of the loops.
     loops: u32,
@@ -119,7 +119,7 @@ impl Expression {
         }
         let parsed = thread::scope(|scope| {
             let parser = thread::Builder::new().stack_size(PARSER_STACK_BYTES);
-            // The library may panic on bad input, which ends only this thread.
+            // The CEL library may panic on bad input. The parser has its own thread, so a panic ends only that thread.
             parser.spawn_scoped(scope, || Self::compile(text)).ok()?.join().ok()
         });
         parsed.unwrap_or_else(|| Err(malformed(&[])))
@@ -194,9 +194,9 @@ impl Expression {
         }
     }
 
-    /// An upper bound on the bytes that an evaluation reads or copies. Each name in the expression may copy the
-    /// whole state, and every second byte of the expression may be a literal value. Each loop iteration repeats this
-    /// cost. No loop has more iterations than the state has values, see [`is_made`].
+    /// An upper bound on the bytes that an evaluation reads or copies. Each name in the expression may copy the whole
+    /// state, and the expression may contain one literal value for every two bytes of its text. Each loop iteration
+    /// repeats this cost. No loop has more iterations than the state has values, see [`is_made`].
     fn cost(&self, bytes: usize, values: usize) -> usize {
         let size = bytes.saturating_add(values.saturating_mul(VALUE_BYTES)).saturating_mul(self.reads);
         let size = size.saturating_add(self.text.len() / 2 * VALUE_BYTES);

@@ -7,7 +7,7 @@ use gritmesh_sharding::{Descriptor, EPOCH_MAX, ShardTable, TERM_MAX, Version};
 
 use crate::wire::Topic;
 
-/// The number of different shards that false reports name. A cluster may have fewer.
+/// False reports choose among this many shard ids. The cluster may have fewer shards.
 const SHARDS: u64 = 64;
 
 /// Returns the body of a gossip envelope with false information, to be sent instead of `body`.

@@ -79,9 +79,9 @@ impl LimitSet for NodeLimits {
 limits! {
     /// Limits of Control.
     pub struct ControlLimits in "control" {
-        /// The maximum number of live members at which a node sends a shard's new descriptor directly to every
-        /// member. In a larger cluster, only gossip spreads the descriptor. Founding a cluster of this size sends
-        /// each member about 300 small messages within the first second.
+        /// Up to this number of live members, a node sends a shard's new descriptor directly to every member. In a
+        /// larger cluster, only gossip spreads the descriptor. Founding a cluster of this size sends each member about
+        /// 300 small messages within the first second.
         told_directly: usize = 16, small ["0", "3"];
     }
 }
@@ -92,8 +92,8 @@ limits! {
         /// The maximum number of events in one batch. It limits how long effects wait, because they are
         /// performed after the whole batch.
         batch_events: usize = 1024, small ["1", "2", "5"];
-        /// The number of waiting handlers at which the driver pauses the machine and starts them. The driver
-        /// checks the number after each batch of events.
+        /// The driver unlocks the machine and starts the waiting handlers when there are this many. It checks their
+        /// number after each batch of events.
         deferred: usize = 128, small ["1"];
     }
 }
@@ -142,9 +142,9 @@ limits! {
         /// The maximum size of a log entry with several commands, in bytes. Larger entries would hardly lower
         /// the cost of each command, and would delay other entries. A larger command gets an entry of its own.
         entry_bytes: usize = 256 * 1024, small ["1", "2000"];
-        /// The maximum number of refused steps that a shard's leader remembers, one for each actor. The leader refuses
-        /// a step that builds on a remembered step. If it has forgotten the refused step, the replicas refuse the new
-        /// one.
+        /// The maximum number of refused steps that a shard's leader remembers, one for each actor. A step that builds
+        /// on a refused step must be refused too. The leader does that itself if it remembers the refused step.
+        /// Otherwise the replicas do.
         refused: usize = 1024, small ["1"];
         /// The maximum number of keys in write-behind. Above it, the changes are written early, which limits
         /// memory to some megabytes.
@@ -160,9 +160,9 @@ limits! {
         full_heard_for: Duration = Duration::from_secs(5), small ["500ms"];
         /// How often a node tells the other members of a shard that its own replica is damaged.
         damage_told_every: Duration = Duration::from_secs(2), small ["50ms"];
-        /// The timeout of a leadership transfer, after which the shard is served here again. It includes the time
-        /// in which running calls finish. If the other node then does not take over within one election timeout,
-        /// the transfer ends earlier.
+        /// The timeout of a leadership transfer, after which the shard is served here again. It includes the time in
+        /// which running calls finish. After these calls, the transfer fails early if the other node does not take over
+        /// within one election timeout.
         hand_over: Duration = Duration::from_secs(3), small ["1500ms"];
         /// The first backoff of a call that could not be routed. It doubles with each retry.
         retry_min: Duration = Duration::from_millis(20), small ["1ms"];
@@ -181,8 +181,8 @@ limits! {
         /// The maximum number of unanswered messages from a backlog. At the limit, an engine stops reading the backlog.
         /// So a call waits behind about this many messages. The number is enough to fill the batches of the receivers.
         backlog_window: u64 = 256, small ["4", "20"];
-        /// How long an unanswered message counts for `backlog_window`. Busy receivers answer sooner. Slow or
-        /// unreachable receivers delay the backlog of others by this time for each window that they fill.
+        /// How long an unanswered message counts for `backlog_window`. Even busy receivers answer sooner. Each time
+        /// slow or unreachable receivers fill the window, the messages to other receivers wait for this long.
         backlog_timeout: Duration = Duration::from_millis(500), small ["20ms"];
         /// The maximum number of shards that an engine scans each second for expired answers of calls with
         /// idempotency keys, and for expired dead letters. With `rows_per_look` rows in each scan, the scans for
@@ -205,8 +205,9 @@ limits! {
         /// The maximum time for which a node keeps the leadership of a shard that it received because of its build,
         /// even if placement prefers another leader. It is several times the downtime of a node in a rolling update.
         kept: Duration = Duration::from_secs(60), small ["2s"];
-        /// How long a node assumes that another node still keeps a shard because of its build. The period restarts
-        /// every second, when the other node asks whether this node's build can now run the shard's work.
+        /// How long a node assumes that another node still leads a shard because only that node's build
+        /// can run some work. The other node asks every second whether this node can now run the work,
+        /// and each request restarts the period.
         kept_heard_for: Duration = Duration::from_secs(5), small ["2s"];
         /// How long a node waits for a replica to answer whether its build can run a call.
         answer: Duration = Duration::from_millis(500), small ["100ms"];
@@ -235,24 +236,25 @@ limits! {
 limits! {
     /// Limits of snapshot transfers between replicas.
     pub struct PullLimits in "pulls" {
-        /// The maximum number of chunks of a stream that are in flight or wait to be checked. With four, reading,
-        /// sending and checking overlap, and a spare chunk makes up for differences in size. Together they have about 1
-        /// MiB.
+        /// The maximum number of chunks of a stream that are in flight or wait to be checked. With
+        /// four, reading, sending and checking overlap, and a spare chunk makes up for differences in
+        /// size. Four chunks take about 1 MiB.
         parts: u32 = 4, small ["2"];
-        /// How long a leader keeps a snapshot that no follower fetches, and how long a follower keeps the received
-        /// parts of a snapshot that no longer exists. Snapshots prevent the disk from reclaiming space.
+        /// How long a leader keeps a snapshot that no follower fetches, and how long a follower keeps
+        /// the received parts of a snapshot that no longer exists. The time is limited, because a
+        /// snapshot prevents the disk from reclaiming space.
         kept: Duration = Duration::from_secs(60), small ["5s"];
         /// The maximum number of snapshots that a leader keeps for one shard: one for each replica that can be
         /// added at a time. If all of them are in use, another follower must retry.
         views: usize = 4, small ["1"];
-        /// The initial timeout for a chunk. It doubles with each retry, because a chunk that arrives after the
-        /// timeout is useless.
+        /// The initial timeout for a chunk. It doubles with each retry: a chunk that arrives after the timeout is
+        /// useless, so a timeout that stayed too short would stop the transfer.
         again: Duration = Duration::from_secs(2), small ["200ms"];
         /// The maximum number of times that a follower repeats an unanswered request. Then it cancels the
         /// transfer, and the leader must offer a new snapshot.
         asks: u32 = 5, small ["1"];
-        /// The size at which received objects and rows of a snapshot are written to the disk together. It is
-        /// large enough that the cost of file syncs is negligible.
+        /// Received objects and rows of a snapshot are collected until they have this many bytes, and then written to
+        /// the disk together. The size is large enough that the cost of file syncs is negligible.
         load_bytes: usize = 8 << 20, small ["1000"];
         /// The maximum size of received objects and rows of snapshots that an engine holds until they are on the
         /// disk. Above it, no more chunks are requested. The limit is high enough for a transfer to write objects
@@ -266,7 +268,7 @@ limits! {
 limits! {
     /// Limits of large objects.
     pub struct ObjectLimits in "objects" {
-        /// The maximum number of uploads and downloads that run on a node at once. Further ones are refused.
+        /// The maximum number of uploads and downloads that run on a node at the same time. Further ones are refused.
         transfers: usize = 32, small ["2"];
         /// The maximum number of pieces in memory for one upload or download. They are on their way to or from other
         /// nodes. With 32 transfers, this is 32 MiB.
@@ -277,11 +279,13 @@ limits! {
         /// How long an object stays if no pin, ref or attachment keeps it. An interrupted upload can be continued
         /// for the same time.
         kept: Duration = Duration::from_secs(24 * 60 * 60), small ["60s"];
-        /// The maximum size of pieces from other nodes that a node keeps in memory after they were read.
+        /// The maximum total size of the pieces in a node's cache. The cache holds pieces that were
+        /// read from other nodes.
         cache_bytes: usize = 16 << 20, small ["0", "100000"];
-        /// The maximum size of pieces that wait for the disk. Further pieces are refused until there is room.
+        /// The maximum total size of the pieces that wait for the disk. Further pieces are refused until there is room.
         held_bytes: usize = 16 << 20, small ["100000"];
-        /// The size of pieces that are written at once. It limits how long a log entry waits for the disk.
+        /// Pieces are added to one disk write until it has this many bytes. This limits how long a log entry waits
+        /// behind such a write.
         write_bytes: usize = 4 << 20, small ["1"];
         /// The maximum number of unfinished writes of pieces: while one is synced, the next one is prepared.
         writes: usize = 2, small ["1"];
@@ -291,15 +295,15 @@ limits! {
         /// How long a node waits for a piece that it has asked another node to send. After that, it asks the
         /// next node that offers the piece.
         expected_for: Duration = Duration::from_secs(30), small ["500ms"];
-        /// The group size for the search for a piece that none of its holders has. A node then asks all other nodes,
-        /// because they may have held the piece before. It asks all groups in parallel, and the nodes of each group
-        /// one after the other.
+        /// If no holder has a piece, a node asks all other nodes, because they may have held the piece
+        /// before. It divides them into groups of this size. It asks all groups in parallel, and the
+        /// nodes of each group one after the other.
         others: usize = 16, small ["1"];
         /// The maximum number of claims in one offer of pieces to another node. The receiver looks each of them up.
         offered: usize = 256, small ["1", "5"];
-        /// The maximum size of a round's cache of old uploads. An entry says whether an upload is still needed. A full
-        /// cache takes about 15 MB. Without an entry, the round asks the catalog again on each page with a claim of the
-        /// upload.
+        /// The maximum number of old uploads for which a round through the pieces remembers whether they are still
+        /// needed. A full cache takes about 15 MB. If an upload is not cached, the round asks the catalog again for
+        /// each page of claims that contains the upload.
         needed: usize = 500_000, small ["1"];
         /// How often a node checks whether the holders of its pieces have changed.
         check_every: Duration = Duration::from_secs(2), small ["500ms"];
@@ -309,11 +313,11 @@ limits! {
         /// The first pause before a node offers its pieces again, if some holders did not answer or lacked pieces. Each
         /// further pause is twice as long, up to `round_every`.
         round_again: Duration = Duration::from_secs(10), small ["1s"];
-        /// How long all shards must have had the same replicas before a node deletes pieces that it no longer has
-        /// to hold. After a restart, a node gets its shards back within this time, and needs the pieces again.
+        /// How long all shards must have had the same replicas before a node deletes pieces that it no longer has to
+        /// hold. A restarted node gets its shards back within this time, so it keeps their pieces.
         settled_after: Duration = Duration::from_secs(2 * 60), small ["1s"];
-        /// The length of a round's pauses, and also of the work between two pauses. The pauses leave time for uploads
-        /// and downloads.
+        /// A round through the pieces alternates between work and pauses, each of this length. The pauses leave time
+        /// for uploads and downloads.
         round_pause: Duration = Duration::from_millis(5), small ["1ms"];
     }
 }
@@ -356,8 +360,8 @@ limits! {
     pub struct DeploymentLimits in "deployments" {
         /// The maximum size of a bundle. A node has the whole bundle in memory while it loads it.
         bundle_bytes: u64 = 64 << 20, small ["100000"];
-        /// How long a node waits for another node to learn a decision and to send its report. A slower node learns
-        /// the decision by gossip.
+        /// How long a node waits for another node to learn a deployment decision and to report on its builds. A slower
+        /// node learns the decision by gossip.
         answer: Duration = Duration::from_secs(2), small ["200ms"];
         /// How many times in a row a node may fail to fetch a bundle while calls wait for it. After that,
         /// another node runs the actors. The node retries every second. The same number limits, in seconds, how long

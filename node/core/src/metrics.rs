@@ -232,7 +232,8 @@ fn outcome_counters(registry: &mut Registry) -> Vec<Count> {
     outcomes.map(|outcome| family.get_or_create_owned(&OutcomeLabel { outcome })).collect()
 }
 
-/// Counters by failure code. One of them exists from the start, so that the metric is visible before any failure.
+/// Registers the `not_runnable` counters, one for each failure code. One counter exists from the start, so that the
+/// metric is visible before any failure.
 fn not_runnable(registry: &mut Registry) -> Family<CodeLabel, Count> {
     let counters = Family::default();
     let help = "Attempts to run messages, reminders and actors that this build cannot run or read";

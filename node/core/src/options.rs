@@ -17,8 +17,8 @@ use crate::watcher::Watcher;
 /// index of an engine in one byte.
 pub const ENGINES_MAX: usize = 64;
 
-/// The number of cores for each engine. An engine does only a small part of the work of a step, so one engine
-/// can serve several cores. Two engines would write two half-full batches to the disk instead of one full
+/// The number of cores for each engine. An engine does only a small part of the work of a step, so one engine can serve
+/// several cores. More engines would cost disk writes: two engines write two half-full batches instead of one full
 /// batch.
 const CORES_PER_ENGINE: usize = 4;
 
@@ -58,7 +58,7 @@ pub struct NodeOptions {
     pub copy_rate: CopyRate,
     /// The maximum size of all large objects of one tenant together. `None`, the default: no limit.
     pub tenant_objects_bytes: Option<u64>,
-    /// How long table changes from the logs can stay in memory before they are written. Default 500 ms.
+    /// How long the table changes of applied log entries can wait in memory before they are written. Default 500 ms.
     pub tables_pause: Duration,
     /// How long the wall clock must show a different time before the node accepts the jump. Default 10 min.
     pub clock_believed_after: Duration,
@@ -82,7 +82,7 @@ pub struct NodeOptions {
     /// The limits of all parts.
     #[doc(hidden)]
     pub limits: NodeLimits,
-    /// Learns which rare events have happened on the node. Only the simulator sets it.
+    /// Gets notified of rare events on the node. Only the simulator sets it.
     #[doc(hidden)]
     pub watcher: Option<Arc<dyn Watcher>>,
     /// Observes every poll of a handler.

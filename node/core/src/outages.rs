@@ -246,7 +246,8 @@ impl Outages {
 }
 
 impl LeaderChanges {
-    /// Adds changes of leaders. If a log line is due and there are enough changes, returns their total number.
+    /// Counts leader changes in `shards` of the cluster's `of` shards. If a log line is due and enough changes have
+    /// accumulated, returns their total number.
     fn add(&mut self, now: Instant, shards: usize, of: usize) -> Option<usize> {
         if shards > 0 {
             self.since.get_or_insert(now);

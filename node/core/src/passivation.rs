@@ -45,8 +45,8 @@ pub(crate) struct Memory {
 
 impl Sweep {
     /// Sweeps the next part of the directory. Must be called every second. Passivates the actors in this part that have
-    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. For the metrics, returns
-    /// the number of calls to this part since the last pass that ran at once because their actor was idle.
+    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. Returns a count for the
+    /// metrics: how many calls since the last pass found their actor in this part idle, and so ran immediately.
     pub(crate) async fn step(
         &mut self,
         directory: &Directory,
@@ -54,7 +54,7 @@ impl Sweep {
         memory: Memory,
         idle_after_max: Duration,
     ) -> u64 {
-        // An actor expires if it has been unused since this time.
+        // The expiry threshold: an actor is passivated if it was last used at or before this time.
         let expiry_s = |activation: &dyn AnyActivation| {
             let idle_after_s = activation.info().options.idle_after.min(idle_after_max).as_secs();
             now_s.checked_sub(u32::try_from(idle_after_s).unwrap_or(u32::MAX))

@@ -7,8 +7,8 @@ use std::time::Duration;
 use gritmesh_runtime::Instant;
 use gritmesh_runtime::admission::Refusal;
 
-/// How long a refusal is shown. A node dials its seed addresses again every few seconds, so a refusal that
-/// does not recur is resolved.
+/// How long the node's status shows a refusal. A node dials its seed addresses again every few seconds, so if a refusal
+/// does not recur in this time, its cause is gone.
 const NOTED_TIME: Duration = Duration::from_secs(2 * 60);
 
 /// The maximum length of a refusal in characters. Its text may come from a peer, and the node's status shows it.

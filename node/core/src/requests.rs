@@ -33,8 +33,8 @@ pub use error::NodeRequestError;
 /// nodes of a large cluster several times. Further requests fail.
 const PENDING_MAX: usize = 4096;
 
-/// The maximum number of peers' requests that a node answers at once. Each request may scan all actors in
-/// memory. Further ones are refused as [`NodeRefusal::Busy`].
+/// The maximum number of peers' requests that a node answers concurrently. Each request may scan all actors in memory.
+/// Further ones are refused as [`NodeRefusal::Busy`].
 const ANSWERING_MAX: usize = 64;
 
 /// The maximum size of a request. The largest valid one holds one address and one expression.
@@ -43,7 +43,7 @@ const REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// The maximum size of one list of actors in bytes. A longer list might be too large for one envelope.
 pub(crate) const LISTED_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-/// The first byte in the tag of a request. In the tag of a call, the first byte is the index of an engine.
+/// The first byte of a request's network tag. It sets requests apart from calls, whose tags begin with an engine index.
 const REQUEST_MARK: u8 = u8::MAX;
 const MARK_SHIFT: u32 = u64::BITS - u8::BITS;
 

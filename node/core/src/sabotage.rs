@@ -22,7 +22,7 @@ impl Sabotage {
         matches!(self, Self::RunRepeated)
     }
 
-    /// The failure code of a call whose connection broke after the call was sent.
+    /// The failure code of a call whose connection broke after it was sent. `DenySent` makes it `NotDelivered`.
     pub(crate) const fn code_of_lost_call(self, code: FailureCode) -> FailureCode {
         if matches!(self, Self::DenySent) { FailureCode::NotDelivered } else { code }
     }
@@ -85,13 +85,13 @@ impl Sabotage {
         if self.skips_compare_and_set() { StateSabotage::SkipCompareAndSet } else { StateSabotage::None }
     }
 
-    /// The addresses of a host name. `own` is the address of this node.
+    /// The addresses of a host name. If they include this node's address `own`, `TakeNameForOwn` drops the others.
     pub(crate) fn resolved(self, addresses: Vec<SocketAddr>, own: SocketAddr) -> Vec<SocketAddr> {
         let takes_for_own = self == Self::TakeNameForOwn && addresses.contains(&own);
         if takes_for_own { vec![own] } else { addresses }
     }
 
-    /// The end of a lease.
+    /// The end of a lease. `LeaseTooLong` doubles the remaining time.
     pub(crate) fn lease(self, until: Instant, now: Instant) -> Instant {
         if self == Self::LeaseTooLong && until > now { until + (until - now) } else { until }
     }
@@ -104,7 +104,7 @@ impl Sabotage {
         matches!(self, Self::ClaimLeadership)
     }
 
-    /// The time from which the timeout of a peer's call counts.
+    /// The time from which the timeout of a peer's call counts. `MisreadTimeouts` makes it the start of the clock.
     pub(crate) const fn arrival(self, now: Instant) -> Instant {
         if matches!(self, Self::MisreadTimeouts) { Instant::ZERO } else { now }
     }
@@ -113,7 +113,7 @@ impl Sabotage {
         if matches!(self, Self::RetryAtOnce) { Duration::from_micros(5) } else { pause }
     }
 
-    /// The command that a node proposes.
+    /// The command that a node proposes. `LoseLetters` and `LoseReminders` remove a step's dead letter or reminders.
     pub(crate) fn proposed(self, mut command: Command) -> Command {
         if let Command::Step(step) = &mut command {
             match self {
@@ -130,7 +130,8 @@ impl Sabotage {
         self == Self::KeepDeleted && matches!(command, Command::Step(step) if step.deletes)
     }
 
-    /// The changes of a log entry that a node writes. `own` says that this node has proposed the entry.
+    /// The changes of a log entry that a node writes. `CutAlone` drops the deletions of a cut, unless this node has
+    /// proposed the entry (`own`).
     pub(crate) fn applied(self, mut changes: Vec<Change>, own: bool) -> Vec<Change> {
         if self == Self::CutAlone && !own {
             // Only cuts delete single objects.

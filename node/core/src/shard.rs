@@ -206,7 +206,7 @@ impl Shard {
         self.commits.refuse_queued(out);
     }
 
-    /// Handles the end of an eviction: all actors that it found have been removed from memory.
+    /// Handles the end of an eviction: the actors that were in memory at its start have been removed.
     pub(crate) fn handle_evicted(&mut self, context: &mut Context<'_>) {
         match self.serving.handle_evicted() {
             Evicted::Waits => return,
@@ -237,12 +237,13 @@ impl Shard {
         context.shared.agenda.advance(self.id);
     }
 
-    /// Installs a complete snapshot from the leader. The next write batch replaces the heads and the remaining rows.
+    /// Installs a complete snapshot from the leader. The next write batch replaces the heads, and all other rows that
+    /// the transfer has not replaced yet.
     pub(crate) fn install(&mut self, received: Received, context: &mut Context<'_>) {
         let Received { meta, assembly, applied } = received;
         if applied != self.tables.applied_to() {
-            // The snapshot contains only the difference to the state at `applied`, and newer entries have
-            // changed the rows. The leader will offer another snapshot.
+            // The snapshot contains only the difference to the state at `applied`, but newer entries have changed the
+            // rows since. So it is dropped, and the leader will offer another one.
             return;
         }
         let (shard, now, index) = (self.id, context.now, meta.index);
@@ -285,7 +286,7 @@ impl Shard {
         if self.tables.is_installing() { Ok(()) } else { Err(ShardError::Damaged(why)) }
     }
 
-    /// Records that the changes of every `Progress` of the replica up to `number` are on the disk.
+    /// Records that the replica's log writes are on the disk, up to those of the `Progress` with this `number`.
     pub(crate) fn handle_log_persisted(&mut self, number: u64, context: &mut Context<'_>) {
         self.replica.handle_persisted(context.now, number);
         context.shared.agenda.advance(self.id);

@@ -54,7 +54,7 @@ pub enum Mark {
     Fires,
     /// A reminder has failed and is retried.
     FiresAgain,
-    /// Expired answers were removed.
+    /// Expired answers for idempotency keys were removed.
     ForgetsAnswers,
     /// A repeated call gets the stored answer of the first one.
     AnswersAgain,

@@ -43,11 +43,11 @@ mod archive {
     pub(crate) struct Call<'a> {
         /// The number by which the caller's node finds the call when the answer arrives.
         pub(crate) slot: u64,
-        /// The incarnation of the caller's node, in which the slot is valid.
+        /// The incarnation of the caller's node. `slot` is valid only in this incarnation.
         pub(crate) incarnation: u64,
         /// The sequence number among the calls from one engine to one peer, used to recognise duplicates.
         pub(crate) number: u64,
-        /// The caller's engine, which assigns the numbers.
+        /// The index of the engine that sent the call. Each engine assigns `number` separately.
         pub(crate) engine: u8,
         pub(crate) token: u64,
         /// The actor's shard. `term` and `epoch` are the shard's term and epoch as the caller knows them.
@@ -109,7 +109,7 @@ mod archive {
     pub(crate) struct Request {
         /// The number by which the sender matches the answer to this request.
         pub(crate) number: u64,
-        /// The incarnation of the sender's node, in which the number is valid.
+        /// The incarnation of the sender's node. `number` is valid only in this incarnation.
         pub(crate) incarnation: u64,
         /// The addressee. Any other node refuses the request.
         pub(crate) node: NodeId,

@@ -16,7 +16,7 @@ use mimalloc as _;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The number of `mi_option_purge_delay`, for which the Rust bindings have no name.
+/// The numeric value of the option `mi_option_purge_delay`. The Rust bindings have no constant for it.
 const PURGE_DELAY: c_int = 15;
 
 /// How long mimalloc keeps freed memory before it returns the memory to the system. With the default of a second, freed

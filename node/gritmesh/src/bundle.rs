@@ -90,7 +90,8 @@ impl Bundle {
         self.manifest.version.as_deref()
     }
 
-    /// Whether `gritmesh.toml` lets the bundle replace actor types of the nodes themselves or of another bundle.
+    /// Whether `gritmesh.toml` lets the bundle replace actor types that are compiled into the nodes or that belong to
+    /// another bundle.
     pub(crate) const fn takes_over(&self) -> bool {
         self.manifest.take_over
     }

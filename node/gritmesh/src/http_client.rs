@@ -349,8 +349,8 @@ fn request_error(target: &Target, error: &ureq::Error) -> RequestError {
     }
 }
 
-/// Whether a host name did not resolve. The standard library has no error kind for this. Before a request is sent,
-/// only a failed lookup has neither an error kind nor an error number of the operating system.
+/// Whether a host name did not resolve. The standard library has no error kind for a failed lookup. So this function
+/// checks the error's text, and that the error has no error number of the operating system.
 fn is_unknown_host(cause: &io::Error) -> bool {
     cause.raw_os_error().is_none() && cause.to_string().starts_with("failed to lookup address information")
 }

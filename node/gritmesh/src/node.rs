@@ -40,7 +40,7 @@ struct Inner {
     web: Option<http::Server>,
     bound: SocketAddr,
     timeouts: Timeouts,
-    /// The end of the task that shuts the node down. All callers of `shutdown` wait for it.
+    /// A future that completes when the shutdown task ends. All callers of `shutdown` wait for it.
     stopped: OnceLock<Shared<BoxFuture<'static, ()>>>,
     disk: Arc<RocksDisk>,
     token: Token,
@@ -58,7 +58,7 @@ pub struct NotReady {
 }
 
 impl Inner {
-    /// Ends the node at once. References to actors may keep its parts in memory, but its port and its data
+    /// Stops the node immediately. References to actors may keep parts of the node in memory, but its port and its data
     /// directory become free for another node.
     fn abort(&self) {
         self.client.end();
@@ -256,7 +256,7 @@ impl Node {
     ///
     /// Once begun, the shutdown continues even if this future is dropped. So a task of [`Self::spawn`] can begin it.
     pub async fn shutdown(&self) {
-        // The task fails only by a panic, which is already reported, or because the runtime ends.
+        // The shutdown task's error is ignored. It means a panic, which is already reported, or that the runtime ends.
         let begin = || tokio::spawn(self.clone().stop_gracefully()).map(drop).boxed().shared();
         self.inner.stopped.get_or_init(begin).clone().await;
     }

@@ -107,8 +107,8 @@ pub(crate) async fn start(
     Ok(Node::new(Parts { core, peers, web, bound, timeouts: settings.timeouts, disk, token }))
 }
 
-/// Divides the limit on open files among the parts of the node. Without a limit for the node, uses the limit
-/// of the process.
+/// Divides the limit `open_files` among the parts of the node. If `open_files` is `None`, uses the process's limit on
+/// open files.
 pub(crate) fn shares(open_files: Option<u64>) -> Result<Files, StartError> {
     let limit = open_files.unwrap_or_else(files::limit);
     Files::of(limit).ok_or(StartError::Files { limit })
@@ -190,7 +190,7 @@ async fn write_start(disk: &dyn Disk, start: &StoredRecords, node: NodeId) -> Re
         ),
     }
     let (written, wait) = oneshot::channel();
-    // The receiver is awaited below, so it still exists.
+    // The result of `send` is ignored: this function awaits the channel's receiver below, so the receiver exists.
     let done = Box::new(move |result| drop(written.send(result)));
     disk.write(Batch::synced(records).into(), done);
     wait.await.unwrap_or(Err(DiskError::Closed))

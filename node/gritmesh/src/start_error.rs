@@ -110,7 +110,7 @@ pub enum StartError {
     /// An actor type cannot be registered.
     #[error(transparent)]
     Type(#[from] RegistryError),
-    /// The process may open too few files.
+    /// The limit on open files of the process is too low.
     #[error(
         "a node needs {} open files, and this process may have {limit}: raise its limit (`ulimit -n`, `LimitNOFILE=`)",
         files::OPEN_FILES_MIN

@@ -7,11 +7,12 @@ use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, limits};
 limits! {
     /// Limits of the backoff before a refused message or reminder is retried.
     pub struct BackoffLimits in "backoff" {
-        /// Wait before the second attempt. It covers an election or a restart of an actor, the usual reasons
-        /// for a refusal.
+        /// The wait before the second attempt. It is long enough for an election or a restart of an actor, which are
+        /// the usual reasons for a refusal.
         min: Duration = Duration::from_millis(500), small ["5ms", "50ms"];
-        /// Maximum wait between two attempts. Jitter adds up to an eighth. Once the problem is solved, a retry follows
-        /// within this time. A thousand receivers that are down still cost only about sixteen calls a second.
+        /// Maximum wait between two attempts. Jitter lengthens it by at most an eighth. Once the problem is solved, a
+        /// retry follows within this time. At this wait, a thousand receivers that are down cost only about sixteen
+        /// calls a second.
         max: Duration = Duration::from_secs(60), small ["1s"];
         /// Maximum wait if the receiver cannot be reached. An attempt already waits for a route for up to
         /// half a minute, so a longer pause between attempts has no benefit.
@@ -46,7 +47,7 @@ impl Refusals {
     }
 }
 
-/// Whether the message or reminder itself makes its handler fail. Another build may solve that; waiting does not.
+/// Whether the failure is caused by the message or reminder itself, so that waiting does not help. Another build may.
 pub(crate) const fn is_poison(code: FailureCode) -> bool {
     matches!(
         code,
@@ -59,17 +60,17 @@ pub(crate) const fn is_poison(code: FailureCode) -> bool {
     )
 }
 
-/// `min`, doubled with each failed attempt up to `max`. The first failure is attempt 1.
+/// Returns `min` for the first failed attempt, and doubles it for each further attempt, up to `max`.
 pub(crate) fn doubled(attempts: u32, min: Duration, max: Duration) -> Duration {
     let doublings = attempts.saturating_sub(1).min(31);
     min.saturating_mul(1 << doublings).min(max)
 }
 
 impl BackoffLimits {
-    /// The wait after `attempts` failed attempts. If the receiver asks for a longer wait, that wait applies, up
-    /// to `max`. `hash` adds up to an eighth as jitter, so that attempts that failed at the same moment are
-    /// retried at different times. The result depends on the arguments alone, so a simulated run can be
-    /// repeated.
+    /// The wait after `attempts` failed attempts. If the receiver asks for a longer wait (`retry_after_ms`), that wait
+    /// applies, up to `max`. Jitter from `hash` lengthens the wait by at most an eighth, so that attempts that failed
+    /// at the same moment are retried at different times. The result depends only on the arguments, so a simulated run
+    /// can be repeated.
     pub(crate) fn backoff(&self, attempts: u32, hash: u64, retry_after_ms: u32) -> Duration {
         let asked = Duration::from_millis(u64::from(retry_after_ms)).min(self.max);
         spread(attempts, hash, doubled(attempts, self.min, self.max).max(asked))

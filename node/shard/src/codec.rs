@@ -156,9 +156,10 @@ impl StepPrefix {
         Ok(head.is_some_and(|head| self.number < head.oldest()))
     }
 
-    /// Whether the step belongs to a purged actor. The head cannot show this, because it is missing or belongs to a new
-    /// history. An applied step stays in the history's step index as long as its pack exists. So the step was purged if
-    /// its log entry `index` precedes the shard's last purge, and the step index lacks the step.
+    /// Whether the step belongs to a purged actor. The head cannot show this: a purge deletes the head, and a new
+    /// history may have written another one. An applied step stays in the history's list of steps (the step index) as
+    /// long as its pack exists. So the step was purged if its log entry, `index`, precedes the shard's last purge and
+    /// the step index lacks the step.
     fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         let is_before = PurgeRecord::read(reads, self.token)?.is_some_and(|purges| index < purges.index());
         Ok(is_before && !is_indexed(reads, self.token, self.number, &self.head)?)

@@ -44,8 +44,8 @@ pub(crate) use purge::{read_tokens, write_tokens};
 
 /// Size limit of an entry. The entry and the fields that the log adds must fit into one frame.
 pub const COMMANDS_BYTES_MAX: usize = FRAME_BYTES_MAX - 256 * 1024;
-/// Maximum number of commands in one entry: a full batch of acknowledgements. An entry with steps reaches the
-/// size limit much earlier.
+/// Maximum number of commands in one entry. It is enough for a full batch of acknowledgements. An entry with steps
+/// reaches the size limit long before it has this many commands.
 pub const COMMANDS_MAX: usize = 16 * 1024;
 /// Maximum number of idempotency records that one command deletes. Such a command costs about as much as a
 /// large step.
@@ -67,7 +67,7 @@ pub enum Command {
         sender: ActorKey,
         /// The receiver of the messages.
         receiver: ActorKey,
-        /// The last acknowledged sequence number. It includes all earlier messages.
+        /// The last acknowledged sequence number. All earlier messages are acknowledged, too.
         up_to: u64,
     },
     /// Pauses an actor: it processes no messages until it is resumed.
@@ -106,7 +106,7 @@ pub enum Command {
         sequence: u64,
     },
     /// Raises the shard's [format level](crate::FORMAT_LEVEL). From then on, the log may contain commands of this
-    /// level. A lower level changes nothing.
+    /// level. If the shard already has a higher level, the command changes nothing.
     SetLevel {
         /// The format level that the shard has from now on.
         level: u8,

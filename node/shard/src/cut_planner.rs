@@ -58,23 +58,25 @@ limits! {
         /// Size limit of a command that deletes more than one step. The command delays other steps of the shard, because
         /// the log sends it to all replicas.
         command_bytes: usize = 256 * 1024, small ["1", "2000"];
-        /// Number of kept steps that are searched before other tasks can run. Their rows in the index have about 100
-        /// bytes each.
+        /// Number of kept steps that the planner searches before it yields to other tasks. Each step's row in the
+        /// history's index has about 100 bytes.
         searched_steps: usize = 1_000, small ["1", "7"];
-        /// Maximum number of objects that one command deletes because no kept step needs them. Further commands delete the
-        /// rest. Each object takes 44 bytes, so the command fits into the log even if it deletes a large step.
+        /// Maximum number of objects that one command deletes because no kept step needs them. Further commands delete
+        /// the rest. Each object takes 44 bytes in the command, so the command fits into the log even if it deletes a
+        /// large step.
         unneeded: usize = 16_000, small ["5", "50"];
-        /// Number of unneeded objects that are read before other tasks can run. These objects are blobs, or tree
-        /// nodes of about 4 KiB.
+        /// Number of unneeded objects that the planner reads before it yields to other tasks. These objects are blobs,
+        /// or tree nodes of about 4 KiB.
         searched_objects: usize = 250, small ["1", "7"];
-        /// Maximum number of long histories of one shard that are cut at the same time. The leader keeps a list of new steps
-        /// for each of them.
+        /// Maximum number of long histories of one shard that are cut at the same time. For each of them, the leader
+        /// keeps a list of the steps that the actor makes while the cut is planned.
         planned: usize = 16, small ["1"];
-        /// Maximum number of short histories of one shard that are cut at the same time. Most deleted actors have a
-        /// short history, and all histories that a node checks in a second may belong to one shard.
+        /// Maximum number of short histories of one shard that are cut at the same time. The limit is high, because
+        /// most deleted actors have a short history, and all histories that a node checks in a second may belong to one
+        /// shard.
         planned_short: usize = 512, small ["1"];
-        /// Maximum number of steps of a short history. With this limit, `planned_short` cuts of short histories
-        /// delete no more steps than `planned` cuts of long histories.
+        /// A history counts as short if it has at most this many steps. So the concurrent cuts of short histories
+        /// (`planned_short`) delete no more steps than the concurrent cuts of long histories (`planned`).
         short_steps: u64 = 32, small ["0", "3"];
         /// Size limit of the command that cuts a short history. If the command is larger, the history counts as long.
         /// So the commands for all short histories together are no larger than those for the long histories.
@@ -82,20 +84,20 @@ limits! {
         /// Maximum number of steps that an actor makes while a cut of its history is planned. The leader keeps the
         /// object ids of these steps in memory, so it discards the plan if the actor makes more steps.
         steps_meanwhile: usize = 10_000, small ["0", "3"];
-        /// How often a node checks the next histories for due cuts.
+        /// How often a node checks another batch of histories for cuts that are due.
         look_every: Duration = Duration::from_secs(1), small ["300ms"];
-        /// A node also checks a history each time its actor has made this many steps. So a busy actor does not wait
-        /// until the node has checked all other histories.
+        /// A node checks an actor's history for a due cut each time the actor has made this many steps. So a busy actor
+        /// does not wait until the periodic check has gone through all other histories.
         look_after_steps: u64 = 2_500, small ["7", "50"];
         /// The pause before a due cut is requested again, if its shard is planning too many other cuts.
         again: Duration = Duration::from_millis(10), small ["50ms"];
         /// Number of histories that a node checks every `look_every`. A check reads one or two small rows, so even a
         /// disk with slow random reads is busy only part of the time.
         looked_at: usize = 1_000, small ["5"];
-        /// Number of histories that a node checks before other tasks can run.
+        /// Number of histories that a node checks for due cuts before it yields to other tasks.
         looked_at_once: usize = 20, small ["1"];
-        /// Maximum number of deleted actors that a node purges at the same time. Each purge may wait for the
-        /// answer of another node. The next round finds the other deleted actors again.
+        /// Maximum number of deleted actors that a node purges at the same time. Each purge may wait for the answer of
+        /// another node. The other deleted actors wait until the next pass through all histories finds them again.
         purges: usize = 1_000, small ["1", "2"];
         /// Maximum number of steps that an actor keeps, whatever its type and the settings say. Only simulated clusters
         /// have such a maximum, so that short runs have cuts.
@@ -106,11 +108,11 @@ limits! {
 const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "the index of a history" };
 /// Number of packs that the planner samples to estimate the total size of the packs that a cut deletes.
 const SAMPLED_PACKS: usize = 16;
-/// Size limit of the mailboxes in a command that deletes the state of a deleted actor. A pack has at most 1 MiB,
-/// so this limit leaves enough room for the other parts of the command.
+/// Size limit of the mailboxes (the last message to or from each other actor) in the command that cuts a deleted
+/// actor's history. A pack has at most 1 MiB, so this limit leaves enough room for the other parts of the command.
 const MAILBOXES_BYTES: usize = COMMANDS_BYTES_MAX / 4;
 
-/// A cut that is being planned. All reads must use the same snapshot.
+/// A cut that is being planned. All its reads must use the same snapshot of the disk.
 #[derive(Debug)]
 pub struct CutPlanner {
     command: CutCommand,
@@ -127,7 +129,7 @@ pub struct CutPlanner {
 /// The command for the next cut of a history, and whether more can be cut after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedCut {
-    /// The command, which takes all steps of the snapshot into account.
+    /// The command. It takes into account all steps that were in the disk snapshot on which the cut was planned.
     pub command: CutCommand,
     /// The approximate size of the deleted packs and objects.
     pub bytes: u64,
@@ -189,8 +191,8 @@ impl CutPlanner {
         Ok(Some(Self { command, located, next, loose, has_more: excess > count, limits: *limits }))
     }
 
-    /// Searches the next kept steps for objects of the deleted ones, and then the next objects that no step needs.
-    /// Returns whether there is more to search.
+    /// Does one slice of the search. The search first looks in the kept steps for objects of the deleted steps, and
+    /// then looks for objects that no step needs. Returns whether there is more to search.
     ///
     /// # Errors
     /// If the history cannot be read.
@@ -226,7 +228,7 @@ impl CutPlanner {
             remainders: (self.command.remainders.0, remainder),
             ..self.command
         };
-        // No replica could read a larger command in its log.
+        // A larger command must not enter the log, because no replica could read it.
         if command.size_hint() > COMMANDS_BYTES_MAX {
             let (what, bytes) = ("a command that cuts a history", command.size_hint());
             return Err(ShardStateError::TooLarge { what, bytes, limit: COMMANDS_BYTES_MAX });
@@ -307,7 +309,7 @@ fn may_go(step: &IndexedStep, head: &HeadRow, kept: &KeptHistory, now_unix_ms: u
     expiry_unix_ms(step, head, kept).is_some_and(|expiry| expiry <= now_unix_ms)
 }
 
-/// The time from which a step may be cut; 0 if its age does not matter. `None` if it must stay at any age.
+/// The time from which a step may be cut. Returns 0 if it may be cut at any age, and `None` if it must stay at any age.
 fn expiry_unix_ms(step: &IndexedStep, head: &HeadRow, kept: &KeptHistory) -> Option<u64> {
     let newer = head.number.checked_sub(step.number).filter(|newer| *newer > 0)?;
     if kept.steps.is_some_and(|steps| newer >= steps) || step.number < head.deleted {

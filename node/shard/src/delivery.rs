@@ -106,14 +106,15 @@ impl Delivery {
         self.outbox.contains(pair)
     }
 
-    /// The log index that a purge of the receiver can use as its fence: the last applied entry. `None` while the pair
-    /// has work left. Each earlier message of the pair was sent with a lower `log_index`. The shard sends all later
-    /// messages with at least this `log_index`. The caller must have added the whole backlog.
+    /// The fence that a purge of the pair's receiver can use: the index of the last applied log entry. `None` while the
+    /// pair has work left. All earlier messages of the pair were sent with a `log_index` below the fence. All later
+    /// messages get a `log_index` at or above it. The caller must have added the whole backlog.
     pub fn released_at(&self, pair: &PairName) -> Option<u64> {
         (!self.contains(pair)).then(|| self.outbox.log_index())
     }
 
-    /// Reports that the log is applied up to this entry. The caller first reports the entry's messages and prunes.
+    /// Reports that the log is applied up to entry `index`. The caller must first report the messages that the entry
+    /// adds to the outbox or removes from it.
     pub const fn handle_applied(&mut self, index: u64) {
         self.outbox.handle_applied(index);
     }
@@ -165,8 +166,9 @@ impl Delivery {
         self.outbox.why_full(sender, to, limits)
     }
 
-    /// Reports that a prune was applied. Usually its messages are acknowledged already. But a prune that this node
-    /// proposed in an earlier term may arrive late, and the pair must not wait for rows that are gone.
+    /// Reports that a prune was applied: the pair's outbox rows up to `up_to` are deleted. Usually these messages are
+    /// acknowledged already. But a prune that this node proposed in an earlier term may be applied late, and the pair
+    /// must not wait for rows that are gone.
     pub fn handle_pruned(
         &mut self,
         now: Instant,
@@ -207,9 +209,9 @@ impl Delivery {
         self.outbox.handle_loaded(pair, rows, &mut EventContext { now, counters: &mut self.counters, out });
     }
 
-    /// Reports that leaders or connections have changed. Pairs without a route retry at once, with a fresh
-    /// backoff. `retried` counts these pairs over all shards of the node, so that their retries can be spread
-    /// over time. The caller passes the same counter to every shard.
+    /// Reports that leaders or connections have changed. Pairs whose receiver was unreachable retry now, and their
+    /// backoff starts again. `retried` counts these pairs over all shards of the node, so that many retries can be
+    /// spread over time. The caller passes the same counter to every shard.
     pub fn handle_routes(&mut self, now: Instant, retried: &mut usize, out: &mut Vec<DeliveryEffect>) {
         self.outbox.handle_routes(retried, &mut EventContext { now, counters: &mut self.counters, out });
     }
@@ -249,8 +251,8 @@ impl Delivery {
         self.outbox.bodies()
     }
 
-    /// How long the oldest pending message has been pending, as far as this node knows. For a body that was read
-    /// from disk, the time starts with that read.
+    /// How long the oldest pending message has been pending, as far as this node knows. If the message was loaded from
+    /// disk, the time counts from that load.
     pub fn oldest_age(&self, now: Instant) -> Duration {
         self.outbox.oldest_age(now)
     }

@@ -1,5 +1,5 @@
-//! Fixtures that unit tests and worlds share: a replica on an in-memory disk, and a node that collects the
-//! proposals of histories.
+//! Fixtures that unit tests and simulated worlds share: a replica on an in-memory disk, and a fake node that collects
+//! the steps which histories propose.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +18,7 @@ use crate::{
 /// All tokens.
 pub(crate) const ALL: (Token, Token) = (Token(0), Token(u64::MAX));
 
-/// A replica that writes all applied changes at once.
+/// A replica that writes the changes of each applied entry immediately, without write-behind.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) tables: Arc<MemoryDisk>,
@@ -32,7 +32,7 @@ impl Replica {
         Self::on(Arc::default(), 0)
     }
 
-    /// A replica whose tables contain the state after this entry.
+    /// Creates a replica on `tables`, which contain the state after the log entry with the index `applied`.
     pub(crate) fn on(tables: Arc<MemoryDisk>, applied: u64) -> Self {
         Self {
             tables,
@@ -84,7 +84,7 @@ pub(crate) struct Node {
     pub(crate) has_lease: AtomicBool,
     /// How often the leader has changed. Each change raises the epoch.
     pub(crate) elections: AtomicU64,
-    /// The callbacks that wait for earlier proposals. With `None`, they are called at once.
+    /// The callbacks that wait for earlier proposals. If this is `None`, each callback is called immediately.
     pub(crate) observers: Mutex<Option<Vec<OnCommit>>>,
 }
 
@@ -125,7 +125,7 @@ impl Proposer for Node {
 
 pub(crate) type CommitResult = Arc<Mutex<Option<Result<(), Failure>>>>;
 
-/// A callback, and the result that it received.
+/// Returns a commit callback, and the place where it stores the result that it receives.
 pub(crate) fn on_commit() -> (OnCommit, CommitResult) {
     let result = CommitResult::default();
     let received = Arc::clone(&result);

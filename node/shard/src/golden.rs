@@ -289,7 +289,7 @@ fn samples_can_be_decoded() {
     assert_eq!(disk_tables::HEAD.number(), 3, "chunks identify tables by number");
 }
 
-/// A leader uses these estimates to decide how many commands fit into a log entry.
+/// A leader uses `Command::size_hint` to decide how many commands fit into a log entry.
 #[test]
 fn the_estimated_size_of_a_command_is_close_to_its_size() {
     let actor = actor(&format!("account/{}", "a".repeat(100)));

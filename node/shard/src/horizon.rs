@@ -25,7 +25,7 @@ pub struct Horizon {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum CutReason {
-    /// The history exceeded the limit on the number or age of steps that the actor's type or the node sets.
+    /// The history had too many steps, or too old ones. The actor's type or the node's settings set these limits.
     Retention = 1,
     /// A later step deleted the actor.
     Deletion = 2,
@@ -67,7 +67,7 @@ impl Horizon {
         let (oldest, number) = (ObjectId::from_bytes(row.array()?), row.u64()?);
         let (previous, time_unix_ms) = (ObjectId::from_bytes(row.array()?), row.u64()?);
         let reason = CutReason::from_number(row.u8()?).ok_or_else(|| row.malformed())?;
-        // The first step has no step before it that could have been cut.
+        // The oldest kept step cannot be step 1, because a cut deletes at least one step before it.
         if number < 2 {
             Err(row.malformed())
         } else {

@@ -104,7 +104,7 @@ impl ActorKey {
         Ok(self.unchecked_address()?.with_token(self.token()))
     }
 
-    /// Parses the address, but does not cache the key's token in it, because that token may be wrong.
+    /// Parses the address in the key. The address does not cache the key's token, because that token may be wrong.
     fn unchecked_address(&self) -> Result<ActorAddress, ShardStateError> {
         let text = self.0.get(TOKEN_BYTES..).and_then(|text| text.strip_suffix(&[0])).ok_or(MALFORMED)?;
         let text = std::str::from_utf8(text).map_err(|_| MALFORMED)?;
@@ -155,8 +155,8 @@ pub(crate) fn starting_with(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (prefix.to_vec(), end)
 }
 
-/// The range of keys for a range of tokens, both ends included, in every table of actors. The range of the last
-/// token ends after every possible key.
+/// Returns the keys of the tokens `first` to `last`, both included, as a range for every table of actors. If `last` is
+/// the highest token, the range ends after every possible key.
 pub fn token_range(first: Token, last: Token) -> Range<Vec<u8>> {
     let end = match last.0.checked_add(1) {
         Some(next) => next.to_be_bytes().to_vec(),
@@ -186,14 +186,14 @@ pub fn loose_object(token: Token, id: &ObjectId) -> Vec<u8> {
     key
 }
 
-/// The key of the number of occurrences of a loose object. It sorts directly after the object's own key.
+/// The key of the row that counts the occurrences of a loose object. It sorts directly after the object's own key.
 pub fn occurrences(token: Token, id: &ObjectId) -> Vec<u8> {
     let mut key = loose_object(token, id);
     key.push(0);
     key
 }
 
-/// The range of the keys of a token's loose objects and of their numbers of occurrences.
+/// The range of keys that contains a token's loose objects and the rows that count their occurrences.
 pub(crate) fn loose_objects(token: Token) -> (Vec<u8>, Vec<u8>) {
     (indexed_step(token, u64::MAX), objects_end(token))
 }

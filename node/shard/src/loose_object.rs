@@ -1,4 +1,4 @@
-//! Loose objects: the kept steps of a history still need them, but the steps that added them were cut.
+//! A loose object is an object that the kept steps of a history still need, although the step that added it was cut.
 //!
 //! They are the objects of the state after the oldest kept step. Each has a row of its own. An object may
 //! occur several times in one state, because equal content is one object. Then a second row has the number of
@@ -17,7 +17,7 @@ use crate::step_index::{CHECKSUM_BYTES, seal, unseal};
 /// The first byte of a loose object's row. A pack begins with a different byte, so a node can tell whether a
 /// peer's copy of an object is such a row or a pack.
 const FORM: u8 = 2;
-/// The length of the row before the object's bytes: [`FORM`] and the object's kind.
+/// The length of the row's header, which precedes the object's bytes: [`FORM`] and the object's kind.
 const HEAD_BYTES: usize = 2;
 
 /// Encodes the row of a loose object. Its key is [`keys::loose_object`].
@@ -38,7 +38,7 @@ pub(crate) fn decode(token: Token, id: &ObjectId, row: &[u8]) -> Option<Object> 
     (object.id() == *id).then_some(object)
 }
 
-/// The kind and the bytes of the object in a row, without any check. The caller compares them with the id.
+/// The kind and the bytes of the object in a row, without any check. The caller checks their hash against the id.
 pub(crate) fn content(row: &[u8]) -> Option<(ObjectKind, &[u8])> {
     let ([_, kind], rest) = row.split_first_chunk::<HEAD_BYTES>()?;
     let (bytes, _) = rest.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -58,7 +58,7 @@ pub(crate) fn occurrences(reads: &dyn Reads, token: Token, id: &ObjectId) -> Res
     occurrences_and_bytes(reads, token, id).map(|(count, _)| count)
 }
 
-/// Like [`occurrences`], with the size of the object's row if the object occurs once.
+/// Like [`occurrences`], but also returns the size of the object's row. The size is 0 unless the object occurs once.
 pub(crate) fn occurrences_and_bytes(
     reads: &dyn Reads,
     token: Token,

@@ -71,8 +71,8 @@ impl<'a> DiskObjects<'a> {
         match <[u8; ID_BYTES]>::try_from(row.as_slice()) {
             Ok(step) => match self.pack(&ObjectId::from_bytes(step)) {
                 Ok(pack) => Ok(Found::Pack(pack)),
-                // The location row names a step whose pack this replica never had, because the step was cut
-                // before the replica got its log entry.
+                // The location row names a step, but this replica never had that step's pack: the step was
+                // cut before the replica got the step's log entry. So the object can only be a loose object.
                 Err(ShardStateError::Damaged { missing: true, .. }) => self.find_loose(id),
                 // The error names the object, not the step, because the location row may be damaged instead of
                 // the pack. The repair then replaces both.
@@ -206,8 +206,8 @@ impl Objects for StepObjects<'_> {
     }
 }
 
-/// The objects of a pack that later steps may refer to: all except the step itself, its messages and its core,
-/// because every pack has its own core. Blobs of long messages are included.
+/// The objects of a pack that later steps may refer to. The step itself and its messages are left out. So is
+/// the core, because every pack has its own core. Blobs of long messages are included.
 pub(crate) fn located<'o>(
     core: ObjectId,
     objects: impl IntoIterator<Item = (ObjectKind, ObjectId)> + 'o,
@@ -243,7 +243,7 @@ pub(crate) fn check_pack(
     Ok((id, pack, located(core, entries).collect()))
 }
 
-/// The rows of a pack and its located objects.
+/// The row of a pack, and a location row for each object in `located`. A location row names the object's step.
 pub(crate) fn object_rows(token: Token, step: &ObjectId, pack: &Pack, located: &[ObjectId]) -> Vec<Change> {
     let row = Change::put(disk_tables::OBJECT, keys::object(token, step), Arc::clone(pack.bytes()));
     std::iter::once(row).chain(location_rows(token, step, located.iter().copied())).collect()
@@ -296,7 +296,7 @@ pub fn intact_pack(reads: &dyn Reads, token: Token, id: &ObjectId) -> Result<Byt
     }
 }
 
-/// The rows that repair an object on this disk, from a peer's [copy](intact_pack).
+/// Returns the rows that repair an object on this disk. They are built from a peer's [copy](intact_pack).
 ///
 /// # Errors
 /// If the copy is malformed or does not contain the object.

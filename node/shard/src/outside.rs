@@ -36,7 +36,7 @@ pub use row::{key_with_principal, outside_number, outside_origin};
 
 use row::{AT_ONCE, MARK, NO_STEP, ORDER_DIGITS, client_and_key, key_of, split_principal};
 
-/// Limit of pending messages from outside for one actor: the default size of its mailbox.
+/// Maximum number of pending messages from outside for one actor. It equals the default size of a mailbox.
 pub const OUTSIDE_MAX: usize = 1000;
 
 /// Limit of dead letters from outside for one actor. A leader that runs the previous release counts these
@@ -65,7 +65,7 @@ pub struct OutsideMessage {
 }
 
 impl OutsideMessage {
-    /// Whether an equal message is among those that wait for the same actor.
+    /// Whether `waiting`, the messages that wait for the same actor, contains a duplicate of this message.
     ///
     /// # Errors
     /// [`FailureCode::KeyReused`] if the key belongs to a message with a different client, method or arguments.
@@ -131,8 +131,8 @@ impl PendingReminder {
     }
 
     /// The earliest time at which the reminder may fire, in milliseconds since 1970. A message without a
-    /// delay fires regardless of the clock, because the next leader's clock may be behind. The retry of a refused
-    /// firing keeps the due time of the firing, and fires after the backoff.
+    /// delay fires regardless of the clock, because the next leader's clock may be behind. A reminder that
+    /// retries a refused firing keeps that firing's due time in its row, but may fire only after the backoff.
     pub fn earliest_unix_ms(&self) -> u64 {
         if self.is_from_outside() {
             return if self.row.misfire == AT_ONCE { 0 } else { self.row.due_unix_ms };
@@ -140,9 +140,9 @@ impl PendingReminder {
         RetriedFiring::read(&self.name).map_or(self.row.due_unix_ms, |firing| firing.retry_unix_ms())
     }
 
-    /// The command that removes a message from outside. Usually the step that runs the message removes it. But the
-    /// message does not run if the client has already called the actor with the same key and arguments. Then the
-    /// row needs this command.
+    /// The command that removes a message from outside. Usually the step that runs the message removes it.
+    /// But the message does not run if the client has already called the actor with the same key and
+    /// arguments. Then no step removes the row, so this command must remove it.
     pub fn removal_of_outside_message(&self) -> Option<Command> {
         let message = ReminderEntry { name: Bytes::copy_from_slice(self.name.as_bytes()), row: None };
         self.is_from_outside().then(|| Command::OutsideMessage { actor: ActorKey::of(&self.actor), message })

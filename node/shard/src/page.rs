@@ -10,10 +10,10 @@ limits! {
         /// Number of rows in the first read of a page. Each further read requests twice as many, up to a
         /// maximum.
         rows_at_first: usize = 8, small ["1", "2"];
-        /// Bytes after which a page ends. A disk reads them in a fraction of a millisecond.
+        /// A page ends once it has this many bytes. A disk reads that much in a fraction of a millisecond.
         portion_bytes: usize = 256 * 1024, small ["1", "300"];
-        /// Maximum number of outbox rows in one read. Reads double up to this size while each row belongs to a
-        /// different pair.
+        /// Maximum number of outbox rows in one read. While each row belongs to a different sender-receiver
+        /// pair, each read requests twice as many rows as the previous one, up to this limit.
         pairs_at_once: usize = 256, small ["1", "2"];
     }
 }

@@ -162,8 +162,8 @@ pub fn pending_reminders(
 }
 
 impl OutboxEntry {
-    /// The message in the form that delivery needs. `is_own` says that this process made the row itself. The message
-    /// is then known to match its id, and is not hashed again.
+    /// Converts the outbox row into a message for delivery. `is_own` says that this process made the row
+    /// itself. The message is then known to match its id, and is not hashed again.
     ///
     /// # Errors
     /// If the row is damaged.

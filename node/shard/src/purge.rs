@@ -38,7 +38,8 @@ use crate::rows::HeadRow;
 use crate::state::read_head;
 use crate::step_index::{indexed_steps, is_alone};
 
-/// The tables with rows of an actor that prevent its purge. Stored answers come first, because they stay longest.
+/// An actor cannot be purged while it has a row in one of these tables. Stored answers are checked first,
+/// because they stay longest.
 const OTHER_ROWS: [Table; 5] = [
     disk_tables::IDEMPOTENCY_RECORD,
     disk_tables::OUTBOX,

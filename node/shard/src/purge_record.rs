@@ -20,11 +20,11 @@ const WHAT: &str = "the record of a shard's purged actors";
 pub struct PurgeRecord {
     /// The first and the last token of the shard.
     tokens: (Token, Token),
-    /// The log entry of the last purge.
+    /// The log index of the last purge.
     index: u64,
-    /// The highest sequence number that a purged actor has used.
+    /// The highest sequence number of a message that a purged actor has sent.
     sequence: u64,
-    /// At most one fence for each shard, in the order of their tokens.
+    /// The fences: at most one for each sending shard, sorted by the shards' tokens.
     fences: Vec<Fence>,
 }
 
@@ -51,7 +51,7 @@ impl PurgeRecord {
         Change::DeleteRange { table: Table::NODE, from, to }
     }
 
-    /// Adds the purge in the log entry `index`.
+    /// Records a purge. `index` is the log index of its command.
     pub(crate) fn add(&mut self, purge: &PurgeCommand, index: u64) {
         self.index = index;
         self.sequence = self.sequence.max(purge.sequence);
@@ -70,12 +70,12 @@ impl PurgeRecord {
         self.fences.iter().find(is_of_sender).is_some_and(|fence| log_index < fence.index)
     }
 
-    /// The highest sequence number that a purged actor has used.
+    /// The highest sequence number of a message that a purged actor has sent.
     pub(crate) const fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// The log entry of the last purge.
+    /// The log index of the last purge.
     pub(crate) const fn index(&self) -> u64 {
         self.index
     }

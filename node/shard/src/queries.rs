@@ -66,8 +66,8 @@ pub struct LoggedStep {
     pub objects: usize,
     /// The number of messages that the step sent.
     pub sent: usize,
-    /// The sender and sequence number of the message that the step processed. `None` for the oldest step of a
-    /// cut history, because the message is found by a comparison with the inbox of the previous step.
+    /// The sender and sequence number of the message that the step processed. They are found by comparing the
+    /// step's inbox with that of the previous step. So this is `None` for the oldest step of a cut history.
     pub from: Option<(ActorAddress, u64)>,
 }
 
@@ -247,7 +247,7 @@ pub fn sent_message(
     Err(ShardStateError::NotFound)
 }
 
-/// A message of a sender's step, in the form that delivery needs.
+/// Reads a message that a step has sent, and converts it for delivery.
 fn message(
     objects: &StepObjects<'_>,
     sender: &ActorKey,
@@ -281,7 +281,7 @@ fn start(
     row.filter(|row| row.len() != keys::ID_BYTES).map(|_| step).ok_or_else(|| not_kept(head))
 }
 
-/// The error for an item that is in no kept step.
+/// The error for a requested item that the history lacks: `NotKept` if steps were cut, otherwise `NotFound`.
 fn not_kept(head: &HeadRow) -> ShardStateError {
     head.horizon
         .map_or(ShardStateError::NotFound, |horizon| ShardStateError::NotKept { cut: horizon.cut_steps() })
@@ -337,7 +337,7 @@ fn logged(
     })
 }
 
-/// The message that was processed between two versions of the inbox.
+/// Compares the inbox before and after a step. Returns the sender and sequence number of the processed message.
 fn read_between(
     objects: &StepObjects<'_>,
     before: Option<ObjectId>,

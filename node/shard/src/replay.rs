@@ -35,10 +35,10 @@ pub fn replay_key(sender: Option<&ActorAddress>, number: u64, key: &str) -> Stri
     format!("{MARK}{number:0NUMBER_DIGITS$x}{:0LENGTH_DIGITS$x}{sender}{key}", sender.len())
 }
 
-/// The name of a dead letter that a call replays.
+/// Identifies the dead letter that a call replays.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ReplayedLetter {
-    /// `None` if the message came from outside.
+    /// The sender of the message; `None` if the message came from outside.
     sender: Option<ActorAddress>,
     number: u64,
 }

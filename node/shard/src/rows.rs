@@ -31,7 +31,7 @@ pub struct HeadRow {
     /// The number of the last step that deleted the actor. It is set only while earlier steps are still kept, or
     /// while the deletion is the actor's only step. Otherwise 0.
     pub deleted: u64,
-    /// The first page of the list of loose objects that the last cuts have not deleted yet. `None` if there are none.
+    /// Later cuts may still have to delete unneeded loose objects. This is the first page of their list, or `None`.
     pub remainder: Option<ObjectId>,
 }
 
@@ -211,7 +211,7 @@ pub struct IdempotencyRow {
     /// The time at which the answer was given. It comes from a clock that all replicas of the shard share, so
     /// that a wrong wall clock does not delete answers too early. The answer's retention starts at this time.
     pub time_unix_ms: u64,
-    /// The hash of the request, if the key is bound to it.
+    /// The hash of the first request, if the idempotency key is valid only for that request.
     pub request: Option<RequestHash>,
     /// The answer of the first call, which each repetition of the call gets again.
     pub answer: Result<Vec<u8>, Failure>,
@@ -238,7 +238,7 @@ impl IdempotencyRow {
         if self.answers(request) { self.answer } else { Err(key_reused()) }
     }
 
-    /// Whether this row answers a call with the same key and this request hash. If either hash is missing, they match.
+    /// Whether this answer applies to a later call with the same key: the request hashes are equal, or one is missing.
     pub(crate) fn answers(&self, request: Option<&RequestHash>) -> bool {
         self.request.as_ref().zip(request).is_none_or(|(first, request)| first == request)
     }
@@ -276,7 +276,7 @@ impl IdempotencyRow {
     }
 }
 
-/// Flags of an [`IdempotencyRow`]: the call succeeded, and a [`RequestHash`] precedes the answer.
+/// Flags of an [`IdempotencyRow`]. `SUCCEEDED`: the call succeeded. `BOUND`: a [`RequestHash`] precedes the answer.
 const SUCCEEDED: u8 = 1;
 const BOUND: u8 = 2;
 

@@ -9,7 +9,7 @@ pub enum StateSabotage {
     /// No bug.
     #[default]
     None,
-    /// Any step becomes the head, without a comparison.
+    /// Every step becomes the head, even if the current head is not the one that the step expects.
     SkipCompareAndSet,
 }
 

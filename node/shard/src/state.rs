@@ -33,8 +33,8 @@ pub use outcome::Outcome;
 limits! {
     /// Limits of a shard's state.
     pub struct StateLimits in "state" {
-        /// Number of heads that a shard keeps in memory. Heads that are not on disk yet stay in any case. A
-        /// head takes about 200 bytes, so 64 shards need 13 MB.
+        /// Number of heads that a shard keeps in memory. Heads that are not on disk yet are kept even beyond
+        /// this limit. A head takes about 200 bytes, so 64 shards need 13 MB.
         heads_kept: usize = 1024, small ["0", "1", "3"];
         /// Number of pairs whose last acknowledgement stays in memory. If the last one is known, the next
         /// acknowledgement can delete single outbox rows instead of a range.
@@ -60,7 +60,7 @@ pub struct ShardStateMachine {
     acknowledged: BTreeMap<(ActorKey, ActorKey), u64>,
     /// The shard's format level.
     level: u8,
-    /// The record of the purged actors; `None` until a purge needs it.
+    /// The record of the purged actors; `None` until a purge loads it.
     purges: Option<PurgeRecord>,
 }
 
@@ -81,7 +81,7 @@ pub struct Applied {
 }
 
 impl ShardStateMachine {
-    /// The state on disk, which includes every entry up to `applied`.
+    /// Creates the state machine for a disk whose rows include every log entry up to `applied`.
     pub const fn at(applied: u64, limits: StateLimits) -> Self {
         Self {
             limits,
@@ -329,7 +329,7 @@ impl ShardStateMachine {
         }
     }
 
-    /// Drops the oldest heads that are on disk until the limits are met.
+    /// Evicts the oldest heads from memory until the limits are met. A head that is not on disk yet is never evicted.
     fn drop_old(&mut self) {
         let kept = self.limits.heads_kept;
         while self.heads.len() > kept || self.set.len() > 2 * kept {
@@ -346,7 +346,7 @@ impl ShardStateMachine {
     }
 }
 
-/// The rows for the objects and the outputs of a step. The step's pack is already on disk.
+/// Adds the rows for the objects and the outputs of a step to `changes`. The step's pack is already on disk.
 fn outputs(step: &StepCommand, changes: &mut Vec<Change>) {
     let actor = &step.actor;
     let indexed = IndexedStep {

@@ -49,7 +49,7 @@ impl IndexedStep {
         Change::put(disk_tables::OBJECT, key, row)
     }
 
-    /// The size of the step in the command that cuts it from its history.
+    /// The number of bytes that this step adds to the command that cuts it from its history.
     pub(crate) const fn bytes_in_cut(&self) -> usize {
         32 + 65 * self.located.len()
     }
@@ -69,7 +69,7 @@ impl IndexedStep {
     }
 }
 
-/// The location rows of a step: each of these objects is in the pack of the step.
+/// Returns a location row for each object in `located`. The row records that the object is in the pack of `step`.
 pub(crate) fn location_rows(
     token: Token,
     step: &ObjectId,
@@ -80,7 +80,7 @@ pub(crate) fn location_rows(
     located.into_iter().map(row)
 }
 
-/// Reads the index of a history from a step on, at most `limit` steps.
+/// Reads at most `limit` steps from the step index of a history, starting at a step number.
 ///
 /// # Errors
 /// If the disk cannot be read, or a row is damaged.
@@ -95,7 +95,7 @@ pub(crate) fn indexed_steps(
     rows.into_iter().map(IndexedStep::read).collect()
 }
 
-/// Whether the index has this step under this number.
+/// Whether the step index lists this step under this step number.
 ///
 /// # Errors
 /// If the disk cannot be read, or the row is damaged.

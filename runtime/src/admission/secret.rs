@@ -30,7 +30,7 @@ const SALT: &[u8] = b"gritmesh 2026 cluster secret";
 pub struct Secret([u8; 32]);
 
 impl Secret {
-    /// The key of clusters without a secret.
+    /// The fixed key that a cluster uses if it has no configured secret.
     pub fn none() -> Self {
         Self(blake3::derive_key("gritmesh 2026 no cluster secret", &[]))
     }
@@ -84,7 +84,7 @@ pub struct Secrets {
 }
 
 impl Secrets {
-    /// The secrets of a cluster without a secret.
+    /// The value for a cluster that has no configured secret. It contains only the fixed key.
     pub fn none() -> Self {
         Secret::none().into()
     }

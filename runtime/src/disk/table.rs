@@ -43,7 +43,7 @@ pub enum AccessPattern {
 }
 
 impl Table {
-    /// The first table of every disk. It has the disk's record of its own format, and other single records.
+    /// The first table of every disk. It stores the disk's own format, and other standalone records.
     pub const NODE: Self =
         Self::new(&TableDefinition { number: 0, name: "node", access: AccessPattern::Scans });
 

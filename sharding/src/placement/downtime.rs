@@ -47,7 +47,8 @@ impl Downtimes {
         before: &BTreeMap<NodeId, Candidate>,
         after: &BTreeMap<NodeId, Candidate>,
     ) {
-        // A member counts as having left only if it was alive or stopped on purpose. A failed one was just forgotten.
+        // A member that disappears from the view has left only if it was alive or had stopped on purpose. If
+        // it had failed, the view has merely forgotten it.
         let left =
             before.values().filter(|last| (last.alive || last.stops) && !after.contains_key(&last.node));
         self.left.extend(left.map(|last| (last.node, now)));

@@ -63,14 +63,14 @@ pub enum Event {
     /// The local leader of this shard cannot move the shard for now. Moves of other shards need not wait for
     /// it.
     Declined(ShardId),
-    /// The local leader of this shard has a learner, but no move was requested. Usually an earlier leader added it. The
-    /// learner already copies the shard's state, so the shard's move does not wait for other moves.
+    /// This node leads the shard and has requested no move, but the shard has a learner. Usually an earlier leader
+    /// added the learner. It already copies the shard's state, so the shard's move does not wait for other moves.
     HasLearner(ShardId),
-    /// Whether this node serves so many calls that it starts copies of shards only at
+    /// Whether this node is busy with many calls. A busy node starts copies of shards only at
     /// [intervals](super::PlacementLimits::busy_copy_interval).
     Busy(bool),
-    /// Only some builds can run certain work of the shard, and `node` has such a build. The node becomes or
-    /// stays a voter, in addition to those that the ring proposes, for
+    /// The shard has work that only some builds can run, and `node` runs one of these builds. The node
+    /// becomes or stays a voter, in addition to those that the ring proposes, for
     /// [`needed_for`](super::PlacementLimits::needed_for).
     Needed {
         /// The shard that has the work.

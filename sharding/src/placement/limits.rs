@@ -17,8 +17,9 @@ limits! {
         /// A pending move is requested again after this time: the replica may have abandoned it when a transfer
         /// failed.
         repeat_after: Duration = Duration::from_secs(1), small ["50ms"];
-        /// If a node knows at most this many living peers, it notifies the deposed leader whenever it learns of a new
-        /// leader. In a larger cluster, the node does so only if the new term is implausibly high, to save messages.
+        /// If a node knows at most this many living peers, it forwards each report of a new leader to the
+        /// shard's previous leader. In a larger cluster, the node does so only if the new term is implausibly
+        /// high, to save messages.
         asked_by_all: usize = 16, small ["0"];
         /// Maximum number of newly appeared peers to which this node immediately sends the hash of its shard
         /// table. After a partition heals, three peers on each side suffice: they pass the newer tables to

@@ -9,7 +9,7 @@ use super::event::Candidate;
 use super::options::Options;
 use crate::ring::RingMember;
 
-/// The states of a node, sorted from the best voter to the worst.
+/// The state of a node. The variants are ordered by how suitable the node is as a voter, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum NodeState {
     Alive,

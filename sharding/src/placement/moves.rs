@@ -67,7 +67,7 @@ pub(super) struct LedShard {
     pub(super) has_reached_target: bool,
     /// The number of living replicas.
     pub(super) alive: usize,
-    /// Whether the move copies the shard, and is not urgent.
+    /// Whether a busy node may delay the move, because the move copies the shard and is not urgent.
     pub(super) can_wait: bool,
 }
 
@@ -84,7 +84,7 @@ impl Moves {
         }
     }
 
-    /// When the next review is due. `None` if an event must happen first.
+    /// When the shard table must next be compared with the desired placement. `None` if an event must happen first.
     pub(super) const fn next_due(&self) -> Option<Instant> {
         match self.review {
             Review::At(due) => Some(due),
@@ -92,7 +92,7 @@ impl Moves {
         }
     }
 
-    /// Requires a review before the end of the current event.
+    /// Schedules a comparison of the shard table with the desired placement, before the end of the current event.
     pub(super) const fn review_now(&mut self) {
         self.review = Review::Now;
     }

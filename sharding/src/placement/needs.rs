@@ -1,5 +1,5 @@
-//! The voters that a shard needs in addition to those that the ring proposes. If only some builds can run certain work
-//! of a shard, the shard needs a node with such a build.
+//! The voters that a shard needs in addition to those that the ring proposes. A shard may have work that only
+//! some builds can run. It then needs a node that runs one of these builds.
 
 use std::collections::BTreeMap;
 

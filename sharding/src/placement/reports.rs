@@ -161,8 +161,8 @@ impl Reports {
         other_is_behind
     }
 
-    /// Compares the first table with earlier reports of local leaders. An entry that seems newer starts a
-    /// dispute: the leader must check whether it still leads.
+    /// Compares the first shard table that this node gets with the earlier reports of its local leaders. An
+    /// entry that seems newer starts a dispute: the leader must check whether it still leads.
     fn dispute_first(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let table = self.table.iter().flat_map(|table| table.shards());
         let others = table.filter(|shard| shard.leader != Some(self.me) && self.own.contains_key(&shard.id));
@@ -258,7 +258,7 @@ impl Reports {
         }
     }
 
-    /// Handles a table entry that seems newer than a local leader's new report.
+    /// Handles a conflict: a local leader has just reported, but the shard table has an entry that seems even newer.
     fn handle_newer_entry(&mut self, now: Instant, led: bool, known: Descriptor, out: &mut Vec<Effect>) {
         let Some(own) = self.own.get(&known.shard) else { return };
         let ahead = known.version.term.saturating_sub(own.version.term);

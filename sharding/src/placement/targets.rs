@@ -11,7 +11,7 @@ use super::options::Options;
 use crate::proposal::propose_replicas;
 use crate::table::{REPLICAS_MAX, Shard, ShardTable};
 
-/// The ring's proposal, and the additional voters that each shard needs for work that only their builds can run.
+/// The ring's proposal, and each shard's additional voters. A shard needs these if only their builds can run some work.
 #[derive(Debug)]
 pub(super) struct Targets {
     replication: usize,
@@ -26,8 +26,8 @@ pub(super) struct Targets {
 struct Proposal {
     at: Instant,
     voters: BTreeMap<ShardId, Vec<NodeId>>,
-    /// A second proposal that leaves out the stopping nodes. A shard uses it if its other voters are
-    /// not a majority. `None` if no node stops.
+    /// A second proposal that leaves out the stopping nodes. A shard uses it if the shard has no majority
+    /// without its stopping voters. `None` if no node stops.
     without_stopping: Option<BTreeMap<ShardId, Vec<NodeId>>>,
 }
 
@@ -128,7 +128,7 @@ impl Targets {
         if order.is_empty() {
             return shard.replicas.clone();
         }
-        // Dead and draining nodes cannot become voters, but they may stay voters.
+        // A node that is down or draining is never added as a voter. If it already is a voter, it may stay one.
         let useful = |node: &&NodeId| match state(node) {
             NodeState::Alive => true,
             NodeState::GracePeriod | NodeState::Draining => shard.replicas.contains(node),
@@ -161,8 +161,8 @@ impl Targets {
             let alive = shard.replicas.iter().filter(|node| state(node) == NodeState::Alive);
             alive.for_each(|voter| keep_instead_of_newcomer(&mut wanted, *voter, shard));
         }
-        // A shard may need additional voters whose builds can run its work. Only the leader's node adds them to the
-        // target. Any other node would wait for a voter that the leader does not know of.
+        // A shard may need additional voters whose builds can run its work. Only the leader's node adds them to
+        // the target. If another node added them, it would wait for a voter that the leader does not know of.
         for node in self.needs.of(shard.id).filter(|node| leads && state(node) == NodeState::Alive) {
             if !wanted.contains(&node) && wanted.len() < REPLICAS_MAX {
                 wanted.push(node);

@@ -58,7 +58,7 @@ impl Choice<'_> {
 
     /// Finds a leader for a shard if the quotas of all its replicas are used up. A member with a free quota
     /// takes over a shard from another member, that member takes over one from a third, and so on until a
-    /// replica of this shard is free.
+    /// replica of this shard has a free quota.
     fn shift(&mut self, shard: usize, take: fn(&mut Quotas, usize) -> bool) {
         if self.leaders[shard].is_some() {
             return;
@@ -95,8 +95,8 @@ impl Choice<'_> {
         }
     }
 
-    /// Gives a shard to the replica that leads the fewest shards, regardless of the quotas. This is necessary
-    /// if the weights demand quotas that the replicas of the shards do not allow.
+    /// Gives a shard to the replica that leads the fewest shards, regardless of the quotas. This is the
+    /// fallback if no choice of leaders among the replicas can meet the quotas.
     fn assign_least_loaded(&mut self, shard: usize) {
         if self.leaders[shard].is_none() {
             let least =

@@ -46,7 +46,7 @@ struct Zones {
     of: Vec<usize>,
     sizes: Vec<usize>,
     weights: Vec<u64>,
-    /// Every zone holds this many replicas of each shard, or as many as it has members.
+    /// Every zone holds at least this many replicas of each shard. A zone with fewer members holds one on each member.
     base: usize,
     /// The number of replicas of a shard that remain after every zone has got `base`. Each goes to a different zone.
     extras: usize,

@@ -29,8 +29,8 @@ pub(super) struct Consensus {
     timeout: (u64, StateRole, usize),
     /// Index and term of the last applied entry.
     applied: (u64, u64),
-    /// Index and term of a committed entry that is not older than the last configuration change. It proves to a
-    /// former member that it was removed.
+    /// Index and term of a committed entry at or after the last configuration change. The entry proves to a
+    /// former member that the member was removed.
     config_entry: (u64, u64),
     /// The voters that granted their vote to this replica in the current election.
     granted: Granted,
@@ -128,8 +128,8 @@ impl Consensus {
         &mut self.members
     }
 
-    /// Index and term of a committed entry that is not older than the last configuration change. It proves to a
-    /// former member that it was removed.
+    /// Index and term of a committed entry at or after the last configuration change. The entry proves to a
+    /// former member that the member was removed.
     pub(super) fn config_entry(&self) -> (u64, u64) {
         self.config_entry
     }
@@ -181,7 +181,7 @@ impl Consensus {
         meta.index > log.committed && !log.match_term(meta.index, meta.term)
     }
 
-    /// Whether a follower lacks so few entries that it may become a voter.
+    /// Whether a follower has nearly the whole log. Only then may a learner become a voter.
     pub(super) fn has_caught_up(&self, replica: ReplicaId) -> bool {
         let last = self.raw.raft.raft_log.last_index();
         self.raw.raft.prs().get(replica.0).is_some_and(|progress| {

@@ -155,7 +155,7 @@ impl Replica {
         self.hibernation.handle_heartbeat_answer(from, hibernating);
     }
 
-    /// How often this replica, as a leader, has received a late answer to a heartbeat.
+    /// How many heartbeat answers this replica, as a leader, has received after more than half an election timeout.
     pub const fn late_answers(&self) -> u64 {
         self.lease.late_answers()
     }
@@ -214,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// Whether the next progress must contain something that the `raft` library does not report.
+    /// Whether the next `Progress` must contain something that the `raft` library does not report.
     fn has_unreported(&self) -> bool {
         let consensus = &self.consensus;
         consensus.role() != self.announced || self.installation.is_offered() || consensus.log().wants()
@@ -327,7 +327,7 @@ impl Replica {
         }
         self.hibernation.wake();
         if self.consensus.leads() {
-            // The leader has sent no heartbeats, so missing answers must not make it step down.
+            // The leader sent no heartbeats while it hibernated, so missing answers must not make it step down.
             self.consensus.call(|raw| {
                 raw.raft.election_elapsed = 0;
                 raw.ping();

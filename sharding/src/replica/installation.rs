@@ -67,8 +67,8 @@ impl Installation {
         Ok(())
     }
 
-    /// Handles a result of the `raft` library that contains the snapshot. The batch with this number writes
-    /// the snapshot.
+    /// Records that the `raft` library has returned the fetched snapshot in a `Ready`, and that the batch
+    /// with this number writes the snapshot.
     pub(super) fn write(&mut self, number: u64) -> SnapshotMeta {
         let meta = self.restoring.take().expect("the library only restores snapshots from `begin`");
         self.writing = Some((number, meta.index));

@@ -25,7 +25,7 @@ use super::member::{Config, ReplicaId};
 use super::message::HeartbeatRound;
 use super::options::LEASE_DRIFT_PART;
 
-/// The promises that this replica gave, and those that it received as a leader.
+/// The promises not to vote: those that this replica gave to a leader, and those that it received as a leader.
 #[derive(Debug)]
 pub(super) struct Lease {
     /// How long a follower promises its leader not to vote: one election timeout.
@@ -33,19 +33,19 @@ pub(super) struct Lease {
     /// Until when this replica neither votes nor starts an election.
     promised: Instant,
     /// Until when this replica does not vote, not even after a leadership transfer. Set after a restart,
-    /// because the replica has forgotten which rounds it has seen and cannot tell whether a transfer is
-    /// valid.
+    /// because the replica has forgotten which heartbeat rounds it has seen and cannot tell whether a
+    /// transfer is valid.
     no_override_until: Instant,
     /// The newest heartbeat round that this replica has seen or sent.
     newest_round: HeartbeatRound,
-    /// The number of the newest round that this replica sent as a leader.
+    /// The number of the newest heartbeat round that this replica sent as a leader.
     round: u64,
-    /// The latest rounds, with the time when each was sent.
+    /// The latest heartbeat rounds, with the time when each was sent.
     sent: VecDeque<(u64, Instant)>,
-    /// For each follower, the sending time of the latest round that it has answered.
+    /// For each follower, the sending time of the latest heartbeat round that it has answered.
     answered: BTreeMap<ReplicaId, Instant>,
     rounds_max: usize,
-    /// How often this replica, as a leader, has received a late answer.
+    /// How many heartbeat answers this replica, as a leader, has received after more than half an election timeout.
     late_answers: u64,
 }
 
@@ -78,7 +78,7 @@ impl Lease {
         self.no_override_until.max(self.promised)
     }
 
-    /// Whether a leadership transfer is still valid: this replica has seen no newer round.
+    /// Whether a leadership transfer is still valid: this replica has seen no heartbeat round after the transfer began.
     pub(super) fn accepts(&self, transfer: Option<HeartbeatRound>) -> bool {
         transfer.is_some_and(|transfer| transfer >= self.newest_round)
     }
@@ -104,12 +104,12 @@ impl Lease {
         self.round
     }
 
-    /// When the newest valid round was sent.
+    /// When the newest heartbeat round was sent. Invalidated rounds do not count.
     pub(super) fn newest_sent(&self) -> Option<Instant> {
         self.sent.back().map(|(_, sent)| *sent)
     }
 
-    /// Handles a follower's answer to a round.
+    /// Handles a follower's answer to a heartbeat round.
     pub(super) fn record_answer(&mut self, now: Instant, from: ReplicaId, round: u64) {
         let is_late = |(number, sent): &(u64, Instant)| *number == round && now - *sent > self.span / 2;
         self.late_answers += u64::from(self.sent.iter().any(is_late));
@@ -130,13 +130,13 @@ impl Lease {
         self.answered.get(&replica).is_some_and(|sent| now - *sent < self.span)
     }
 
-    /// Invalidates all rounds sent so far. The leader gets a new lease only from later rounds.
+    /// Invalidates all heartbeat rounds sent so far. The leader gets a new lease only from later rounds.
     pub(super) fn invalidate_rounds(&mut self) {
         self.sent.clear();
         self.answered.clear();
     }
 
-    /// The sending time of the newest round that a majority has answered.
+    /// The sending time of the newest heartbeat round that a majority has answered.
     pub(super) fn confirmed(
         &self,
         now: Instant,

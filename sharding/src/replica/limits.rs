@@ -19,7 +19,7 @@ limits! {
         /// event loop for long.
         committed_bytes: usize = 1024 * 1024, small ["1", "500"];
         /// Maximum number of applied entries that are kept in memory and on disk for followers that lack
-        /// them. They must cover the writes during a stall of the follower or a reconnect.
+        /// them. The limit must cover the entries that are written while a follower stalls or reconnects.
         kept_entries: usize = 4096, small ["50", "200"];
         /// Maximum bytes of the applied entries that are kept for followers. 64 shards hold at most 256 MiB,
         /// and only while followers lag.
@@ -58,8 +58,9 @@ limits! {
 }
 
 impl ReplicaLimits {
-    /// The most entries and bytes that a log keeps for followers. While a follower fetches a snapshot (`is_fetched`),
-    /// only a larger byte limit applies. If the entries after the snapshot were truncated, it would need a new one.
+    /// The most entries and bytes that a log keeps for followers. While a follower fetches a snapshot
+    /// (`is_fetched`), only a larger byte limit applies. Otherwise the entries after the snapshot could be
+    /// truncated, and the follower would need a new snapshot.
     pub(super) const fn kept(&self, is_fetched: bool) -> (usize, usize) {
         if is_fetched {
             (usize::MAX, self.kept_bytes * self.kept_while_pulling)

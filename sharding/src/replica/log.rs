@@ -70,8 +70,8 @@ impl Log {
         self.entries.clear();
     }
 
-    /// The index up to which the log must be truncated, so that the entries up to `index` stay within these
-    /// limits.
+    /// The index up to which the log must be truncated so that it meets `entries_max` and `bytes_max`.
+    /// Entries after `index` are never truncated.
     pub(super) fn truncation_for(&self, index: u64, entries_max: usize, bytes_max: usize) -> u64 {
         let (mut bytes, mut cut) = (self.bytes, self.base.0);
         for entry in &self.entries {

@@ -41,8 +41,9 @@ impl Members {
         self.config.epoch.max(self.reported_epoch)
     }
 
-    /// The epoch for the header of a message. A leader sends only an epoch that it has applied. The reason: a follower
-    /// assumes that it is a member in its leader's epoch, and ignores older reports of its removal.
+    /// The epoch for the header of a message. A leader sends only an epoch that it has applied. This matters
+    /// because a follower assumes that it is a member in the epoch that its leader sends, and ignores reports
+    /// of its removal from older epochs.
     pub(super) fn epoch_to_send(&self, leads: bool) -> Epoch {
         if leads { self.config.epoch } else { self.epoch() }
     }
@@ -59,8 +60,8 @@ impl Members {
         self.config = config;
     }
 
-    /// Whether the sender of a message is a member, or may be one. If the sender knows a newer epoch, it may
-    /// have been added by a change that this replica has not applied yet.
+    /// Whether the sender of a message is a member, or may be one. A sender with a newer epoch may have been
+    /// added by a change that this replica has not applied yet.
     pub(super) fn is_known(&mut self, from: NodeId, header: &MessageHeader) -> Result<bool, MessageError> {
         let known = match self.config.member(header.from) {
             Some(member) => Some(member.node),

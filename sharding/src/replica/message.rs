@@ -118,13 +118,13 @@ impl Message {
 }
 
 impl Tombstone {
-    /// The answer to a vote request for the destroyed replica. `None` for any other message.
+    /// The answer to a vote request that is addressed to the destroyed replica. `None` for any other message.
     ///
-    /// A change may remove most of the voters, and the leader may crash after it has notified only the
-    /// removed ones. The remaining voters then do not know that the change is committed, so they need votes
-    /// of the removed replicas to elect a leader. This answer rejects the vote, but names the last entry that
-    /// the removed replica knows to be committed. A candidate that has this entry commits it, applies the
-    /// change, and no longer needs those votes.
+    /// A configuration change may remove most of the voters, and the leader may crash after it has notified
+    /// only the removed ones. The remaining voters then do not know that the change is committed, so they
+    /// need votes of the removed replicas to elect a leader. This answer rejects the vote, but names the last
+    /// entry that the removed replica knows to be committed. A candidate that has this entry commits it,
+    /// applies the change, and no longer needs those votes.
     pub fn answer(&self, message: &[u8]) -> Option<Vec<u8>> {
         let Ok(Message { header, term, body: Body::Vote { pre, commit: known, .. } }) =
             Message::decode(message)

@@ -25,7 +25,7 @@ pub(super) struct Offers {
 }
 
 impl Offers {
-    /// The followers that newly need a snapshot, for which the caller must take one.
+    /// Returns the followers that have begun to need a snapshot. The caller must take a snapshot for them.
     pub(super) fn request(&mut self, consensus: &mut Consensus) -> Vec<NodeId> {
         let wanted = consensus.log_mut().take_wanted().into_iter();
         let members = wanted.filter_map(|replica| consensus.config().member(replica));
@@ -63,8 +63,8 @@ impl Offers {
         }
     }
 
-    /// Repeats the offer to followers that have not installed the snapshot in time, and withdraws it when no
-    /// follower needs it.
+    /// Offers the snapshot again to followers that have not installed it in time. Withdraws the offer when no
+    /// follower needs the snapshot.
     pub(super) fn handle_tick(&mut self, now: Instant, consensus: &mut Consensus) {
         let setup = consensus.setup();
         let patience = setup.options.election_timeout() * setup.limits.offer_again_elections;
@@ -114,8 +114,8 @@ impl Offers {
         !self.catching_up.is_empty()
     }
 
-    /// Whether a follower has been offered a snapshot that it has not installed yet. While the offer is being
-    /// repeated, the follower continues to fetch.
+    /// Whether a follower has been offered a snapshot that it has not installed yet. This stays true while
+    /// the leader repeats the offer, because the follower continues to fetch meanwhile.
     fn is_fetching(&self, replica: ReplicaId, consensus: &Consensus) -> bool {
         let is_repeated = self.since.contains_key(&replica) && is_behind_log(replica, consensus);
         is_repeated || is_offered(replica, consensus)

@@ -14,9 +14,9 @@ use crate::sabotage::ShardingSabotage;
 /// longer entry. If it were committed, all replicas would be quarantined.
 pub const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX - 256 * 1024;
 
-/// Greatest term, index or round that is accepted. At a million per second, it is reached after two thousand
-/// years. Without a limit, one damaged message could bring a number so close to the maximum of `u64` that it
-/// overflows.
+/// Greatest term, log index or heartbeat round that a replica accepts. At a million per second, it is reached
+/// after two thousand years. Without a limit, one damaged message could bring a number so close to the
+/// maximum of `u64` that it overflows.
 pub(super) const NUMBER_MAX: u64 = 1 << 56;
 
 /// The safety margin of a lease, as a divisor: a lease is one hundredth shorter than the promises that it is
@@ -49,9 +49,9 @@ pub struct ReplicaOptions {
     pub tick: Duration,
     /// Ticks between heartbeats. A follower misses at least six of them before it starts an election.
     pub heartbeat_ticks: u32,
-    /// Ticks without a leader before an election, randomized up to double. With the default tick, that is 600
-    /// ms to 1.2 s: longer than a stall of the operating system or a slow sync, but short enough for a
-    /// failover within two seconds.
+    /// Minimum number of ticks without a leader before an election. The actual number is random, up to twice
+    /// as many. With the default tick, that is 600 ms to 1.2 s: longer than a stall of the operating system
+    /// or a slow sync, but short enough for a failover within two seconds.
     pub election_ticks: u32,
     /// A deliberate bug that the tests must find.
     #[doc(hidden)]

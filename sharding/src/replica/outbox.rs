@@ -68,8 +68,8 @@ impl Outbox {
     pub(super) fn write_hard(&mut self, shard: ShardId, ready: &Ready, progress: &mut Progress) {
         let Some(hard) = ready.hs() else { return };
         if (hard.term, hard.vote) == self.voted {
-            // Only the commit index has changed, and it is not written here: after a restart, the applied index takes
-            // its place. `commit_with_change` writes it when that is not enough.
+            // Only the commit index has changed, and it is not written here: after a restart, the applied index
+            // takes its place. Where the applied index is not enough, `commit_with_change` writes the commit index.
             return;
         }
         self.voted = (hard.term, hard.vote);
@@ -130,7 +130,7 @@ impl Outbox {
 /// applies all configuration changes but the last one.
 pub(super) fn commit_with_change(consensus: &Consensus, ready: &Ready) -> Option<Change> {
     let raft = consensus.raft();
-    // The record of the applied index is enough if all committed entries are applied.
+    // If all committed entries are applied, the commit index need not be written: the stored applied index equals it.
     let is_ahead = raft.raft_log.committed > consensus.applied().0;
     let has_change = ready.entries().iter().any(|it| it.get_entry_type() == EntryType::EntryConfChangeV2);
     (is_ahead && has_change).then(|| put_hard(consensus.setup().shard, &raft.hard_state()))

@@ -32,8 +32,8 @@ use super::options::ReplicaSetup;
 use super::record::{self, QuarantineRecord, ReadableRecords, RestoreError};
 use super::tombstone::Tombstone;
 
-/// How many epochs back the node searches for the epoch that added a replica. Older replicas are not found. A
-/// shard has only a few configuration changes in a month, so the limit is never reached.
+/// To find the epoch in which a replica was added, the node searches this many epochs back. Older replicas
+/// are not found. A shard has only a few configuration changes in a month, so the limit is never reached.
 const EPOCHS_BACK_MAX: u64 = 65_536;
 
 /// A replica whose records are damaged.
@@ -47,10 +47,10 @@ pub struct QuarantinedReplica {
     /// The last configuration that the replica knew.
     config: Option<Config>,
     promise: Promise,
-    /// Whether the node accepts the replica's id also from a candidate.
+    /// Whether the node may learn the damaged replica's id from a candidate's message, and not only from a leader's.
     trusts_candidates: bool,
-    /// The last replica that contacted this one, with its epoch. It gets the reports even if the members are
-    /// unknown.
+    /// The last replica that contacted this one, with its epoch. It gets the reports of the quarantine even
+    /// if this replica does not know the shard's members.
     caller: Option<(NodeId, ReplicaId, Epoch)>,
 }
 
@@ -85,9 +85,9 @@ pub enum QuarantineAction {
 }
 
 impl QuarantinedReplica {
-    /// Reads the intact records of a replica after [`Stored::read`](super::Stored::read) has found damage.
-    /// Returns `None` if the node has started a replica, and can read neither that replica's id nor the tombstone. Then
-    /// the node cannot tell which messages are for the damaged replica, and the shard needs a replica on another node.
+    /// Reads the intact records of a replica after [`Stored::read`](super::Stored::read) has found damage. Returns
+    /// `None` if a replica has run on this node, but neither its id nor the tombstone is readable. Then the node
+    /// cannot tell which messages are for the damaged replica, and the shard needs a replica on another node.
     ///
     /// # Errors
     /// If the disk returned an error.
@@ -97,7 +97,7 @@ impl QuarantinedReplica {
         let member = || config.as_ref().and_then(|config| config.on(me)).map(|member| member.replica);
         let (replica, promise) = match quarantine {
             QuarantineRecord::Named(replica) => (Some(replica), Promise::Given),
-            // An unreadable quarantine record is written again.
+            // If the quarantine record is unreadable, the promise counts as not given, so the record is written again.
             QuarantineRecord::Missing | QuarantineRecord::Unreadable => {
                 (identity.or_else(member), Promise::NotGiven)
             }
@@ -148,7 +148,7 @@ impl QuarantinedReplica {
         Some((replica, record::put_quarantine(self.shard, replica)))
     }
 
-    /// Reports that the replica's promise is durable.
+    /// Reports that the replica's promise never to vote or acknowledge again is durable.
     pub fn handle_promised(&mut self, replica: ReplicaId) {
         if self.replica == Some(replica) && self.promise == Promise::Written {
             self.promise = Promise::Given;

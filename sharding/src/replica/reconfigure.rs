@@ -21,7 +21,7 @@ pub(super) enum Next {
     Done,
 }
 
-/// The nodes of a target, which must have 1 to [`REPLICAS_MAX`] different nodes.
+/// Converts the desired voters into a set. They must be 1 to [`REPLICAS_MAX`] different nodes.
 pub(super) fn wanted_voters(target: &[NodeId]) -> Result<BTreeSet<NodeId>, ReconfigureError> {
     let wanted: BTreeSet<NodeId> = target.iter().copied().collect();
     if wanted.is_empty() || wanted.len() != target.len() || wanted.len() > REPLICAS_MAX {
@@ -69,7 +69,7 @@ fn majority_answers(now: Instant, consensus: &Consensus, lease: &Lease, wanted: 
     let is_active =
         |replica: ReplicaId| consensus.raft().prs().get(replica.0).is_some_and(|it| it.recent_active);
     let answers = |member: &&ShardMember| {
-        // A learner may catch up before its first heartbeat, so its answers to entries count too.
+        // A learner may catch up before it gets its first heartbeat, so its answers to append messages count too.
         member.replica == consensus.id()
             || lease.is_answered_by(now, member.replica)
             || (member.role == MemberRole::Learner && is_active(member.replica))
@@ -112,7 +112,7 @@ pub(super) fn possible_transferees(consensus: &Consensus) -> impl Iterator<Item 
     consensus.config().voters().filter(able)
 }
 
-/// The best successor. Voters that answer are preferred, then those with the longest log.
+/// The best voter to take over the leadership. Voters that answer are preferred, then those with the longest log.
 pub(super) fn best_transferee(now: Instant, consensus: &Consensus, lease: &Lease) -> Option<NodeId> {
     let progress = consensus.raft().prs();
     let matched = |replica: ReplicaId| progress.get(replica.0).map_or(0, |it| it.matched);

@@ -82,8 +82,8 @@ impl Removal {
         entry: (u64, u64),
     ) {
         let members = consensus.members();
-        // Only a report from a newer epoch counts. A member with an older one may not know yet that this replica was
-        // added.
+        // The report counts only if its sender has a newer epoch than this replica. A sender with an older
+        // epoch may not know yet that this replica was added.
         if epoch > members.epoch() && members.node_of(from).is_some() {
             // The sender's epoch is not stored, because the node may have been added again since the removal. The
             // tombstone gets this replica's own epoch.

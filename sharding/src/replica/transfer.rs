@@ -11,12 +11,12 @@ use raft::prelude::MessageType;
 
 use super::consensus::Consensus;
 
-/// The earliest time at which this leader gives up its transfer.
+/// The earliest time at which this leader gives up its leadership transfer.
 #[derive(Debug, Default)]
 pub(super) struct TransferDeadline(Instant);
 
 impl TransferDeadline {
-    /// Records that the leader tells the target to take over.
+    /// Restarts the deadline, because the leader is sending `TimeoutNow` to the target of the leadership transfer.
     pub(super) fn start(&mut self, now: Instant, consensus: &Consensus) {
         self.0 = now + consensus.setup().options.election_timeout();
     }

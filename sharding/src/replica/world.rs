@@ -71,7 +71,7 @@ struct Written {
     changes: Vec<Change>,
     sync: bool,
     replica_number: Option<u64>,
-    /// The quarantined replica whose promise the batch contains.
+    /// Set if the batch stores this quarantined replica's promise never to vote or acknowledge again.
     promise: Option<ReplicaId>,
     /// Whether the batch deletes all records of a replica.
     destroys: bool,
@@ -149,7 +149,7 @@ pub(super) enum WorldEvent {
         from: usize,
         to: usize,
     },
-    /// Two followers are connected to each other while their leader is isolated but still holds its lease.
+    /// Two followers can reach each other again while their leader is isolated but still holds its lease.
     MeetWithoutLeader {
         who: (usize, usize, usize),
     },
@@ -176,7 +176,8 @@ pub(super) struct Observations {
     pub(super) messages: u64,
     /// The newest term in which each replica has sent a message.
     pub(super) terms: BTreeMap<ReplicaId, u64>,
-    /// The newest heartbeat that each replica has accepted, and the end of its promise by its own clock.
+    /// For each replica: the newest heartbeat that it accepted, and when its promise not to vote ends, by its
+    /// own clock.
     promises: BTreeMap<ReplicaId, (HeartbeatRound, Instant)>,
     /// Replicas that have reported their quarantine.
     pub(super) quarantined: BTreeSet<ReplicaId>,

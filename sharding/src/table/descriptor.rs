@@ -18,8 +18,8 @@ impl Version {
     /// The version of a shard that has had no leader yet.
     pub const ZERO: Self = Self { term: 0, epoch: Epoch(0) };
 
-    /// Limits the term and epoch of a version that a peer reported. `known` is the version that this node
-    /// knows.
+    /// Limits how far the term and epoch that a peer reported may exceed those of `known`, the version that
+    /// this node knows.
     #[must_use]
     pub(crate) fn limit_jump(self, known: Self) -> Self {
         Self {

@@ -46,17 +46,17 @@ pub enum TableError {
     /// A term is beyond [`TERM_MAX`](super::TERM_MAX).
     #[error("shard {shard} has term {term}, which is impossibly high")]
     TermTooHigh {
-        /// The shard with the false term.
+        /// The shard whose term is too high.
         shard: ShardId,
-        /// The false term.
+        /// The term that is too high.
         term: u64,
     },
     /// An epoch is beyond [`EPOCH_MAX`](super::EPOCH_MAX).
     #[error("shard {shard} has epoch {}, which is impossibly high", epoch.0)]
     EpochTooHigh {
-        /// The shard with the false epoch.
+        /// The shard whose epoch is too high.
         shard: ShardId,
-        /// The false epoch.
+        /// The epoch that is too high.
         epoch: Epoch,
     },
     /// A descriptor is about a shard that the table does not have.

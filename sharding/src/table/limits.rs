@@ -28,7 +28,7 @@ pub const TERM_JUMP_MAX: u64 = 1 << 32;
 /// Maximum amount by which one report of a peer can raise an epoch in the table.
 pub const EPOCH_JUMP_MAX: u64 = 1 << 20;
 
-/// Largest encoded table in bytes: [`SHARDS_MAX`] shards that have no node in common.
+/// Largest encoded table in bytes. It has room for [`SHARDS_MAX`] shards, even if no two of them share a node.
 pub const TABLE_BYTES_MAX: usize = 1280 * 1024;
 
 /// Largest encoded descriptor in bytes.

@@ -16,7 +16,7 @@ const HARMLESS: [&str; 9] = [
     "_rjem_",
 ];
 
-/// Parts of paths that only occur in files outside of the user's package.
+/// A source file whose path contains one of these strings does not belong to the user's package.
 const FOREIGN: [&str; 5] = ["/rustc/", "/rustlib/", "/registry/src/", "/git/checkouts/", "sim/ambient/src/"];
 
 /// Finds the source location of a recorded call to a non-deterministic function. Returns `None` if the call

@@ -8,8 +8,8 @@ use syn::parse::Parser;
 use syn::punctuated::Punctuated;
 use syn::{Error, Expr, LitInt, Result, Token, Type, parenthesized};
 
-/// Default number of seeds. It is large enough to cover most faults, and small enough for a test to end within
-/// a few seconds.
+/// Default number of seeds for each test. It is large enough to cover most faults, and small enough for a test to end
+/// within a few seconds.
 const SEEDS: u64 = 20;
 
 /// Default number of nodes.

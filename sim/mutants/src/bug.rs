@@ -26,7 +26,7 @@ pub(crate) struct Bug {
     pub(crate) file: String,
     /// The consequence for a user.
     pub(crate) breaks: String,
-    /// Why it is acceptable that no test finds the bug.
+    /// The reason why no test needs to find the bug. `None` if some test must find it.
     pub(crate) excused: Option<String>,
     /// The number that activates the bug in a process, counted from 1.
     pub(crate) number: usize,
@@ -44,7 +44,7 @@ struct BugEntry {
     /// A text that occurs exactly once in the file. The part between « and » is one expression or whole
     /// statements, and only this part is replaced.
     old: String,
-    /// The replacement of the delimited part. It may be empty if that part consists of statements.
+    /// The text that replaces the part of `old` between « and ». It may be empty if that part consists of statements.
     new: String,
     #[serde(default)]
     excused: Option<String>,
@@ -60,7 +60,7 @@ struct BugFile {
 /// The root of the repository.
 pub(crate) fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    // Cargo reports paths without `..`, and the tool compares them with paths below this root.
+    // The root must be canonical: the tool compares paths below it with the paths from cargo, which have no `..`.
     root.canonicalize().expect("the repository exists")
 }
 
@@ -70,7 +70,7 @@ impl Bug {
         self.kind == BY_RULE
     }
 
-    /// The end of an output line about the bug: ` (excused)` if no test needs to find it, and otherwise nothing.
+    /// The suffix of an output line about the bug: ` (excused)` if no test needs to find it, and otherwise empty.
     pub(crate) const fn excused_mark(&self) -> &'static str {
         if self.excused.is_some() { " (excused)" } else { "" }
     }

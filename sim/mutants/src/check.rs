@@ -14,7 +14,7 @@ use crate::process::{Output, run};
 use crate::programs::Tests;
 use crate::trial::Found;
 
-/// Limit of the processor time for a check without a bug.
+/// Limit of the processor time for one seed or unit test with no bug active.
 const RUN_TIME_MAX: Duration = Duration::from_secs(400);
 
 /// With a bug, a check may use `SLOWDOWN_MAX` times the time that it needs without a bug, plus `SLOWDOWN_MORE`. If it
@@ -22,7 +22,7 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(400);
 const SLOWDOWN_MAX: u32 = 5;
 const SLOWDOWN_MORE: Duration = Duration::from_secs(4);
 
-/// The limit of the elapsed time, as a multiple of the limit of the processor time. It ends a check that waits forever.
+/// A check's limit of elapsed time is this multiple of its limit of processor time. It ends a check that waits forever.
 const WAIT_FACTOR: u32 = 8;
 
 /// What a check runs.
@@ -33,7 +33,7 @@ pub(crate) enum Subject {
 }
 
 impl Subject {
-    /// All tests of a program.
+    /// Lists the unit tests of a test program.
     pub(crate) fn unit_tests(copy: &SourceCopy, program: &Tests) -> Result<Vec<Self>> {
         let mut command = copy.program(&program.path, NO_BUG, RUN_TIME_MAX);
         // The skipped tests check compiler messages. They build a crate for each case, and cannot find a bug
@@ -77,7 +77,7 @@ impl Subject {
 #[derive(Debug)]
 pub(crate) struct Check {
     subject: Subject,
-    /// The numbers of the bugs whose switches the check reads.
+    /// The numbers of the bugs whose code the check runs. The check cannot find any other bug.
     reached: BTreeSet<usize>,
     took: Duration,
 }

@@ -45,7 +45,7 @@ pub(crate) fn plant(original: &str, file: &str, bugs: &[Bug]) -> Result<String> 
     Ok(planted)
 }
 
-/// The lines of a bug in the text that [`plant`] returns for its file and these bugs, counted from 1.
+/// The line numbers, counted from 1, that `bug` occupies after [`plant`] has planted all `bugs` in its file.
 pub(crate) fn lines(original: &str, bug: &Bug, bugs: &[Bug]) -> RangeInclusive<usize> {
     let place = |bug: &Bug| (bug.edit.at.start, bug.edit.at.end);
     let breaks = |text: &str| text.matches('\n').count();

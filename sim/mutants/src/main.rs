@@ -87,7 +87,7 @@ fn main() -> Result<()> {
         }
         return Ok(());
     }
-    // Detects an unknown name before the build starts.
+    // The result is not needed yet. The call rejects an unknown name before the slow build starts.
     arguments.chosen(&all)?;
     let copy = SourceCopy::make(&all, arguments.keep)?;
     let runner = TestRunner::open(copy, &mut all, arguments.seeds, !arguments.only_simulator)?;

@@ -29,7 +29,7 @@ const MACHINES: [&str; 8] = [
 /// The features that the simulator needs. If the tests use them too, cargo builds each package only once.
 const FEATURES: &str = "gritmesh-core/worlds,gritmesh-membership/worlds,gritmesh-sharding/worlds,gritmesh-shard/worlds,gritmesh-store/worlds";
 
-/// A program with unit tests.
+/// An executable that contains the unit tests of a package.
 #[derive(Clone, Debug)]
 pub(crate) struct Tests {
     /// The folder of the package, in the copy of the code.

@@ -18,7 +18,7 @@ pub(crate) const FOLDERS: [&str; 4] = ["membership/", "sharding/", "store/", "no
 /// Path fragments that identify test code, including the test environments that only tests and the simulator use.
 const FOR_TESTS: [&str; 6] = ["tests.rs", "/tests/", "/testing/", "world", "scenario", "measure.rs"];
 
-/// Changes that no test needs to find.
+/// Generated changes that are known to be harmless, so no test needs to find them.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Harmless {
@@ -72,7 +72,7 @@ pub(crate) fn sample(count: usize) -> Result<Vec<Bug>> {
     Ok((1..).zip(turns).map(|(number, (_, change))| Bug { number, ..change }).collect())
 }
 
-/// Marks the harmless changes, with the reason.
+/// Marks the changes that are known to be harmless as excused, each with its reason.
 fn excuse(changes: &mut [Bug]) -> Result<()> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("harmless.toml");
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;

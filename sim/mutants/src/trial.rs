@@ -11,7 +11,7 @@ use crate::copy::SourceCopy;
 use crate::process::on_all_cores;
 use crate::programs;
 
-/// Unit tests that take longer than this do not run on generated changes. A few of them would take most of the time.
+/// Unit tests that take longer than this do not run on generated changes, because they would dominate the total time.
 const SLOW_TEST: Duration = Duration::from_secs(10);
 
 /// A bug, and the test that found it.
@@ -32,7 +32,7 @@ pub(crate) enum Found {
     NoTest { seeds: usize, unit_tests: usize },
 }
 
-/// The programs that look for bugs.
+/// Runs the seeds of the simulator and the unit tests to look for bugs.
 pub(crate) struct TestRunner {
     copy: SourceCopy,
     /// The checks that run the simulator, in ascending order of their seeds.
@@ -42,7 +42,7 @@ pub(crate) struct TestRunner {
 }
 
 impl TestRunner {
-    /// Builds the copy, and runs all tests without a bug.
+    /// Builds the copy of the source code, and runs all tests with no bug active.
     ///
     /// # Errors
     /// If the copy does not build, or a test fails.

@@ -14,7 +14,7 @@ const CODE: &str = "deleted_stay_deleted";
 pub(crate) fn check(history: &History, found: Found<'_>) {
     let Some(sessions) = &history.sessions else { return };
     new_incarnations_are_empty(sessions, found);
-    // If some calls still failed after all faults had ended, messages may still be on their way.
+    // Messages are checked only if all calls succeeded after the faults. Otherwise some may still be on their way.
     if history.not_served.is_empty() {
         messages_take_effect_once(sessions, found);
     }

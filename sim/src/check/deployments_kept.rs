@@ -71,7 +71,7 @@ fn needed_builds_stay(carts: &DeployedCarts, found: Found<'_>) {
             let Some(RequestEnd::Accepted { by: since, state: BuildState::Current }) = request.end else {
                 return false;
             };
-            // A request that names another build, or a rollback, may have replaced this one.
+            // Another request may have replaced the current build: a rollback, or one that names another build.
             let replaces = |other: &BuildRequest| {
                 let is_prune = matches!(other.action, BuildAction::Prune { .. });
                 !is_prune && other.action.build() != Some(build) && other.may_be_between(request.from, by)
@@ -84,8 +84,8 @@ fn needed_builds_stay(carts: &DeployedCarts, found: Found<'_>) {
     }
 }
 
-/// Checks that a build runs no actor before a majority of the nodes has loaded it, if no fault is active.
-/// Otherwise, calls would have to wait.
+/// Checks that a build that is deployed without faults runs no actor until a majority of the nodes has loaded it. If it
+/// ran actors earlier, calls would have to wait.
 fn most_nodes_load_a_build_first(nodes: usize, carts: &DeployedCarts, found: Found<'_>) {
     let Some(build) = carts.undisturbed else { return };
     if let Some((at, loaded)) = carts.first_runs.get(&build)

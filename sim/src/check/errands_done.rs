@@ -16,7 +16,7 @@ use crate::workload::{FAIL, FAIL_ATTEMPTS, FIRINGS, RELAY_CALLS};
 const CODE: &str = "errands_done";
 
 pub(crate) fn check(history: &History, found: Found<'_>) {
-    // If some calls still failed after all faults had ended, messages may still be on their way.
+    // If some calls still failed after all faults had ended, messages may still be on their way, so nothing is checked.
     let Some(final_state) = history.final_state.as_ref().filter(|_| history.not_served.is_empty()) else {
         return;
     };
@@ -30,7 +30,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
             wrong(format!("errand {number} was acknowledged or handled, but no courier has begun it"));
         }
     }
-    // If the answers under idempotency keys expire during the run, a retry may run its calls again.
+    // If answers under idempotency keys expire during the run, a retry may run its calls again, which is then no bug.
     let keeps_answers = final_state.at.as_nanos() < history.answers_kept.as_nanos() as u64;
     for (number, errand) in &reports.begun {
         let invocations = errands.invocations.get(number).map_or(&[][..], Vec::as_slice);

@@ -21,8 +21,8 @@ use crate::history::{Action, Fate, History, Operation};
 
 const CODE: &str = "linearizable";
 
-/// Maximum number of states tried for one cell. Exceeding it is a finding too. A few hundred operations with
-/// little overlap need a few thousand states.
+/// Maximum number of states that the search tries for one cell. If it needs more, the checker reports a violation. A
+/// few hundred operations with little overlap need a few thousand states.
 const STATES_MAX: usize = 500_000;
 
 /// The initial value of a cell.
@@ -131,8 +131,8 @@ impl Event {
         matches!(self.effect, Effect::Writes(_)) && self.returned.is_none()
     }
 
-    /// Whether an order may need the event although its outcome is unknown. That depends on the values seen by
-    /// other events.
+    /// Whether a valid order may need this event, whose outcome is unknown. `seen` holds the values that the events
+    /// depend on. A write matters only if its value is among them.
     fn may_matter(&self, seen: &BTreeSet<u64>) -> bool {
         match self.effect {
             Effect::Reads => false,
@@ -145,7 +145,7 @@ impl Event {
 /// A state of the search: the events already placed, and the value of the cell.
 type State = (Vec<u64>, u64);
 
-/// Searches for an order. If there is none, returns an unexplained answer and its time.
+/// Searches for a valid order of the events. If there is none, returns the first unexplained answer and its time.
 fn explain(mut events: Vec<Event>) -> Result<(), (Instant, String)> {
     let seen: BTreeSet<u64> = events.iter().filter_map(Event::saw).collect();
     events.retain(|event| event.by.is_some() || event.may_matter(&seen));
@@ -206,7 +206,7 @@ fn candidates<'a>(
     for (at, event) in waiting {
         let Some(after) = event.follow(held) else { continue };
         match event.by {
-            // An answered event that changes nothing can be placed at once: if any valid order exists, then one
+            // An answered event that changes nothing becomes the only candidate: if any valid order exists, then one
             // exists with this event next.
             Some(_) if after == held => {
                 (answered, unknown) = (vec![(at, after)], Vec::new());

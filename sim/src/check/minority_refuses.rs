@@ -13,7 +13,8 @@ use crate::history::{Cut, End, History, Operation, RecordedCall};
 
 const CODE: &str = "minority_refuses";
 
-/// How long after the start of a partition the check accepts answers that need no step. It is longer than a lease.
+/// For this long after a partition begins, a side without a majority may still answer calls that need no step. The time
+/// is longer than a lease.
 const DETECTION: Duration = Duration::from_millis(1_500);
 
 pub(crate) fn check(history: &History, found: Found<'_>) {

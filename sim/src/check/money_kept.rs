@@ -59,7 +59,7 @@ fn transfers(history: &History, final_state: &FinalState, found: Found<'_>) {
                     continue;
                 }
                 let there = first;
-                // In a pull, a vault takes money from another one. If that failed halfway, there may be a
+                // In a pull, a vault takes money from another vault. If the pull failed halfway, there may be a
                 // withdrawal without a deposit. After a successful answer, both must have happened.
                 let half = there < here || matches!(fate, Fate::Done { .. }) && there != here;
                 if half || there > 1 {

@@ -22,7 +22,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
     let rows = final_state.replicas.iter().filter_map(|replica| replica.tables.get(&disk_tables::REMINDER));
     let letters: Vec<ReminderRow> = rows.flatten().filter_map(|(_, row)| complaint_in(row)).collect();
     for (number, id) in &inventories.complaints {
-        // A dead letter ends with the arguments of its message.
+        // The stored bytes of a dead letter end with the arguments of its message, which identify the complaint.
         let arguments = codec::encode(&(number,)).expect("numbers can be encoded");
         if !receipts.contains(number) && !letters.iter().any(|letter| letter.arguments.ends_with(&arguments))
         {

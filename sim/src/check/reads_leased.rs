@@ -1,4 +1,4 @@
-//! A durable actor answers a read at once only while its node holds the lease of its shard.
+//! A durable actor answers a read without any delay only while its node holds the lease of its shard.
 //!
 //! Without a lease, only a round trip to other replicas shows that a state is the newest one, and that takes time. A
 //! read that skips the round trip is seldom stale, because a stale read needs a new leader and a write at the same
@@ -22,7 +22,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
         else {
             continue;
         };
-        // The check skips operations with the shard `NO_SHARD`, whose client's node did not know the shards yet.
+        // If the client's node did not know the shards yet, the operation has the shard `NO_SHARD` and is skipped.
         let is_known = history.leads.iter().any(|lead| lead.shard == operation.shard);
         let mut leases =
             history.leases.iter().filter(|span| (span.shard, span.node) == (operation.shard, call.through));

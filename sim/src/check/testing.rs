@@ -96,7 +96,7 @@ impl Story {
         self.final_state_of(actor).ran.insert(operation, times);
     }
 
-    /// The findings of a checker.
+    /// Runs a checker on this history, and returns the texts of the violations that it reports.
     pub(crate) fn found(&self, check: fn(&History, Found<'_>)) -> Vec<String> {
         let mut details = Vec::new();
         check(&self.history, &mut |_, _, detail| details.push(detail));
@@ -108,7 +108,7 @@ impl Story {
         assert_eq!(self.found(check), Vec::<String>::new());
     }
 
-    /// Asserts that a checker reports a finding with these words.
+    /// Asserts that a checker reports a violation whose text contains `words`.
     pub(crate) fn is_broken(&self, check: fn(&History, Found<'_>), words: &str) {
         let found = self.found(check);
         assert!(found.iter().any(|detail| detail.contains(words)), "not found: {words}, but {found:?}");

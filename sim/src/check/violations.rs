@@ -7,7 +7,7 @@
 use super::found::Found;
 use crate::history::{History, Violation};
 
-/// The name of the broken invariant.
+/// The name of the invariant that this violation breaks.
 const fn code(violation: Violation) -> &'static str {
     match violation {
         Violation::Collection => "collections_agree",

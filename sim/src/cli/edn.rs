@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::history::{History, write_edn};
 
-/// The file for the history, if requested.
+/// The file for the history of the run, if the user has asked for one with `--edn`.
 pub(super) struct Edn {
     file: Option<(PathBuf, BufWriter<File>)>,
     written: io::Result<()>,
@@ -33,7 +33,7 @@ impl Edn {
         }
     }
 
-    /// Reports where the history is.
+    /// Writes the path of the history file to `log`.
     ///
     /// # Errors
     /// If the history could not be written.

@@ -11,7 +11,7 @@ use gritmesh_core::{Mark, ObjectMark};
 
 use crate::history::BuildMark;
 
-/// The exit code of a sweep without failures in which some rare event never happened.
+/// The exit code of a sweep in which no run failed, but some rare event never happened.
 pub(super) const NEVER_REACHED: u8 = 14;
 
 /// Number of runs after which every rare event must have happened.
@@ -42,7 +42,7 @@ impl Marks {
         }
     }
 
-    /// The rare events that never happened, if there were enough runs to expect all.
+    /// The rare events that never happened. The list is empty if the sweep had too few runs to expect every event.
     pub(super) fn never_reached(&self, runs: u64) -> Vec<String> {
         match runs >= RUNS_THAT_REACH_ALL {
             true => names().filter(|mark| !self.reached.contains_key(mark)).collect(),

@@ -23,10 +23,10 @@ use crate::space_time::{LINES_MAX, SpaceTime};
 /// messages arrived. Most messages take a few milliseconds.
 const ARRIVALS: Duration = Duration::from_secs(1);
 
-/// The page ends this long after the first finding.
+/// The HTML page ends this long after the first violation that the run finds.
 const AFTERMATH: Duration = Duration::from_millis(20);
 
-/// The arguments that show a moment instead of the whole run. They write no files.
+/// The arguments that show one moment instead of the whole run. They conflict with the arguments that write files.
 const MOMENTS: [&str; 4] = ["until", "text", "between", "node"];
 
 #[derive(Debug, Args)]
@@ -102,7 +102,7 @@ fn timed(options: RunOptions, edn: &mut Edn, context: &CliContext<'_>) -> (Repor
     (report, (context.elapsed)() - begun)
 }
 
-/// Writes a page about the events before the first finding, or before the end if there is none.
+/// Writes an HTML page with the events before the first violation, or before the end of the run if there is none.
 fn write_page(path: &Path, report: &Report, options: &RunOptions) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     let until = report.findings.first().map_or(Instant::MAX, |finding| finding.at + AFTERMATH);

@@ -29,7 +29,7 @@ pub(super) struct ScaleArgs {
     report: Option<PathBuf>,
 }
 
-/// The exit code if a goal is missed.
+/// The exit code if a measured time or traffic exceeds its goal.
 const MISSED: u8 = 10;
 
 fn members() -> clap::builder::RangedI64ValueParser<u16> {

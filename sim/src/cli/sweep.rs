@@ -90,7 +90,7 @@ fn receive<T>(
     }
 }
 
-/// The report of a run. An error is a panic of the simulator itself: the panics of nodes are findings in the report.
+/// The report of a run, or `Err` if the simulator itself panicked. The panic of a node is a finding in the report.
 type Ended = thread::Result<Report>;
 
 /// Runs one seed after another, until a channel is closed.
@@ -98,7 +98,7 @@ fn work(shape: &Shape, seeds: &Mutex<Receiver<u64>>, reports: &SyncSender<(u64, 
     loop {
         let next = seeds.lock().recv();
         let Ok(seed) = next else { return };
-        // The sweep shows no lines of this trace. It repeats a failing run to show what led to the failure.
+        // The run keeps no trace lines. If it fails, the sweep repeats it to show what led to the failure.
         let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
         let options = RunOptions { trace, ..shape.options(seed.to_string()) };
         let ended = catch_unwind(AssertUnwindSafe(|| run(options)));

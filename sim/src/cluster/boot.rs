@@ -40,8 +40,8 @@ impl Sim {
         Boot::Waiting { until: self.now() + RETRY_AFTER }
     }
 
-    /// Continues the starts in progress. If a running node reports that it must stop, ends its process and
-    /// starts it again after [`RETRY_AFTER`].
+    /// Advances the nodes that are starting. If a running node reports that it must stop, ends its process and starts
+    /// it again after [`RETRY_AFTER`].
     pub(super) fn continue_boots(&mut self) {
         for number in 0..self.len() {
             if self.node(number).is_some_and(|node| node.must_stop()) {

@@ -34,7 +34,7 @@ impl SimBuilder {
         self.register_once::<Catalog>()
     }
 
-    /// Registers a type of Gritmesh itself, which several options need.
+    /// Registers a built-in actor type unless it is already registered. Several methods need the same type.
     fn register_once<A: Actor>(self) -> Self {
         let is_registered = self.registry.names().any(|name| name == A::TYPE);
         if is_registered { self } else { self.register::<A>() }
@@ -112,8 +112,8 @@ impl Sim {
         assert!(is_ready, "the cluster is ready within {START_LIMIT:?}");
     }
 
-    /// Chooses the build with which a node starts next. Fault plans are drawn without knowing the number of
-    /// builds. So if `build` is too large, the node starts with the last build.
+    /// Chooses the build with which a node starts next. If the index `build` is too large, the node starts with the
+    /// last build, because fault plans are drawn without knowing the number of builds.
     pub(crate) fn choose_build(&self, node: u16, build: usize) {
         self.builds.chosen.borrow_mut().insert(NodeIndex(node), build.min(self.builds.last));
     }

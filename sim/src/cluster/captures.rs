@@ -1,4 +1,4 @@
-//! Captures the state of all nodes at chosen moments, without affecting them.
+//! Captures the state of all nodes at chosen moments, without affecting the nodes.
 
 use gritmesh_runtime::Instant;
 

@@ -10,7 +10,7 @@ use super::{START_LIMIT, Sim};
 use crate::faults::Plan;
 use crate::world::NodeSlot;
 
-/// The number of the client's machine. No node of a cluster has this number.
+/// The number of the client's simulated computer. No node of a cluster has this number.
 const CLIENT_SLOT: u64 = u64::MAX;
 
 /// How long client code may continue after the faults have ended. Its last calls wait until the cluster has recovered.

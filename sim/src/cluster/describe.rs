@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Sim;
 use super::inspect::waiting;
 
-/// Maximum number of listed causes. A few are enough: if a problem affects all shards, they all have the same cause.
+/// Maximum number of causes listed for a cluster that is not ready. A few are enough: if a problem affects all shards,
+/// they all have the same cause.
 const CAUSES_MAX: usize = 12;
 
 /// Describes what the nodes wait for, and where they disagree.

@@ -72,9 +72,9 @@ impl Sim {
         self.nemesis.until = Some(begin + Duration::from_micros(plan.duration_micros));
     }
 
-    /// Ends all faults now, and starts the nodes that are down. The nodes then need some time to find each
-    /// other. [`settle`](Self::settle) waits for that. If the plan has an update that has not ended,
-    /// the remaining nodes restart at once with their last build.
+    /// Ends all faults now, and starts the nodes that are down. The nodes then need some time to find each other.
+    /// [`settle`](Self::settle) waits for that. If a rolling update is in progress, the remaining nodes restart
+    /// immediately, each with the last build that the plan gives it.
     pub fn end_faults(&mut self) {
         let builds = std::mem::take(&mut self.nemesis).last_builds();
         self.world.end_faults();

@@ -25,7 +25,7 @@ impl Running {
     }
 }
 
-/// The client's machine, which is never killed, stalled or cut off.
+/// The client's simulated computer, which is never killed, stalled or cut off.
 pub(super) struct Outside {
     pub(super) running: Arc<Running>,
     pub(super) environment: Environment,

@@ -30,7 +30,7 @@ impl Member {
 
 /// A node that is being started.
 pub(super) enum Boot {
-    /// The incarnation is being written.
+    /// The node is writing its new incarnation to its disk.
     Writing {
         environment: Environment,
         stored_records: Box<StoredRecords>,

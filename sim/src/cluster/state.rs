@@ -58,7 +58,7 @@ impl fmt::Display for ClusterState {
     }
 }
 
-/// The scheduled moments, and the captured states.
+/// The moments at which to capture the state of all nodes, and the states captured so far.
 #[derive(Debug, Default)]
 pub(super) struct StateCaptures {
     /// The future moments, earliest first.

@@ -114,7 +114,7 @@ impl Sim {
         }
     }
 
-    /// Ends the processes of nodes that have left, and continues the starts in progress.
+    /// Ends the processes of nodes that have left, and advances the nodes that are starting.
     fn manage_processes(&mut self) {
         self.end_departures();
         self.continue_boots();

@@ -14,17 +14,17 @@ use gritmesh_core::Mark;
 use gritmesh_runtime::{Rng, Seed};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of aims in a run that target one of the first [`FIRST_MARKS`] marks.
+/// Maximum number of aims that a run draws for the first [`FIRST_MARKS`] marks.
 const AIMS_MAX: u64 = 4;
 
-/// The number of marks from which the first random generator draws aims. The other marks were added to the simulator
+/// The marks below this index share one random generator for their aims. The other marks were added to the simulator
 /// later. They use other generators, so that an existing seed keeps its aims.
 const FIRST_MARKS: u8 = 32;
 
 /// The probability that a run with aimed faults gets one more aim, at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
 const LATER_SHARE: f64 = 0.5;
 
-/// The first two random generators draw from the marks below this index. Each further mark has its own generator.
+/// The marks from `FIRST_MARKS` up to this index share a second random generator. Each further mark has its own.
 const LATER_MARKS: u8 = 35;
 
 /// The probability that a run with aimed faults gets an aim at a given mark, for each mark from `LATER_MARKS` on.

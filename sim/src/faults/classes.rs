@@ -146,8 +146,8 @@ impl Classes {
         // The following classes are drawn last, so that the earlier ones stay the same for older seeds.
         classes.leaves = rng.chance(0.3);
         classes.flipped_bits = rng.chance(0.2);
-        // Each of the following classes has its own generator, so that the other classes stay the same for
-        // older seeds. Clocks jump in fewer runs, because behaviour that depends on wall clocks can only be
+        // Each of the following classes has its own generator, so that the other classes stay the same for older seeds.
+        // The next line halves the share of runs with clock jumps: behaviour that depends on wall clocks can only be
         // checked strictly if the clocks agree.
         classes.clock_jumps &= seed.child("clock jumps").rng().chance(0.5);
         classes.cut_pairs = seed.child("cut pairs").rng().chance(0.4);
@@ -167,7 +167,7 @@ impl Classes {
         let has_bad_disk = classes.flipped_bits || classes.replaced_disks;
         classes.rotting_disks = !has_bad_disk && seed.child("rotting disks").rng().chance(0.2);
         classes.deletions = seed.child("deletions").rng().chance(0.25);
-        // If clocks jump by days, the bundle of a new build may expire before the build is activated.
+        // If clocks jump by days, a bundle may expire before its build is activated. So a run never has both classes.
         classes.deployments = !classes.great_clock_jumps && seed.child("deployments").rng().chance(0.25);
         classes.guests = classes.deployments && seed.child("guests").rng().chance(0.5);
         classes.resets = seed.child("resets").rng().chance(0.3);

@@ -13,7 +13,7 @@ pub(super) fn drift_ppm_max(rng: &mut Rng) -> u32 {
 }
 
 pub(super) fn scheduling(classes: Classes, rng: &mut Rng) -> SchedulingFaults {
-    // Every value is drawn even if its class is off, so that the other values do not depend on it.
+    // Every value is drawn even if its class is off, so that switching a class off changes no other value.
     let (late, late_micros, timers_micros) = (rng.below(20), rng.below(2_000), rng.below(5_000));
     SchedulingFaults {
         yields: classes.yields,

@@ -98,7 +98,7 @@ pub enum Intervention {
     Rot {
         /// The node whose disk has the object or piece.
         node: NodeIndex,
-        /// Determines the record and the bit.
+        /// A random number that selects the record and the bit to flip.
         pick: u32,
     },
     /// Kills a process and replaces its disk with an empty one, so the node gets a new identity. A run skips this

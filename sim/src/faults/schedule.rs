@@ -17,7 +17,7 @@ const FLIPS_AFTER: Duration = Duration::from_secs(5);
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Shortest span of bit flips.
+/// Shortest period in which a disk flips bits.
 const FLIPS_FOR_MIN: Duration = Duration::from_millis(1500);
 
 /// Longest time between the end of bit flips and the restart of the node.
@@ -88,7 +88,7 @@ struct Draw<'a> {
 }
 
 impl Draw<'_> {
-    /// Draws spans that do not overlap, of at most `longest` each.
+    /// Draws periods for faults. They do not overlap, and each lasts at most `longest`.
     fn spans(&mut self, longest: Duration) -> Vec<Span> {
         let longest = longest.as_micros() as u64;
         let gap = (self.micros * 2 / SPANS_PER_RUN).max(1);

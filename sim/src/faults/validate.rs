@@ -100,7 +100,7 @@ pub enum PlanError {
     NoSuchMark {
         /// The invalid index of the rare event.
         mark: u8,
-        /// The greatest valid number.
+        /// The greatest valid index of a rare event.
         last: usize,
     },
 }
@@ -231,7 +231,7 @@ impl Outages {
         }
     }
 
-    /// Whether some node runs and can exchange messages with enough others to lead.
+    /// Whether some running node can exchange messages with a majority of the nodes, counting itself.
     fn leave_majority(&self, nodes: u16) -> bool {
         let runs = |node: &NodeIndex| !self.stopped.contains(node) && !self.stalled.contains(node);
         let running: Vec<NodeIndex> = (0..nodes).map(NodeIndex).filter(runs).collect();

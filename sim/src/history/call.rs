@@ -41,8 +41,8 @@ pub struct End {
     pub after: Duration,
     /// For how long the node was stalled during the call.
     pub stopped: Duration,
-    /// The failure, or the number of the operation that the actor has executed according to its answer. For a
-    /// volatile actor, it is the number of the call.
+    /// The failure code, or the number that the answer contains. A durable actor returns the number of the operation
+    /// that it has executed. A volatile actor returns the number of the call.
     pub outcome: Result<u64, FailureCode>,
     /// The value that a durable actor returned in addition to the number in `outcome`.
     pub value: u64,

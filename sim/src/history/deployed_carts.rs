@@ -7,7 +7,7 @@ use gritmesh_runtime::Instant;
 
 use crate::world::NodeIndex;
 
-/// What operators, clients and loaders saw of all carts. Builds have numbers.
+/// What operators, clients and loaders saw of all carts. A build is identified by its number.
 #[derive(Clone, Debug, Default)]
 pub struct DeployedCarts {
     /// The requests of operators, in the order in which they were made.
@@ -126,7 +126,7 @@ impl BuildAction {
 }
 
 impl BuildRequest {
-    /// Whether the request activates a build.
+    /// Whether the request activates the build `wanted`.
     pub(crate) fn activates(&self, wanted: u64) -> bool {
         matches!(self.action, BuildAction::Activate { build, .. } if build == wanted)
     }
@@ -142,7 +142,7 @@ impl BuildRequest {
 }
 
 impl DeployedCarts {
-    /// Records builds that the cluster lists, in the order of their activation.
+    /// Records in which order the cluster activated these builds. `builds` begins with the oldest one.
     pub(crate) fn add_successions(&mut self, builds: &[u64]) {
         for (at, older) in builds.iter().enumerate() {
             self.successions.extend(builds[at + 1..].iter().map(|newer| (*older, *newer)));

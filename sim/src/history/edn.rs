@@ -66,7 +66,7 @@ fn lines(history: &History) -> Vec<Line<'_>> {
     let spans = spans(history);
     let mut lines = Vec::new();
     for (number, operation, fate) in history.operations_with_fates() {
-        // An operation without any attempt has no time.
+        // An operation without any attempt has no start time, so it is skipped.
         let Some(span) = spans.get(&number) else { continue };
         let line = |at, ends, kind| Line { at, ends, number, operation, kind };
         lines.push(line(span.from, false, Kind::Invoke));

@@ -32,9 +32,9 @@ pub struct Errands {
     /// For each errand, the values of `Context::invocation` that its handler saw, oldest first. All attempts of one
     /// message or firing see the same value. Each value comes with its number of attempts.
     pub invocations: BTreeMap<u64, Vec<(Vec<u8>, u32)>>,
-    /// The invocations that are always refused, each as the number of its errand and its index in `invocations`.
+    /// The messages and firings whose handler refuses every attempt, each as errand number and index in `invocations`.
     pub refused: BTreeSet<(u64, usize)>,
-    /// The errands for which an operator has asked for a pause.
+    /// The errands for which an operator has asked to pause an actor.
     pub pauses: BTreeSet<u64>,
     /// The errands whose actor is confirmed as paused, and for which no operator has requested a resume yet.
     pub paused: BTreeSet<u64>,

@@ -46,13 +46,13 @@ pub struct VaultState {
     pub balance: u64,
     /// How often the vault received the money of each transfer.
     pub credited: BTreeMap<u64, u32>,
-    /// How often another vault pulled the first half of an amount, by operation.
+    /// For each pull from this vault, how often the vault paid the first half of the amount.
     pub drawn: BTreeMap<u64, u32>,
-    /// How often another vault pulled the rest of an amount, by operation.
+    /// For each pull from this vault, how often the vault paid the rest of the amount.
     pub drawn_rest: BTreeMap<u64, u32>,
 }
 
-/// Work that a notebook has left for later. Only the new build can run it.
+/// A message or a reminder that a notebook has created, and that only the new build can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub enum Deferred {
     /// A message to a notebook.
@@ -78,7 +78,7 @@ pub struct NotebookState {
     /// The messages and reminders that the notebook has left for the new build, each with the operation that
     /// caused it.
     pub sent: BTreeSet<(Deferred, u64)>,
-    /// How often this notebook has run each message or reminder that a notebook had left for later.
+    /// How often this notebook has run each message or reminder that only the new build can run.
     pub arrived: BTreeMap<(Deferred, u64), u32>,
 }
 

@@ -116,7 +116,7 @@ pub enum Action {
 /// thereby the runs of all seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Behaviour {
-    /// Nothing.
+    /// The handler continues and succeeds.
     #[serde(rename = "Good")]
     Succeed,
     /// The handler returns an error, so its changes must be undone.
@@ -151,7 +151,7 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// The fate of an operation with these attempts.
+    /// Derives the result of an operation from the calls that attempted it.
     pub(super) fn of(attempts: &[&RecordedCall]) -> Self {
         let ends = || attempts.iter().filter(|call| !call.one_way).flat_map(|call| &call.ends);
         let from = attempts.iter().map(|call| call.at).min();

@@ -27,7 +27,7 @@ pub struct Visit {
     pub by: Option<Instant>,
     /// Whether the visit deletes the session.
     pub is_last: bool,
-    /// The earlier visits that the session remembered.
+    /// The numbers of the earlier visits that the session listed in its answer.
     pub earlier: BTreeSet<u64>,
 }
 

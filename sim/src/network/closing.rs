@@ -1,4 +1,4 @@
-//! Closes connections. One end closes first, and the other end closes when the notice arrives.
+//! Closes connections. One end closes first, and the other end closes when it is notified of that.
 
 use gritmesh_runtime::LossReason;
 

@@ -54,7 +54,7 @@ pub(crate) struct Connection {
     pub(super) ends: [End; 2],
     /// The flows, indexed by the sending side.
     pub(super) flows: [Flow; 2],
-    /// Number of times that a silence timeout was started. An event with an older number is ignored.
+    /// The number of silence timeouts started so far for blocked links. The event of an earlier timeout is ignored.
     pub(super) watch: u32,
     pub(super) is_watched: bool,
 }
@@ -77,7 +77,7 @@ impl Connection {
     }
 }
 
-/// The key of a connection: the smaller process first, so that both ends find the same entry.
+/// The key of a connection: its two processes in sorted order, so that both ends find the same entry.
 pub(super) fn pair(a: Process, b: Process) -> (Process, Process) {
     (a.min(b), a.max(b))
 }

@@ -196,9 +196,9 @@ impl State {
             let connection = &self.network.connections[id];
             let side = usize::from(connection.ends[1].process == dialler);
             match (connection.ends[side].state, connection.ends[1 - side].state) {
-                // The listener dialled too. Its end is open, and its confirmation is on the way to this side.
+                // The listener dialled too, and its confirmation is on the way. That connection is used instead.
                 (EndState::Opening, EndState::Open) => return,
-                // A connection already exists, and the dialler's end is open.
+                // A connection already exists, and the dialler's end is open. No new one is needed.
                 (EndState::Open, EndState::Open | EndState::Opening) => return,
                 _ => {}
             }

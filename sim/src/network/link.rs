@@ -33,7 +33,7 @@ pub(crate) struct Links {
     latency_seed: u64,
     /// Links blocked by partitions, with the instant at which they were blocked.
     blocked: BTreeMap<Link, Instant>,
-    /// Links of individually cut pairs, independent of partitions.
+    /// Links that are cut individually, not by a partition, with the instant at which they were cut.
     cut: BTreeMap<Link, Instant>,
     /// Slow links, each with the factor by which it is slower.
     slowed: BTreeMap<Link, u32>,
@@ -66,7 +66,7 @@ impl Links {
         unblocked
     }
 
-    /// Ends the cut of one link. Returns the link with the start of the cut, unless a partition still blocks it.
+    /// Ends the cut of one link. Returns the link and the time at which it was cut, unless a partition still blocks it.
     pub(crate) fn mend(&mut self, link: Link) -> Option<(Link, Instant)> {
         let since = self.cut.remove(&link)?;
         (!self.blocked.contains_key(&link)).then_some((link, since))

@@ -53,7 +53,7 @@ pub(crate) enum NetworkOccurrence {
     Arrive { process: Process, connection: ConnectionId, side: Side, class: TrafficClass },
     /// An envelope arrives out of order.
     Stray { process: Process, stray: Stray },
-    /// The notice arrives that the other end has closed the connection.
+    /// One end learns that the other end has closed the connection.
     Hangup { process: Process, connection: ConnectionId, side: Side, reason: LossReason },
     /// The timeout of a connection over a blocked link has passed.
     Silence { process: Process, connection: ConnectionId, side: Side, watch: u32 },

@@ -37,7 +37,7 @@ pub(crate) struct Attempt {
 pub(crate) struct NetworkState {
     pub(crate) links: Links,
     pub(super) connections: BTreeMap<ConnectionId, Connection>,
-    /// The newest connection between two processes. The smaller process comes first in the key.
+    /// The newest connection between each pair of processes. The key has the two processes in sorted order.
     pub(super) pairs: BTreeMap<(Process, Process), ConnectionId>,
     pub(super) attempts: BTreeMap<AttemptId, Attempt>,
     pub(super) addresses: BTreeMap<SocketAddr, NodeIndex>,
@@ -77,7 +77,7 @@ impl NetworkState {
         self.addresses.insert(address, node).is_none()
     }
 
-    /// Gives a node a new identity. The trace still recognises the earlier one.
+    /// Gives a node a new identity. The trace still maps the earlier identity to this node.
     pub(crate) fn rename(&mut self, node: NodeIndex, id: NodeId) {
         self.ids.insert(id, node);
     }

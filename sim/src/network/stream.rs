@@ -10,8 +10,7 @@ use crate::world::queue::Event;
 use crate::world::state::State;
 use gritmesh_runtime::TrafficClass;
 
-/// Maximum number of bytes in flight for one class and direction. It stands for the kernel's buffers and
-/// TCP's window.
+/// Maximum number of bytes in flight for one class and direction. It models the kernel's buffers and TCP's window.
 const WINDOW_BYTES: usize = 1024 * 1024;
 
 /// Longest time that a write is in flight on a link that is not blocked. The backlog of a slow link must

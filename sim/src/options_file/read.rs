@@ -52,7 +52,7 @@ pub enum OptionsFileError {
     /// A file that the simulator has written is truncated: its last line is missing.
     #[error("the file is cut short; if you have removed its end on purpose, add the line \"{LAST_LINE}\"")]
     CutShort,
-    /// The file plans a fault of a class that the seed has switched off, and does not switch that class on.
+    /// The file plans a fault whose class is off: the seed switches the class off, and the file does not switch it on.
     #[error(
         "the seed has switched off the class of the fault \"{0}\": set that class to true under [classes]"
     )]

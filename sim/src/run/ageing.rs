@@ -16,10 +16,10 @@ use crate::cluster::Sim;
 use crate::history::Violation;
 use crate::workload::{GALLERY_TYPE, Gallery};
 
-/// A run waits for the expiry of objects only if nodes keep unneeded objects for at most this long.
+/// A run waits for large objects to expire only if their retention is at most this long.
 const KEPT_MAX: Duration = Duration::from_secs(60);
 
-/// Number of new objects: enough that pins, refs and actors each keep at least two.
+/// Number of large objects that this phase stores: enough that pins, refs and actors each keep at least two.
 const NEW_OBJECTS: usize = 8;
 
 /// The time that a client has to store or release an object.
@@ -31,7 +31,7 @@ const ROUND_TIME: Duration = Duration::from_secs(15);
 /// Time limit for a catalog to get the message that releases the objects of a deleted actor.
 const RELEASED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Maximum number of objects in a catalog.
+/// Maximum number of objects that the check reads from a catalog.
 const OBJECTS_MAX: usize = 1_000;
 
 impl Phases<'_> {

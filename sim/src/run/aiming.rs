@@ -16,8 +16,8 @@ use crate::world::{NodeIndex, TraceWriter};
 #[derive(Debug)]
 pub(super) struct Aiming {
     rng: Rng,
-    /// A separate random generator for faults at marks that were added to the simulator later. With it, new marks
-    /// do not change the other faults of existing seeds.
+    /// A separate random generator for faults at the marks that were added to the simulator later. Thus a new mark does
+    /// not change the other faults of existing seeds.
     later: Rng,
     /// The aimed faults, each with the number of times that it may still occur. Empty after the faults have
     /// ended.

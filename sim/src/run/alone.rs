@@ -14,11 +14,11 @@ use std::panic::catch_unwind;
 
 use gritmesh_runtime::{Seed, panic_message};
 
-/// The invariant name under which a run reports violations in these worlds.
+/// The name of the invariant under which a run reports violations in the small simulations of single machines.
 pub(crate) const CODE: &str = "machines_alone";
 
-/// A world: its name, the number of runs for each seed, and the function that performs one run. All worlds
-/// together take a fifth of the time that the cluster takes.
+/// A small simulation of a single machine: its name, its number of runs for each seed, and the function that performs
+/// one run. All these simulations together take a fifth of the time that the cluster takes.
 struct World {
     name: &'static str,
     runs: u32,
@@ -41,7 +41,7 @@ const WORLDS: [World; 9] = [
     World { name: "deployments", runs: 4, play: deployments::play },
 ];
 
-/// Runs all worlds, and returns the violations in each, with the seed of the failed run.
+/// Runs all small simulations of single machines. Returns the first violation of each, with the seed of the failed run.
 pub(super) fn play(seed: &Seed) -> Vec<String> {
     let mut found = Vec::new();
     for World { name, runs, play } in &WORLDS {
@@ -55,7 +55,7 @@ pub(super) fn play(seed: &Seed) -> Vec<String> {
     found
 }
 
-/// Runs a world that reports violations by panics.
+/// Runs a small simulation that reports a violation by a panic, and converts the panic to an error.
 fn caught(play: fn(u64), seed: u64) -> Result<(), String> {
     catch_unwind(|| play(seed)).map_err(|panic| panic_message(panic.as_ref()))
 }

@@ -28,13 +28,13 @@ impl Bursts {
         Self { rng: seed.rng(), last: None }
     }
 
-    /// May begin a burst, because a fault begins or ends.
+    /// Begins a burst with some probability. The run calls this when a fault begins or ends.
     pub(super) fn handle_fault(&mut self, now: Instant) {
         self.maybe_begin(now, AT_FAULTS);
     }
 
-    /// May begin a burst, because a client has made a call. Returns the actor of the present burst, if there is one,
-    /// and the randomness for its next call.
+    /// Begins a burst with some probability. The run calls this after each call of a client. If a burst is active,
+    /// returns its actor and a random generator for its next call.
     pub(super) fn handle_call(&mut self, now: Instant) -> Option<(BurstTarget, Rng)> {
         self.maybe_begin(now, AT_RANDOM);
         Some((self.target(now)?, Seed::from_number(self.rng.next_u64()).rng()))

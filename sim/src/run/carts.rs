@@ -40,7 +40,7 @@ const ATTEMPTS_MAX: u32 = 5;
 /// Time before a request is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// How long clients order while a build is deployed without faults. A node loads a build in less time.
+/// How long clients order while a build is deployed without faults: longer than a node needs to load the build.
 const ORDERS_FOR: Duration = Duration::from_secs(5);
 
 /// Time between two orders while a build is deployed without faults.
@@ -84,7 +84,7 @@ impl Phases<'_> {
         }
         self.sim.advance(AFTERMATH);
         let [first, second] = load::LAST_BUILDS;
-        // A pause that began during the faults may still be active.
+        // The carts are also resumed, because a pause that began during the faults may still be active.
         if !self.must_deploy(first) || !self.must_set_paused(None) {
             return;
         }
@@ -184,7 +184,7 @@ impl Phases<'_> {
         false
     }
 
-    /// Records carts that answer although their type is paused.
+    /// Calls every cart while the type is paused, and records a violation for each cart that answers.
     fn must_be_paused(&mut self) {
         for cart in 0..load::CARTS {
             let through = cart as u16 % self.sim.len();

@@ -13,7 +13,7 @@ use crate::world::NodeIndex;
 /// clock every second, and adopt differences of up to a second at once.
 const STEP_MS_MAX: u64 = 2_000;
 
-/// How far the time of each process was ahead of world time at the last check.
+/// Detects jumps in the time of nodes. Remembers how far each process was ahead of the simulator at the last check.
 #[derive(Debug)]
 pub(super) struct Clocks {
     believed_after: Duration,

@@ -38,8 +38,7 @@ const AWAY: Duration = Duration::from_secs(2);
 /// Time between two calls.
 const CALL_EVERY: Duration = Duration::from_millis(20);
 
-/// Duration of the handlers of volatile actors, in milliseconds. It is so long that some handlers are running
-/// at any time.
+/// Duration of the handlers of volatile actors, in milliseconds. It is long enough that some handler is always running.
 const HANDLER_MILLIS: u64 = 300;
 
 /// Timeout of each call: longer than any handover.
@@ -115,7 +114,7 @@ impl Phases<'_> {
         }
     }
 
-    /// Calls one actor after another through all nodes but one, until `is_enough` returns true or `limit` has passed.
+    /// Calls one actor after another through all nodes except `but`, until `is_enough` holds or `limit` has passed.
     fn call_others(
         &mut self,
         but: NodeIndex,

@@ -162,8 +162,8 @@ pub(super) fn pending_work(replicas: &[ReplicaRows]) -> Option<String> {
         let is_from_outside = |key: &[u8]| {
             ActorKey::split(&key.to_vec().into()).is_ok_and(|(_, name)| name.first() == Some(&0))
         };
-        // Complaints, the messages that inventories refuse on purpose, do not count. A refused complaint waits as long
-        // as its shard has no room for another dead letter.
+        // Complaints do not count as pending work. They are messages that inventories refuse on purpose, and a refused
+        // complaint waits as long as its shard has no room for another dead letter.
         let waits = reminders.find(|(key, row)| {
             is_from_outside(key) && !is_letter_from_outside(key, row) && complaint_in(row).is_none()
         });

@@ -37,7 +37,7 @@ impl Phases<'_> {
         self.extras.errands = rng;
     }
 
-    /// Resumes the couriers whose operators were interrupted by faults.
+    /// Resumes all couriers that an operator has tried to pause. A fault may have kept the operator from resuming them.
     pub(super) fn resume_couriers(&mut self) {
         let Some(pauses) = self.history.lock().errands.as_ref().map(|errands| errands.pauses.clone()) else {
             return;

@@ -40,7 +40,7 @@ impl Extras {
 }
 
 impl Phases<'_> {
-    /// Makes the calls that follow one call of the usual load.
+    /// Makes the calls of the optional parts of the load. They follow each call of the usual load.
     pub(super) fn call_extras(&mut self, classes: Classes) {
         self.use_large_object();
         self.use_session();

@@ -23,7 +23,7 @@ const USED_SHARE: f64 = 0.1;
 /// Share of the calls to inventories that are complaints: messages that an inventory refuses until the faults end.
 const COMPLAINTS: f64 = 0.15;
 
-/// Clients begin to call a new inventory at this interval, in seconds. So both builds create inventories.
+/// Clients begin to call a new inventory at this interval, in seconds. Thus both the old and the new build create some.
 const NEW_EVERY: u64 = 3;
 
 /// Number of inventories that clients call at any time.
@@ -102,7 +102,7 @@ fn call(caller: &CallerNode<'_>, rng: &mut Rng) {
     let id = format!("i{}", newest + rng.below(IN_USE));
     let (number, complains) = {
         let mut history = caller.history.lock();
-        // A complaint becomes a dead letter, which the checker expects to find. A clock jump could expire it early.
+        // Clients send no complaints if clocks jump: a jump could expire the dead letter that the checker expects.
         let complains = rng.chance(COMPLAINTS) && !history.clocks_jump;
         let Some(inventories) = &mut history.inventories else { return };
         inventories.calls += 1;

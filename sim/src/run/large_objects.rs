@@ -75,8 +75,8 @@ impl Phases<'_> {
         }
     }
 
-    /// Flips a bit of the last object on one disk, and reads the object through the node of this disk. Random rot seldom
-    /// hits a piece that a client reads before the scrubber does.
+    /// Flips a bit of `LAST_OBJECT` on one disk, and reads the object through that disk's node. Random rot seldom tests
+    /// such a read, because the scrubber usually finds the damage before a client does.
     fn read_rotten_piece(&mut self, seed: &Seed) {
         let (mut rng, [tenant, _]) = (seed.child("rot").rng(), load::tenants_of(LAST_OBJECT));
         // The bit flips in the second piece, because other objects share the first piece.
@@ -136,7 +136,7 @@ impl Phases<'_> {
         }
     }
 
-    /// Reads an object through all nodes at once, and through one of them as another tenant.
+    /// Reads an object through all nodes concurrently. Also tries to read it as another tenant, through one node.
     fn read_large_object(&mut self, number: usize) -> Vec<ObjectRead> {
         let ([own, other], nodes) = (load::tenants_of(number), self.sim.len());
         let asked = (0..nodes).map(|node| (node, own)).chain([(number as u16 % nodes, other)]);

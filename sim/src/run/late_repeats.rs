@@ -43,7 +43,7 @@ impl Phases<'_> {
             return;
         }
         self.sim.advance(SERVES_AGAIN);
-        // Recurring reminders would fire thousands of times during the wait.
+        // Recurring reminders are cancelled, because they would fire thousands of times during the wait.
         self.cancel_reminders();
         self.sim.advance(Duration::from_secs(WAIT_SECONDS.0 + rng.below(WAIT_SECONDS.1 - WAIT_SECONDS.0)));
         for _ in 0..CALLS {

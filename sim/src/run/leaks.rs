@@ -13,8 +13,8 @@ use crate::world::NodeIndex;
 /// Maximum number of background tasks of an idle node.
 const OWN_TASKS_MAX: usize = 9;
 
-/// How long a node may continue work for clients after the last of them has gone. The longest timeout is
-/// shorter.
+/// How long a node may continue work for clients after the last client has gone. It is longer than the longest timeout
+/// of a call.
 const LEAK_LIMIT: Duration = Duration::from_secs(120);
 
 impl Phases<'_> {

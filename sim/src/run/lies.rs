@@ -39,8 +39,8 @@ impl Phases<'_> {
         let ended = self.sim.now();
         let served_from = ended + FORGOTTEN_AFTER;
         let is_ready = self.sim.run_until(FORGOTTEN_AFTER, Sim::is_ready);
-        // A node that has just started stops if all other nodes say that its data directory is an old copy. In a
-        // cluster of two, the liar is the only other node, so a lie can have this effect.
+        // False gossip must not restart any node, except in a cluster of two. A node that has just started stops if all
+        // other nodes say that its data directory is an old copy. With two nodes, the liar alone can cause that.
         let stayed = nodes == 2 || self.starts() == starts;
         let wrong = match stayed {
             _ if !is_ready => Some(describe(self.sim)),

@@ -16,7 +16,7 @@ use gritmesh_runtime::{Limit, LimitSet, Seed};
 /// One in `PRODUCTION_ONE_OF` runs uses only production limits.
 const PRODUCTION_ONE_OF: u64 = 3;
 
-/// Possible shares of small limits in a group, in a run with small limits.
+/// Possible values for the share of a group's limits that are small. A run with small limits draws one for each group.
 const SMALL_SHARES: [f64; 6] = [0.0, 0.0, 0.0, 0.1, 0.4, 0.7];
 
 /// In a run with small limits, each of these limits is small with a probability of 0.5. A run is too short to reach
@@ -33,13 +33,13 @@ const OFTEN_SMALL: [&str; 5] = [
 /// Sets of limits that have little effect unless the whole set is small. In a run with small limits, each set is made
 /// small with the probability [`TOGETHER_SHARE`].
 const SMALL_TOGETHER: [&[&str]; 4] = [
-    // Replicas need snapshots, which take many requests and writes.
+    // Effect: replicas need snapshots, and each snapshot takes many requests and writes.
     &["replica.kept_entries", "replica.cut_entries", "transfer.window_heads", "pulls.load_bytes"],
-    // A new leader makes steps before it has read its pending messages and reminders.
+    // Effect: a new leader makes steps before it has read its pending messages and reminders.
     &["engine.turn", "engine.turn_every", "engine.portion"],
-    // Pieces of large objects move and expire.
+    // Effect: pieces of large objects move and expire.
     &["objects.kept", "objects.settled_after", "objects.check_every", "objects.round_again"],
-    // The log refuses steps.
+    // Effect: the log becomes full and refuses steps.
     &["replica.uncommitted_bytes", "engine.entry_bytes"],
 ];
 const TOGETHER_SHARE: f64 = 0.3;
@@ -176,7 +176,7 @@ fn drawn(seed: &Seed) -> Vec<ChosenLimit> {
     small
 }
 
-/// Returns the production limits with some replaced.
+/// Returns the production limits, with the `chosen` values in place of the production values.
 ///
 /// # Errors
 /// If a name is unknown or a value is invalid.

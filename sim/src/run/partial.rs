@@ -16,12 +16,12 @@ use crate::world::NodeIndex;
 /// Time limit for every shard to get three voters. With three voters, a shard keeps a majority whichever link is cut.
 const VOTERS_LIMIT: Duration = Duration::from_secs(10);
 
-/// In half of the runs, calls begin this long after the start of the cut, while the connection between the
-/// two nodes still exists.
+/// In half of the runs, calls begin this long after the link is cut. At that time, the connection between the two nodes
+/// still exists.
 const SOON: Duration = Duration::from_secs(4);
 
-/// In the other half of the runs, calls begin this long after the start of the cut. By then, the connection between the
-/// two nodes is closed, and earlier faults have no more effects.
+/// In half of the runs, calls begin this long after the link is cut. By then, the connection between the two nodes is
+/// closed, and earlier faults have no more effects.
 const LATE: Duration = Duration::from_secs(14);
 
 /// How long a fault still has effects after its end. Delayed data is retransmitted up to 3 s later, and a

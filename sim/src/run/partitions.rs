@@ -133,7 +133,7 @@ fn configs(sim: &Sim, shard: u32) -> Vec<Config> {
     (0..sim.len()).filter_map(on_disk).collect()
 }
 
-/// Whether these nodes are a majority of the old voters or of the new ones.
+/// Whether the nodes of `side` are a majority of the voters. In joint consensus, a majority of either set is enough.
 fn has_majority(config: &Config, side: &[NodeId]) -> bool {
     [MemberRole::Entering, MemberRole::Leaving].into_iter().any(|changing| {
         let votes = |role: MemberRole| role == MemberRole::Voter || role == changing;

@@ -20,8 +20,9 @@ use crate::history::ReplicaRows;
 /// Interval between checks of the disks.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Additional time for each pending row. Receivers refuse some messages on purpose, and all later messages of the pair
-/// wait for the backoff. Over slow links and with small limits, a long backlog moves by two messages a second.
+/// The time limit grows by this much for each pending message or reminder. Receivers refuse some messages on purpose,
+/// and all later messages of the pair wait for the backoff. Over slow links and with small limits, only two messages of
+/// a long backlog arrive each second.
 const TIME_PER_ROW: Duration = Duration::from_millis(500);
 
 /// A row of pending work: its shard, table, key and value.
@@ -60,8 +61,8 @@ impl Phases<'_> {
 fn under_way(replicas: &[ReplicaRows], tables: &[Table]) -> BTreeSet<Row> {
     let of_table = |replica: &ReplicaRows, table: Table| -> Vec<Row> {
         let rows = replica.tables.get(&table).into_iter().flat_map(BTreeMap::iter);
-        // Complaints, the messages that inventories refuse on purpose, do not count. A refused complaint stays as a
-        // dead letter, or waits until its shard has room for another dead letter.
+        // Complaints do not count as pending work. They are messages that inventories refuse on purpose. A refused
+        // complaint stays as a dead letter, or waits until its shard has room for another dead letter.
         let rows = rows.filter(|(_, row)| table != disk_tables::REMINDER || complaint_in(row).is_none());
         rows.map(|(key, value)| (replica.shard, table, key.to_vec(), value.to_vec())).collect()
     };

@@ -25,8 +25,8 @@ use crate::world::NodeIndex;
 /// Mean time between two calls, over all clients.
 pub(super) const CALL_EVERY: Duration = Duration::from_millis(25);
 
-/// How long a register is read and written through all nodes after a fault has begun: long enough for the election
-/// of new leaders.
+/// After a fault has begun, clients concentrate their calls on one register for this long, through all nodes. The time
+/// is long enough for the election of new leaders.
 const HOT_FOR: Duration = Duration::from_secs(3);
 
 /// Interval between checks of the whole cluster.
@@ -73,7 +73,7 @@ pub(super) struct Phases<'a> {
     flipped: BTreeSet<NodeIndex>,
     /// The instant since which no fault is active.
     pub(super) fault_free_since: Instant,
-    /// Until this instant, clients call one register through all nodes.
+    /// Until this instant, clients concentrate their calls on one register, because a fault has just begun.
     pub(super) hot_until: Instant,
 }
 
@@ -317,7 +317,7 @@ impl<'a> Phases<'a> {
         }
     }
 
-    /// Compares the actors of all nodes, if the nodes have agreed for long enough.
+    /// Looks for actors that are active on two nodes, if the nodes have agreed on members and shards for long enough.
     fn check_actors(&mut self) {
         let Some(agreement) = agreement(self.sim) else {
             self.agreed = None;

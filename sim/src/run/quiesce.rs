@@ -111,8 +111,8 @@ impl Phases<'_> {
         self.drop_letters();
         let until = self.sim.now() + QUIESCE_LIMIT;
         let bits_flip = self.history.lock().bits_flip;
-        // A node keeps a damaged replica until a leader contacts it. No leader contacts a node that is no longer a
-        // member of its shard, so such replicas are allowed if bits flip.
+        // If bits flip, a former member of a shard may keep its rows. A node keeps a damaged replica until a leader
+        // contacts it, and no leader contacts a former member.
         let left_behind = |sim: &Sim| if bits_flip { None } else { disks::left_behind(sim) };
         let mut replicas = disks::rows(self.sim);
         while let Some(pending) = disks::pending_work(&replicas).or_else(|| left_behind(self.sim)) {
@@ -254,7 +254,7 @@ impl Phases<'_> {
     }
 }
 
-/// The report of an actor that only counts its operations.
+/// Gets the final report of an actor whose report only says how often it ran each operation.
 async fn what_ran<A: Handler<M>, M: Message<Reply = Ran>>(
     call: Call<'_, A, M>,
 ) -> Result<ActorFinalState, String> {

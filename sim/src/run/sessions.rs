@@ -30,7 +30,7 @@ const QUESTIONS_MAX: u32 = 5;
 /// Time between two calls to the desk.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Maximum time without progress of the purges. With small limits, a node needs half a minute to scan all histories.
+/// How long the run waits for the next purge of a session. With small limits, a node needs 30 s to scan all histories.
 const PURGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Interval between checks of the disks.
@@ -67,7 +67,7 @@ impl Phases<'_> {
         }
     }
 
-    /// Records which messages of sessions have reached the desk. No message may be on its way any longer.
+    /// Records which messages of sessions have reached the desk. Call this only after all messages have been delivered.
     pub(super) fn read_desk(&mut self) {
         if self.extras.sessions.is_none() {
             return;

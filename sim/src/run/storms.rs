@@ -12,7 +12,7 @@ use crate::history::{History, Violation};
 /// healthy run.
 const EVENTS_PER_SECOND_MAX: u64 = 300_000;
 
-/// The number of events at the last check.
+/// Detects message storms from the rate of events. Holds the time of the last check and the number of events by then.
 #[derive(Debug)]
 pub(super) struct Storms {
     at: Instant,

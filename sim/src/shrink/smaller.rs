@@ -27,7 +27,7 @@ impl Search<'_, '_> {
         Some(RunOptions { plan: Some(plan), ..self.smallest.again(TraceOptions::default()) })
     }
 
-    /// Removes unneeded elements of a set. Returns whether there were any.
+    /// Removes the elements of `all` that the failure does not need. Returns whether it removed any.
     fn remove<T: Clone>(&mut self, all: &[T], with: impl Fn(&Self, &[T]) -> Option<RunOptions>) -> bool {
         let needed = ddmin(all, |parts| {
             let possible: Vec<(usize, RunOptions)> =
@@ -119,7 +119,7 @@ impl Search<'_, '_> {
     }
 }
 
-/// The classes with the given names.
+/// A set of fault classes in which only the named ones are active.
 fn only(on: &[String]) -> Classes {
     let mut classes = Table::try_from(Classes::NONE).expect("classes form a TOML table");
     classes.extend(on.iter().map(|name| (name.clone(), Value::from(true))));

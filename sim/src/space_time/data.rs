@@ -1,5 +1,5 @@
-//! The data for the page's script. The fields of messages, events and spans have no names, because a page has
-//! thousands of them.
+//! The data for the script of the HTML page. Messages, events and spans are tuples without field names, to keep the
+//! page small: it has thousands of them.
 
 use std::collections::{BTreeMap, VecDeque};
 

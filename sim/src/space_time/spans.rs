@@ -1,4 +1,4 @@
-//! Conditions that last: nodes that are down or stalled, and blocked links.
+//! Faults that the HTML page shows as periods: nodes that are down or stalled, and blocked links.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::trace::{Kind, Line};
 use crate::world::NodeIndex;
 
-/// A condition that lasts: kind, node, start, end, and the nodes to which the node cannot send.
+/// A period with a fault: its kind, node, start and end, and the nodes to which that node cannot send.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Span(&'static str, u16, u64, u64, Vec<u16>);
 
@@ -18,10 +18,10 @@ impl Span {
     }
 }
 
-/// The conditions that are active at one moment.
+/// The faults that are active at one moment.
 #[derive(Default)]
 struct Lasting {
-    /// The start of each condition, by kind and node.
+    /// The time since which each node is down or stalled, by kind of fault and node.
     nodes: BTreeMap<(&'static str, NodeIndex), u64>,
     /// Links that a partition blocks, and links that are cut individually.
     blocked: [BTreeSet<(NodeIndex, NodeIndex)>; 2],

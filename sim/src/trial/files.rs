@@ -26,7 +26,7 @@ pub(super) fn write_options(path: &Path, options: &RunOptions) -> io::Result<()>
     save(options, path)
 }
 
-/// Writes the page of a failed run. Returns its path.
+/// Writes the HTML page that shows a failed run. Returns its path.
 pub(super) fn write_page(trial: &Trial, seed: &str, page: &[u8]) -> io::Result<PathBuf> {
     let path = path(trial, seed, "html");
     create_folder(&path)?;

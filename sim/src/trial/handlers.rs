@@ -81,7 +81,7 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Performs one check. Must be called once a second. Returns whether the limit is exceeded.
+    /// Checks for progress. Must be called once a second. Returns whether the simulation has been stuck for too long.
     pub(super) fn is_over(&mut self, handlers: &Handlers) -> bool {
         let progress = handlers.progress.load(Ordering::Relaxed);
         let goes_on = progress != std::mem::replace(&mut self.progress, progress);

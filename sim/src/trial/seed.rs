@@ -21,11 +21,11 @@ use crate::world::RunFinding;
 /// Maximum number of rows in the diagram of the events before the failure.
 const ROWS_MAX: usize = 30;
 
-/// Number of trace lines kept for the page of a failed run. They cover most tests from the beginning, and take 20 MB
-/// for each run that is in progress.
+/// Number of trace lines kept for the HTML page of a failed run. They cover most tests from the beginning, and take 20
+/// MB for each run that is in progress.
 const LINES_KEPT: usize = 200_000;
 
-/// The code of the only finding on the page of a failed run.
+/// The HTML page of a failed run shows the test's panic as its only violation, under this name.
 const FAILURE: &str = "failure";
 
 /// The result of a run.
@@ -41,8 +41,8 @@ pub(super) struct Ended {
 pub(super) struct Failure {
     /// The message of the panic, the faults, and the preceding events.
     pub(super) report: String,
-    /// The page that shows the run. `None` if the cluster did not start, if a handler has blocked its thread, or if
-    /// only a destructor panicked.
+    /// The HTML page that shows the run. `None` if the cluster did not start, if a handler has blocked its thread, or
+    /// if only a destructor panicked.
     pub(super) page: Option<Vec<u8>>,
 }
 
@@ -56,7 +56,7 @@ struct Performed {
     panic: Option<String>,
 }
 
-/// The end of a run that was performed only to see whether and how it fails.
+/// The result of a run whose only purpose is to show whether and how the test fails.
 pub(super) struct Outcome {
     /// Whether the test failed in this run.
     pub(super) has_failed: bool,

@@ -32,8 +32,8 @@ pub(super) const LIMIT_VARIABLE: &str = "GRITMESH_SHRINK_SECONDS";
 /// a second.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// How much longer than the original run a smaller one may take, in virtual time. After the last fault, a condition of
-/// the test has a minute to become true.
+/// How much longer than the original run a smaller one may take, in virtual time. It covers the minute that a condition
+/// of the test has after the last fault to become true.
 const LONGER_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the longest duration of the search, or `None` if the developer has not asked for a smaller run.
@@ -133,7 +133,7 @@ impl<'a> Attempts<'a> {
             let options = options.again(TraceOptions::default());
             let thread = thread::Builder::new().name(name.clone());
             let run = move || {
-                // The receiver no longer exists if this run was given up.
+                // The send fails if the search has stopped waiting for this run. That error is ignored.
                 let _ = ended.send((number, name, try_out(&trial, &options, until)));
             };
             thread.spawn(run).expect("the system can start a thread for each core");

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use gritmesh_actor::{Map, StateError};
 use serde::{Deserialize, Serialize};
 
-/// The number of keys, and of different values. Both are few, so a key often gets the value that it already has.
+/// The number of different keys, and also of different values. It is small, so a write often repeats a key's value.
 const FEW: u64 = 3;
 
 /// Value number `n` has `n * LONG` bytes. A value of at least `LONG` bytes does not fit into a tree node of the map, so

@@ -158,7 +158,7 @@ impl Courier {
 }
 
 impl Courier {
-    /// Checks the maps, and makes one or two changes.
+    /// Checks that the courier's two maps have the expected content, and makes one or two random changes to them.
     fn repack(&mut self, number: u64, ctx: &Context<'_>) -> Result<(), Refusal> {
         for _ in 0..=ctx.random() % 2 {
             if !self.bags.agree_with([&self.left, &self.right])? {

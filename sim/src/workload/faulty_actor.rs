@@ -32,7 +32,7 @@ const LATER: Duration = Duration::from_millis(300);
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct FaultyActor {
     ran: Ran,
-    /// How often each reminder of each alarm has made its call.
+    /// The number of `tally` calls that each reminder has made, by the alarm actor and the number of its reminder.
     tallies: BTreeMap<(String, u64), u64>,
 }
 
@@ -66,7 +66,7 @@ impl FaultyActor {
         }
     }
 
-    /// Handles the reminder of an attempt. It must fire only if the attempt was committed.
+    /// Handles the reminder of an attempt. Reports a violation if the attempt was not committed.
     async fn later(&mut self, number: u64, ctx: &mut Context<'_>) -> Result<(), Refusal> {
         if !self.ran.contains_key(&number)
             && let Some(observer) = ctx.resource::<Observer>()

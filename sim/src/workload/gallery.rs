@@ -58,7 +58,7 @@ fn place(id: &str) -> u8 {
     id.bytes().next_back().unwrap_or_default() % 3
 }
 
-/// Converts an error of the state. The result hardly matters: the turn fails anyway if the state cannot be read.
+/// Converts a `StateError`. The resulting error hardly matters: the turn fails anyway if the state cannot be read.
 fn of_state(error: StateError) -> AttachmentError {
     AttachmentError::Failed { code: FailureCode::UnfitState, detail: error.to_string() }
 }

@@ -2,8 +2,8 @@
 //! has more fields and methods. Nevertheless, the old build can change a state that the new build has
 //! written.
 //!
-//! Nodes get the new build, and in many runs the old one again. When the new build returns, all its fields
-//! and all its waiting messages and reminders must still exist.
+//! The nodes are upgraded to the new build, and in many runs rolled back to the old one. After the next upgrade, all
+//! fields, waiting messages and reminders of the new build must still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ const PROTEST: &str = "protest";
 /// The method that runs when a reminder fires.
 pub(crate) const RECALL: &str = "recall";
 
-/// Extracts the number of the sending operation from the text of a refusal by [`PROTEST`]. `None` for other texts.
+/// Parses the error text of a [`PROTEST`] message: returns the number of the operation that sent it, if there is one.
 pub(crate) fn protest_of(refusal: &str) -> Option<u64> {
     refusal.strip_prefix(PROTEST)?.strip_prefix(": ")?.parse().ok()
 }

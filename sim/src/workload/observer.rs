@@ -18,12 +18,12 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// Records a number. Returns whether no node has recorded it before.
+    /// Whether this is the first call with this number, on any node. Handlers use this to panic only once.
     pub(super) fn is_first(&self, number: u64) -> bool {
         self.history.lock().seen_before.insert(number)
     }
 
-    /// Counts a refusal of this transfer. Returns whether all nodes together have counted at most two refusals.
+    /// Whether this is the first or second call with this number, on any node. Handlers use this to refuse twice.
     pub(super) fn is_first_or_second(&self, number: u64) -> bool {
         let refusals = &mut self.history.lock().refusals;
         let refusals = refusals.entry(number).or_default();
@@ -54,7 +54,7 @@ impl Observer {
         self.history.lock().errands.as_ref().is_some_and(|errands| errands.paused.contains(&number))
     }
 
-    /// Whether the run has lasted for as long as nodes keep the answers of idempotency keys.
+    /// Whether the run has lasted so long that nodes may have forgotten the answers for idempotency keys.
     pub(super) fn may_have_forgotten_answers(&self) -> bool {
         self.notes.now() - Instant::ZERO >= self.history.lock().answers_kept
     }
@@ -64,7 +64,7 @@ impl Observer {
         self.history.lock().reach(mark);
     }
 
-    /// Records that an actor of a deployed build runs.
+    /// Records that an actor runs the code of this deployed build now.
     pub(super) fn run_build(&self, build: u64) {
         let now = self.notes.now();
         if let Some(carts) = &mut self.history.lock().carts {
@@ -84,7 +84,7 @@ pub(super) fn observer(ctx: &Context<'_>) -> Result<Arc<Observer>, ActivationErr
     ctx.resource::<Observer>().ok_or_else(|| ActivationError::new("this node has no observer"))
 }
 
-/// Reports a handler that starts after its deadline.
+/// Reports a violation if the handler of the operation `number` starts after its deadline.
 pub(super) fn not_past_deadline(number: u64, ctx: &Context<'_>) {
     if ctx.deadline().is_some_and(|deadline| deadline < ctx.now())
         && let Some(observer) = ctx.resource::<Observer>()

@@ -18,7 +18,7 @@ use crate::history::Violation;
 /// The id of the only desk.
 pub(crate) const DESK: &str = "d";
 
-/// The ids of *brief* sessions begin with this letter. A brief session deletes itself at each answer of the desk. It
+/// The ids of *brief* sessions begin with this letter. A brief session deletes itself whenever the desk answers. It
 /// gets few visits, and none with an idempotency key, so nodes often purge it between two visits.
 pub(crate) const BRIEF: char = 'f';
 
@@ -96,7 +96,7 @@ impl Desk {
         count(&mut self.confirmed, number);
     }
 
-    /// How often each visit's first message has arrived, and how often its confirmation.
+    /// For each visit: how often the desk got its first message, and how often the desk got its confirmation.
     #[query]
     fn statement(&self) -> (Ran, Ran) {
         (self.heard.clone(), self.confirmed.clone())

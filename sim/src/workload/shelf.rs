@@ -16,7 +16,7 @@ const KEYS: u64 = 40;
 /// Greatest length of a value. Some values are too long for a node of the map, which then refers to a blob.
 const BYTES_MAX: u64 = 6_000;
 
-/// Maximum number of elements read at once. No shelf reaches this number.
+/// Maximum number of elements read at once. No shelf has this many, so one read returns all elements.
 const ALL: usize = 100_000;
 
 /// Every n-th change clears the map, the list and the blob.
@@ -61,7 +61,7 @@ impl Default for Shelf {
 
 #[handlers(crate = gritmesh_actor)]
 impl Shelf {
-    /// Makes the change of the given number, and may refuse afterwards.
+    /// Makes the change that `number` determines. With `refuses`, then returns an error, which undoes the change.
     async fn arrange(
         &mut self,
         number: u64,
@@ -149,7 +149,7 @@ impl Shelf {
         }
     }
 
-    /// Makes the index large, or leaves only its first entry.
+    /// Depending on `number`, grows the map `index`, shrinks it to its first entry, or keeps its length.
     fn change_index(&mut self, number: u64) -> Result<(), StateError> {
         let length = match number % 9 {
             0 => INDEX,

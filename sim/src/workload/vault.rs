@@ -11,7 +11,7 @@ use super::observer::Observer;
 use super::recorder::Recorder;
 use crate::history::Violation;
 
-/// Maximum number of entries read from a [`Map`] at once. A run creates fewer.
+/// Maximum number of entries in one read of a [`Map`]. A run creates fewer, so one read returns all entries.
 const ENTRIES_MAX: usize = 100_000;
 
 /// At every n-th transfer, the receiver panics on the first delivery of the credit.
@@ -24,7 +24,7 @@ const REFUSES_EVERY: u64 = 9;
 const GREETS_EVERY: u64 = 3;
 const GREETED: u64 = 8;
 
-/// The reason for an entry. The reason and the number of the operation form the entry's key.
+/// The reason for an entry in a vault's records. The entry's key is this reason and the number of the operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Entry {
     /// The vault executed the operation itself.
@@ -47,11 +47,11 @@ pub(crate) struct Vault {
     ledger: Map<(Entry, u64), u32>,
     /// The number of messages that this vault has sent to each other vault.
     sent: BTreeMap<String, u64>,
-    /// The number of the last message from each other vault.
+    /// The sequence number of the last message from each other vault.
     heard: BTreeMap<String, u64>,
 }
 
-/// The report of a vault on itself.
+/// A vault's balance and records, as the vault reports them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Statement {
     pub(crate) balance: u64,
@@ -92,7 +92,7 @@ impl Vault {
             }
         }
         ctx.actor::<Recorder>("w").hear(ctx.address().id().to_owned(), number).send()?;
-        // The vault takes the money last. If it refuses for lack of money, the messages above must not be sent.
+        // The vault withdraws the money last, to test that a refusal for lack of money discards the messages above.
         self.take(amount)?;
         Ok((number, self.balance))
     }
@@ -172,7 +172,7 @@ impl Vault {
         Ok(())
     }
 
-    /// The number of the next message to a vault.
+    /// Returns the sequence number for the next message to the vault `to`.
     fn next_turn(&mut self, to: &str) -> u64 {
         let turn = self.sent.entry(to.to_owned()).or_default();
         *turn += 1;

@@ -210,7 +210,7 @@ impl Disk for Handle {
         let mut state = self.lock();
         let node = self.process.node;
         if !state.is_current(self.process) {
-            // A dead process receives no completion. Its closure is dropped outside of the lock.
+            // A dead process receives no completion. The callback `done` is dropped outside of the lock.
             drop(state);
             return drop((batch, done));
         }

@@ -28,7 +28,7 @@ pub(crate) const POLLS_AT_ONE_INSTANT_MAX: u32 = 4096;
 /// about a thousand times this value.
 const FORCED_ADVANCE: Duration = Duration::from_micros(1);
 
-/// Number of consecutive forced advances after which spinning tasks become a finding: about a second of virtual time.
+/// After this many forced advances of time in a row (about a virtual second), the run reports that tasks spin.
 const FORCED_ADVANCES_UNTIL_SPIN: u32 = 1000;
 
 /// How often a task may pass [`poll_proceed`](gritmesh_runtime::Spawn::poll_proceed) in one poll, as in tokio.

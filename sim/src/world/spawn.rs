@@ -1,4 +1,4 @@
-//! The interface of a process to its clock and to the executor, and its sleeps.
+//! Implements the clock, sleeps and the spawning of tasks for a simulated process.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use super::state::Handle;
 /// A sleep until this instant or later never ends: no process lives for a hundred years.
 const FOREVER: Instant = Instant::from_nanos(1 << 62);
 
-/// The longest time that blocking work takes. The simulator draws a shorter time for each piece of work.
+/// The longest simulated duration of a `spawn_blocking` job. Each job takes a random time below this limit.
 const BLOCKING_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Clock for Handle {

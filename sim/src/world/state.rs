@@ -40,7 +40,7 @@ impl Shared {
     }
 }
 
-/// A process's access to the world: its clock, network, disk and executor in one.
+/// A process's access to the world. This one value serves as its clock, network, disk and executor.
 #[derive(Clone)]
 pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
@@ -99,8 +99,8 @@ pub(crate) struct State {
     pub(crate) findings: Vec<RunFinding>,
     pub(crate) findings_left_out: u64,
     pub(crate) options: WorldOptions,
-    /// The time at which the next aimed fault is due. The world stops at this instant, even if its caller
-    /// advances it further.
+    /// The time of the next aimed fault. Virtual time stops at this instant, so that the fault can be injected, even if
+    /// a caller asks the world to run longer.
     pub(crate) interrupt: Option<Instant>,
 }
 

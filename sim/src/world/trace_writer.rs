@@ -48,7 +48,7 @@ impl TraceWriter {
         state.host(self.node).clock.world(local)
     }
 
-    /// Stops the advance of the world at an instant, unless an earlier stop is set.
+    /// Makes virtual time stop at the instant `at`, unless an earlier stop is already set.
     pub(crate) fn interrupt(&self, at: Instant) {
         if let Some(world) = self.world.upgrade() {
             let interrupt = &mut world.lock().interrupt;
@@ -56,7 +56,7 @@ impl TraceWriter {
         }
     }
 
-    /// The number of disks in the world that have a record.
+    /// The number of disks in the world that have an intact record with this key.
     pub(crate) fn copies(&self, table: Table, key: &[u8]) -> usize {
         self.world.upgrade().map_or(0, |world| world.lock().copies(table, key))
     }

@@ -20,7 +20,7 @@ pub struct Options {
     pub cache_bytes: usize,
     /// Size of all memtables together.
     pub memtable_bytes: usize,
-    /// Free bytes of the file system below which no new work starts. Work in progress may use half of them.
+    /// The reserve of free disk space. With less free space, no new work starts. Work in progress may use half of it.
     pub reserve_bytes: u64,
     /// Limit of open files.
     pub open_files: i32,

@@ -73,7 +73,7 @@ impl RocksDisk {
     /// If the directory cannot be used. The message is one line that says what to do.
     ///
     /// # Panics
-    /// If `tables` does not begin with [`Table::NODE`], or if a table is not at the position of its number.
+    /// If `tables` does not begin with [`Table::NODE`], or if a table's index in `tables` differs from its number.
     pub fn open(directory: &Path, tables: &'static [Table], options: Options) -> Result<Self, OpenError> {
         let is_numbered = tables.iter().enumerate().all(|(index, table)| table.index() == index);
         assert!(

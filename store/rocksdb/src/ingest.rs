@@ -55,7 +55,7 @@ struct Shared {
     filled: Condvar,
 }
 
-/// The queue and the thread that processes it.
+/// The queue of bulk loads, and the thread that writes them.
 pub(crate) struct Ingester {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -183,7 +183,7 @@ impl Loader<'_> {
             let family = family(self.database, table);
             self.database.ingest_external_file_cf_opts(family, &options, vec![&file])
         });
-        // After a successful load, the database has its own link to the file, so this link can be removed.
+        // After a successful load, the database has its own hard link to the file, so this path can be removed.
         let _ = fs::remove_file(&file);
         loaded.map_err(|error| translate(&error, "writing a part of a state to", self.database.path()))
     }

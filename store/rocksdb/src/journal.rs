@@ -16,23 +16,24 @@ use rocksdb::{DB, FlushOptions};
 use crate::snapshot::{SEPARATE_BYTES, family};
 use crate::space::Space;
 
-/// A log below this size is not worth a flush.
+/// While the write-ahead log is below this size, no table is flushed early.
 const BYTES_MIN: u64 = 4 << 20;
 
-/// The log may grow to the size of the data divided by this number.
+/// The write-ahead log may grow to the size of the data divided by this number.
 const PART_OF_DATA: u64 = 4;
 
-/// The load counts as heavy if the log grows by this many bytes between two checks: twice the largest memtable.
+/// The load is heavy if the write-ahead log grows by this much between two checks: twice the largest memtable.
 const HEAVY_BYTES: u64 = 32 << 20;
 
 /// Tables are flushed early only if the load was light at this many checks in a row. An early flush at the start of a
 /// heavy load, or in a short pause of it, leaves small files, and these make the next compaction come sooner.
 const LIGHT_CHECKS: u32 = 3;
 
-/// With this many files in level 0, the compactions of a table lag behind. Further flushes would slow down all writes.
+/// With this many files in level 0, a table's compactions lag behind. Early flushes then stop, because they would slow
+/// down all writes.
 const LAGGING_FILES: u64 = 8;
 
-/// Checks the size of the log from time to time.
+/// Checks the size of the write-ahead log from time to time, and flushes the tables if the log is too large.
 pub(crate) struct Journal {
     space: Space,
     tables: &'static [Table],
@@ -46,7 +47,7 @@ impl Journal {
         Self { space, tables, options, load: Load::default() }
     }
 
-    /// Begins to flush all tables if the log is too large. Waits only for earlier flushes.
+    /// Begins to flush all tables if the write-ahead log is too large. May wait for earlier flushes, but not for these.
     pub(crate) fn shorten(&mut self, database: &DB) {
         if !self.load.stays_light(self.options.get_ticker_count(Ticker::WalFileBytes)) {
             return;
@@ -71,7 +72,7 @@ impl Journal {
     }
 }
 
-/// How fast the log has grown at the last checks.
+/// How fast the write-ahead log has grown between the last checks.
 #[derive(Default)]
 struct Load {
     /// The number of bytes that had been written to the log at the last check.

@@ -4,7 +4,7 @@
 //! the same for one record as for a thousand, and a disk completes only a few hundred syncs a second.
 //!
 //! **Design.** A node has one database with a column family per [`Table`](gritmesh_runtime::Table), and two
-//! threads that take turns for group commit. One thread takes all queued batches, writes them at once, syncs
+//! threads that take turns for group commit. One thread takes all queued batches, writes them together, syncs
 //! once if any batch requires it, and calls all completions in order. While it calls them, the other thread
 //! writes the next group. While one write is being synced, the next group grows. Reads bypass both threads.
 //!

@@ -139,7 +139,7 @@ impl OpenError {
         }
     }
 
-    /// The error for less than `needed` free bytes.
+    /// The error for a file system that has less than `needed` free bytes.
     pub(crate) fn full(directory: &Path, needed: u64) -> Self {
         let (free_mib, needed_mib) = (free_bytes(directory) / MIB, needed.div_ceil(MIB));
         Self::Full { directory: directory.to_owned(), free_mib, needed_mib }
@@ -152,7 +152,7 @@ impl OpenError {
         let directory = directory.to_owned();
         let text: &str = error.as_ref();
         let detail = text.lines().next().unwrap_or_default().to_owned();
-        // The binding provides only the text, which contains these messages of the operating system.
+        // The RocksDB binding provides no error code of the operating system, so this code searches the error's text.
         if text.contains("While lock file") || text.contains("lock hold by current process") {
             Self::InUse { directory }
         } else if text.contains("Permission denied") || text.contains("Read-only file system") {

@@ -49,7 +49,7 @@ const MEMTABLE_BYTES_SMALL: usize = 4 << 20;
 /// a scan reads them faster.
 const BLOB_BYTES_MIN: u64 = 1024;
 
-/// The fraction of the blob files whose values RocksDB's garbage collection may copy at once, oldest file first.
+/// The fraction of the blob files whose values RocksDB's garbage collection may copy in one pass, oldest file first.
 /// Copying frees the space of deleted values, but first needs free space for the copies.
 const COPIED_PART: f64 = 0.1;
 
@@ -67,8 +67,8 @@ const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
 const LOG_DELETES: (usize, usize) = (4096, 2048);
 
 pub(crate) fn database(options: &Options) -> rocksdb::Options {
-    // Otherwise each new file of the write-ahead log reserves up to 18 MB, and a compaction reserves the size of its
-    // input. That can double a small database for a moment. The binding has no function for this option.
+    // With `fallocate`, each new file of the write-ahead log reserves up to 18 MB, and a compaction reserves the size
+    // of its input. That can double a small database for a moment. The binding has no function for this option.
     let mut database = rocksdb::Options::default()
         .get_options_from_string("allow_fallocate=false")
         .expect("RocksDB has this option");
@@ -139,7 +139,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             let (window, deletes) = PIECE_DELETES;
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
             // The module `reclaimer` enables the garbage collection of blob files when it is worth its cost. The
-            // collection then starts at once, however little garbage the oldest files contain.
+            // threshold of 0 then makes it start immediately, even if the oldest files contain little garbage.
             options.set_enable_blob_gc(false);
             options.set_blob_gc_age_cutoff(COPIED_PART);
             options.set_blob_gc_force_threshold(0.0);

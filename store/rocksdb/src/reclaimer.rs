@@ -25,16 +25,16 @@ use crate::journal::Journal;
 use crate::snapshot::{SEPARATE_BYTES, family};
 use crate::space::{Space, WriteKind};
 
-/// How often the thread measures the files. Under a light load, the write-ahead log holds the changes of about one
-/// such interval.
+/// How often the thread measures the blob files and the write-ahead log. Under a light load, the write-ahead log holds
+/// the changes of about one such interval.
 const MEASURED_EVERY: Duration = Duration::from_secs(10);
 
-/// Copying begins at the first percentage of deleted pieces in the files, and ends at the second. To free one byte, the
-/// database copies about four bytes.
+/// Two limits for the percentage of deleted pieces in the blob files: garbage collection begins at the first, and ends
+/// at the second. To free one byte, the database copies about four bytes.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
-/// A table is flushed when its unflushed deletions reach its number of keys divided by this value. The flush may cause
-/// a compaction of all keys, so fewer deletions are flushed only if the disk is full.
+/// A table is flushed when its unflushed deletions reach its number of keys divided by this value. A flush may cause a
+/// compaction of all keys. So a table with fewer deletions is flushed only if the disk is full.
 const FLUSHED_PART: u64 = 20;
 
 /// The RocksDB property with the size of the deleted values in a table's blob files.
@@ -63,7 +63,7 @@ impl Reclaimer {
         let shared = Arc::new(Shared::default());
         let waits = Arc::clone(&shared);
         let large = tables.iter().filter(|table| table.access() == AccessPattern::LargeValues);
-        // When the database is opened, the copying of large values is disabled.
+        // The garbage collection of blob files is disabled when the database is opened, so each flag starts as false.
         let mut copying: Vec<(Table, bool)> = large.map(|table| (*table, false)).collect();
         let thread = std::thread::Builder::new().name("disk-reclaim".into()).spawn(move || {
             while waits.pause() {
@@ -108,7 +108,8 @@ impl Shared {
     }
 }
 
-/// Begins to flush a table if it has many deletions, or some on a full disk. The flush must fit into the reserve.
+/// Begins to flush a table if it has many deletions, or if it has any and the disk is full. Does nothing if the flush
+/// needs more free space than removals may use.
 fn flush_deletions(database: &DB, table: Table, space: &Space) {
     let deletions = property(database, table, "rocksdb.num-deletes-active-mem-table");
     let are_many = deletions * FLUSHED_PART >= property(database, table, "rocksdb.estimate-num-keys");

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use gritmesh_runtime::DiskSpace;
 
-/// Kinds of writes.
+/// The kind of a write, which decides how much of the reserve of free disk space the write may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     /// Work that can wait. It must leave the whole reserve free.
@@ -61,8 +61,8 @@ impl Space {
         FreeSpace { free, reserve: self.reserve, granted: 0 }
     }
 
-    /// Whether the whole reserve is free. Every write updates a cached answer. If the cached answer is no, this
-    /// function measures again, because there may be no further write to update it.
+    /// Whether the whole reserve is free. Every write measures the free space and caches the answer. A cached "no" is
+    /// measured again, because a full disk may get no further write that would update the answer.
     pub(crate) fn has_room(&self) -> bool {
         !self.low.load(Ordering::Relaxed) || !self.now().is_full()
     }

@@ -88,7 +88,7 @@ struct Shared {
     completing: Mutex<()>,
 }
 
-/// The queue and the threads that process it.
+/// The queue of batches, and the two threads that write them.
 pub(crate) struct Writer {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -192,8 +192,8 @@ impl Shared {
         Some(queue.take_group())
     }
 
-    /// Lets the other thread write, and wakes it only if batches are queued. A thread that has called its
-    /// completions checks the queue by itself.
+    /// Lets the other thread write. Wakes it only if batches are queued, or if the writer is closed. An empty queue
+    /// needs no wake-up, because each thread checks the queue again after it has called its completions.
     fn written(&self) {
         let mut queue = self.queue.lock();
         queue.writing = false;
@@ -229,7 +229,7 @@ struct Committer<'a> {
 }
 
 impl Committer<'_> {
-    /// Writes a group at once. Returns the completions with their results.
+    /// Writes a group of batches in one RocksDB write. Returns the completions with their results.
     fn commit(&self, group: Vec<QueuedBatch>) -> Vec<(OnPersisted, Result<(), DiskError>)> {
         let mut room = self.space.measure();
         let mut write = WriteBatch::with_capacity_bytes(group.iter().map(|waiting| waiting.bytes).sum());
@@ -252,8 +252,8 @@ impl Committer<'_> {
 
     fn write(&self, write: WriteBatch, sync: bool) -> Result<(), DiskError> {
         // `before + changes` is the sequence number of this write's last change, or a smaller number if a bulk load
-        // ends at the same time. After the write, `latest_sequence_number` may be too large, because it also counts
-        // bulk loads that have failed.
+        // ends at the same time. Reading `latest_sequence_number` after the write instead could give too large a
+        // number, because it also counts bulk loads that have failed.
         let (changes, before) = (write.len() as u64, self.database.latest_sequence_number());
         let written = if write.is_empty() {
             // An empty synced batch makes all earlier writes durable.

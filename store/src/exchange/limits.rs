@@ -10,7 +10,7 @@ limits! {
         /// The maximum number of pieces that a node sends to their holders at once. Further pieces wait. Memory
         /// holds one copy of each piece that is being sent, plus one copy in the queue to each holder.
         writes: usize = 128, small ["1", "3"];
-        /// The timeout for storing a piece on a majority of its holders. It is longer than a restart takes.
+        /// The timeout for storing a piece on a majority of its holders. It outlasts the restart of a holder.
         write_time: Duration = Duration::from_secs(20), small ["5s"];
         /// The maximum time that a holder may take to write a piece. It is several times the time that a busy disk
         /// needs.

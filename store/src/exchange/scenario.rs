@@ -137,7 +137,7 @@ impl World {
         }
         match self.rng.below(10) {
             0..=3 => self.begin(),
-            // Answers that are in flight still arrive. They model answers over the next connection.
+            // The connection is lost, but answers in flight still arrive. They model answers over the next connection.
             4 | 5 => {
                 let node = self.holders.any_node();
                 self.handle(Event::Lost(node))

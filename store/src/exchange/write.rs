@@ -13,7 +13,7 @@ pub(super) struct Write {
     question: Question,
     quorum: usize,
     holders: BTreeMap<NodeId, Holder>,
-    /// Whether the caller has got the outcome. The write continues, so that slow holders get the piece, too.
+    /// Whether the caller has got the outcome. The write continues after that, so that slow holders get the piece.
     is_answered: bool,
     /// The time at which the write ends, even if some holders still lack the piece.
     until: Instant,

@@ -32,7 +32,7 @@ pub(super) const fn entry_bytes(key: &[u8], value: &[u8]) -> usize {
     SLOT_BYTES + key.len() + value.len()
 }
 
-/// Whether the hash of an entry ends its node.
+/// Whether the hash of an entry's level and key makes it the last entry of its node.
 pub(super) fn ends_by_hash(level: u8, key: &[u8], entry_bytes: usize) -> bool {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&[level]);

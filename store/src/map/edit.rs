@@ -298,7 +298,7 @@ impl<'e> NodeWriter<'e> {
             }
             match changes.next_if(|change| change.key == key) {
                 Some(change) => self.apply(change),
-                // An entry in the middle of the old node did not end that node, so its hash needs no second check.
+                // If the entry was in the middle of the old node, its hash is no boundary and needs no second check.
                 None => self.push(key, node.form(at), node.value(at), at > 0 && at + 1 < node.len()),
             }
         }

@@ -146,7 +146,7 @@ impl Node {
     pub(super) fn count(&self) -> u64 {
         match self.level {
             0 => self.len() as u64,
-            // The counts of a malicious node must not overflow the sum.
+            // The sum saturates, because the counts in a malicious node could overflow it.
             _ => (0..self.len()).fold(0, |sum, at| sum.saturating_add(self.child(at).0)),
         }
     }
@@ -155,7 +155,7 @@ impl Node {
         &self.bytes[self.data + usize::from(range.start)..self.data + usize::from(range.end)]
     }
 
-    /// Fails if the node should have ended earlier.
+    /// Fails if the rules for node boundaries would have ended the node before its last entry.
     fn check_ends(&self) -> Result<(), ObjectError> {
         let mut size = 0;
         for at in 0..self.len() {

@@ -22,12 +22,12 @@ use super::value::{Form, MapKind, Value, read_id};
 pub(crate) struct Replaced {
     /// The nodes of the new map that were read.
     pub(crate) new_nodes: Vec<ObjectId>,
-    /// Nodes of the new map that the old map lacks at the same position. They were not read, because `is_new` returned
-    /// false for them.
+    /// Nodes that the new map reuses, but that the old map lacks at the same position. They were not read, because
+    /// `is_new` returned false for them.
     pub(crate) moved: Vec<ObjectId>,
-    /// Nodes of the old map that the new map lacks, each with the positions of the entries to skip. A skipped entry is
-    /// also in the new map, or is covered by another element of `old` or `values`. Everything below the remaining
-    /// entries was removed.
+    /// Nodes that only the old map has, each with the positions of the entries that the caller must skip. Such an entry
+    /// is still in the new map, or another element of `old` or `values` covers it. All other entries of these nodes
+    /// were removed, with everything below them.
     pub(crate) old: Vec<(ObjectId, Vec<u16>)>,
     /// Pairs of old and new value, for each blob or tree in the new leaves that were read. The old value is what the
     /// old map has under the same key.

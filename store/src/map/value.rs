@@ -91,7 +91,7 @@ impl Form {
     }
 }
 
-/// The length of a little-endian number and an id.
+/// The length of a `Form::Message` or `Form::Child` value: a little-endian `u64`, then an object id.
 pub(super) const NUMBERED_BYTES: usize = 8 + 32;
 
 pub(super) fn numbered(number: u64, id: &ObjectId) -> Vec<u8> {

@@ -80,7 +80,7 @@ async fn run<A: Actor>(turn: Arc<Turn>, request: Request, volatile: Option<Volat
         Err(refusal) => return ended(&turn, Err(refusal), None),
     };
     let answer = handle(&mut state, &method, arguments, &mut context).await;
-    // After an error, the actor has its former state again.
+    // A query or a failed handler returns no state, so the actor keeps its former state.
     if turn.is_query || answer.is_err() {
         return ended(&turn, answer, None);
     }

@@ -142,7 +142,7 @@ macro_rules! export {
                 );)+
             }
 
-            // Outside of WebAssembly, nothing else uses the functions.
+            // These constants avoid warnings about unused functions on targets other than WebAssembly.
             const _: fn(&mut $crate::__export::Description) = describe;
             const _: fn(&mut $crate::__export::Invocation<'_>) = offer;
 

@@ -24,14 +24,14 @@ use crate::frames::{Bytes, CallFrame, FailureFrame, ObjectFrame, RangeFrame, Rem
 /// Keys and values, ordered by key.
 pub(crate) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Number of entries that are read at once.
+/// Maximum number of entries that the guest requests from the node in one call.
 const PAGE: usize = 1_000;
 /// The node returns no further entries of a range once the result has reached this many bytes.
 const RANGE_BYTES: usize = 1 << 20;
 /// The node passes an asset in parts of this size. The last part is shorter.
 const ASSET_PART_BYTES: usize = 4 << 20;
 
-/// The kinds of results.
+/// The kinds of results of an import, in the high 32 bits of its status.
 const DONE: u64 = 0;
 const ABSENT: u64 = 1;
 
@@ -170,7 +170,8 @@ fn malformed(reason: &dyn std::fmt::Display) -> Failure {
     )
 }
 
-/// Splits a status into the kind of the result and its number.
+/// Splits the status that an import returns into its kind (high 32 bits) and a value (low 32 bits): the length of the
+/// result or failure, or the number of a started operation.
 const fn split(status: u64) -> (u64, u32) {
     (status >> 32, status as u32)
 }

@@ -79,7 +79,7 @@ impl Future for Operation {
 impl Drop for Operation {
     fn drop(&mut self) {
         if let Stage::Begun(number) = self.0 {
-            // When a thread ends, its operations may be gone already.
+            // When the thread ends, the thread-local `BEGUN` may be destroyed before this operation is dropped.
             let ended = BEGUN.try_with(|begun| begun.borrow_mut().remove(&number));
             if matches!(ended, Ok(Some(Begun::Running(_)))) {
                 node::forget(number);

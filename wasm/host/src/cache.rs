@@ -15,7 +15,7 @@ const CHECKSUM_BYTES: usize = 32;
 /// largest ones. A module that was removed is compiled again when it is needed.
 const STORED_BYTES_MAX: u64 = 1 << 30;
 
-/// The compiled modules of one compiler, target and table of instruction prices.
+/// A folder of modules that were compiled with the same compiler, target and instruction prices.
 pub(crate) struct ModuleCache {
     folder: PathBuf,
 }

@@ -10,7 +10,7 @@ use crate::imports;
 
 /// Maximum size of a module.
 const MODULE_BYTES_MAX: u64 = 16 << 20;
-/// Maximum number of imports. A module may import a function several times, and each instance creates all of them.
+/// Maximum number of imports. A module may import a function several times, and each instance creates every import.
 const IMPORTS_MAX: u64 = 100;
 /// Maximum size of the passive data segments. Each instance has its own copy, outside of its memory.
 const PASSIVE_BYTES_MAX: u64 = 256 << 10;
@@ -18,7 +18,7 @@ const PASSIVE_BYTES_MAX: u64 = 256 << 10;
 const FUNCTIONS_MAX: u64 = 20_000;
 /// Maximum number of global variables.
 const GLOBALS_MAX: u64 = 1_000;
-/// Maximum number of segments with data, and of those with table entries.
+/// Maximum number of data segments, and of element segments, which hold table entries.
 const SEGMENTS_MAX: u64 = 20_000;
 /// Maximum number of tables.
 const TABLES_MAX: u64 = 4;

@@ -85,8 +85,8 @@ impl Compiler {
     }
 }
 
-/// Compiles on all cores with a low priority. Uses a new thread, because a thread cannot raise its priority
-/// again.
+/// Compiles on all cores with a low priority. Uses a new thread, because the calling thread could not raise its
+/// priority again afterwards.
 fn compile(engine: &Engine, bytes: &[u8]) -> Result<Module, String> {
     thread::scope(|scope| {
         let compiling = thread::Builder::new().name("guest-compiler".to_owned()).spawn_scoped(scope, || {
@@ -102,7 +102,7 @@ fn engine(limits: HandlerLimits) -> Engine {
     let mut compiler = Cranelift::new();
     // Without canonicalization, the bits of a NaN would depend on the processor.
     compiler.canonicalize_nans(true);
-    // The second middleware also counts the instructions that the first one adds.
+    // The order matters: `Metering` comes second, so it also counts the instructions that `BulkMemory` adds.
     compiler.push_middleware(Arc::new(BulkMemory::new(limits.memory_pages)));
     compiler.push_middleware(Arc::new(Metering::new(limits.points, price)));
     let features = Features { threads: false, simd: false, ..Features::new() };

@@ -80,7 +80,7 @@ pub enum GuestError {
 }
 
 impl GuestError {
-    /// A code for programs, which never changes.
+    /// The stable, machine-readable code of this error.
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Invalid { .. } => "invalid_module",

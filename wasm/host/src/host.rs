@@ -68,7 +68,7 @@ impl GuestHost {
         let actor_type = |description: TypeDescription| -> Result<Arc<dyn ActorType>, GuestError> {
             let limits = self.settings.limits_of(&options, &description.name);
             check_memory(first_pages.into(), limits.memory_pages)?;
-            // Each query needs a new instance, so the initialization must stay within the type's limit.
+            // Each query initializes a new instance, so the initialization must stay within the type's limit of points.
             limit("points in its initialization", first_points, limits.points)?;
             let paces = description.schema.methods.keys().map(|method| (method.clone(), Arc::default()));
             let (module, version) = (Arc::clone(&module), description.schema.version);

@@ -16,7 +16,7 @@ use self::passing::{
 };
 use self::requests::{MessageFrame, ObjectRequest, OperationFrame, RangeFrame, RemindFrame, ReminderFrame};
 
-/// The module from which guests import, and its functions.
+/// The module name under which guests import the functions of ABI version 1.0. `NAMES` lists these functions.
 const MODULE: &str = "gritmesh_1.0";
 const NAMES: [&str; 17] = [
     "take",
@@ -38,7 +38,7 @@ const NAMES: [&str; 17] = [
     "abort",
 ];
 
-/// The price of a changed entry of a collection. It covers the time in which the node writes the entry after the handler.
+/// The points for changing an entry of a collection. They pay for the node's write of the entry after the handler.
 const CHANGE_POINTS: u64 = 300;
 /// The price of an entry that the node reads from a collection.
 const ENTRY_POINTS: u64 = 50;
@@ -91,7 +91,7 @@ pub(crate) fn create(store: &mut impl AsStoreMut, env: &FunctionEnv<ImportData>,
     imports
 }
 
-/// Uses up the points for changes of a collection.
+/// Charges the guest for changing this many entries of a collection.
 fn pay_changes(env: &mut Env<'_>, changes: u64) -> Result<(), Stop> {
     env.data_mut().changes += changes;
     pay(env, changes.saturating_mul(CHANGE_POINTS))

@@ -30,7 +30,7 @@ pub(crate) struct Instances {
     count: Arc<AtomicUsize>,
 }
 
-/// An instance that is included in the count until it is dropped.
+/// An instance of a module. It counts towards `INSTANCES_MAX` until it is dropped.
 pub(crate) struct CountedSandbox {
     pub(crate) sandbox: Sandbox,
     /// The tenant whose actors the instance has run.

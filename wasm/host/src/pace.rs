@@ -9,7 +9,7 @@ const RUNS_AT_FIRST: i32 = 8;
 /// The number of quick runs after which a method that was slow counts as quick again.
 const RUNS_AFTER_SLOW: i32 = 1_000;
 
-/// How quick the latest runs of a method were.
+/// Tracks whether a method's latest runs were quick. A quick method runs on the thread of its caller.
 #[derive(Debug)]
 pub(crate) struct Pace {
     /// The number of further quick runs after which the method counts as quick.

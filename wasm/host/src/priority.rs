@@ -1,7 +1,7 @@
 //! Lets the threads that compile modules and run guests yield to the other threads of the node.
 
-/// The nice value of the threads that compile modules and run guests. Next to a busy thread of the node, such
-/// a thread gets a tenth of a core. With the lowest priority, it would starve.
+/// The nice value of the threads that compile modules and run guests. If such a thread shares a core with a busy thread
+/// of the node, it gets a tenth of the core. With the lowest priority, it would starve.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 

@@ -16,7 +16,7 @@ use crate::settings::HandlerLimits;
 use crate::threads::{ComputeThreads, Part};
 use crate::waiting_memory::{HeldMemory, WaitingMemory};
 
-/// The program of one actor type.
+/// Runs the handlers of one actor type in instances of its module.
 pub(crate) struct TypeProgram {
     pub(crate) module: Arc<RunningModule>,
     /// The version of the type.
@@ -64,7 +64,7 @@ struct RunningHandler {
     /// The points that are left for all further parts.
     points: u64,
     is_query: bool,
-    /// The memory of the handler, while it waits.
+    /// While the handler waits, this counts its memory towards the limit for all waiting handlers.
     held: Option<HeldMemory>,
 }
 
@@ -105,7 +105,7 @@ impl WaitingGuest for RunningHandler {
         let (threads, pace) = (self.module.threads.clone(), Arc::clone(&self.pace));
         let part = move |admitted: Result<(), Failure>| {
             if let Err(failure) = admitted {
-                // The handler has already run in part, so the failure must not say that it has not run.
+                // The handler has already run in part. So the code becomes `Unknown`, which means "may have run".
                 let failure = Failure { code: FailureCode::Unknown, ..failure };
                 return GuestProgress::Ended(Err(failure), access);
             }

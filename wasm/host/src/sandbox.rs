@@ -1,4 +1,4 @@
-//! An instance of a module, in which one handler after the other runs.
+//! An instance of a module. It runs one handler at a time.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::settings::HandlerLimits;
 /// The export that holds the remaining points. The metering middleware adds it.
 const REMAINING_POINTS: &str = "wasmer_metering_remaining_points";
 
-/// A function that gets a frame and returns one.
+/// An export of the guest that takes a frame and returns a frame.
 type FrameFunction = TypedFunction<(u32, u32), u64>;
 
 /// An instance of a module.
@@ -27,7 +27,7 @@ pub(crate) struct Sandbox {
     memory: Memory,
     alloc: TypedFunction<u32, u32>,
     handle: FrameFunction,
-    /// `None` if the guest never waits.
+    /// The export that continues a handler after an operation. `None` if the guest never waits.
     resume: Option<FrameFunction>,
     /// The limits of the handler that runs, or that ran last.
     limits: HandlerLimits,
@@ -44,7 +44,7 @@ pub(crate) enum Entry {
     Resume,
 }
 
-/// The end of a part of a handler.
+/// The result of running a handler until it returns or waits for an operation.
 pub(crate) struct PartEnd {
     /// The frame that the guest returned. `None` if it waits.
     pub(crate) frame: Result<Option<Vec<u8>>, Failure>,

@@ -29,7 +29,7 @@ pub struct GuestSettings {
     pub modules_kept: usize,
 }
 
-/// What a bundle adds to its module.
+/// The variables, assets and limits that a bundle provides for its module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuestOptions {
     /// The variables and assets that the handlers can read.
@@ -44,7 +44,7 @@ pub struct GuestOptions {
 /// applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GuestLimits {
-    /// The points for all parts of the handler.
+    /// The points that the handler may use in total, before and after its waits.
     pub points: Option<u64>,
     /// The size of the instance's memory in bytes.
     pub memory_bytes: Option<u64>,

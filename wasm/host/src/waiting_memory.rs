@@ -15,7 +15,7 @@ pub(crate) struct WaitingMemory {
     most: u64,
 }
 
-/// The memory of one waiting handler. It counts until this value is dropped.
+/// The memory of one waiting handler. It counts towards the limit for all waiting handlers until it is dropped.
 pub(crate) struct HeldMemory {
     of: WaitingMemory,
     bytes: u64,
@@ -28,12 +28,12 @@ impl Drop for HeldMemory {
 }
 
 impl WaitingMemory {
-    /// Allows the waiting handlers `most` bytes together.
+    /// Sets a limit of `most` bytes for all waiting handlers together.
     pub(crate) fn new(most: u64) -> Self {
         Self { held: Arc::default(), most }
     }
 
-    /// Counts the memory of a handler that begins to wait.
+    /// Counts the memory of a handler that begins to wait. Fails if the total would exceed the limit.
     pub(crate) fn hold(&self, bytes: u64) -> Result<HeldMemory, Failure> {
         let before = self.held.fetch_add(bytes, Ordering::Relaxed);
         let held = HeldMemory { of: self.clone(), bytes };
@@ -41,7 +41,7 @@ impl WaitingMemory {
             return Ok(held);
         }
         let detail = format!("the sandboxed handlers that wait need more than {} bytes of memory", self.most);
-        // The handler has already run in part, so the failure must not say that it has not run.
+        // The handler has already run in part. So the code is `Unknown`, which means "may have run".
         Err(Failure::new(FailureCode::Unknown, detail))
     }
 }

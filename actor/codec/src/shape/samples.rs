@@ -32,8 +32,8 @@ const TEXTS: [&str; CHOICES] = [
 /// Lengths of byte strings, for types that accept only some lengths. For example, a UUID has 16 bytes.
 const BYTES: [usize; CHOICES] = [0, 16, 32, 20, 12, 8, 4, 1];
 
-/// Identifies a struct or an enum by its type in Rust and its name in serde. A variant with fields has the type
-/// of its enum, and its own name.
+/// Identifies a struct or an enum by its type name in Rust and its name in serde. For an enum variant with fields,
+/// these are the type name of the enum and the name of the variant.
 pub(super) type TypeName = (&'static str, &'static str);
 
 /// Why a type does not accept data.
@@ -62,7 +62,7 @@ pub(super) struct Samples {
     required: BTreeMap<TypeName, Vec<&'static str>>,
     /// The index of the sample value that each part of a type gets. The key is the type and the number of the part.
     choices: BTreeMap<(TypeName, usize), usize>,
-    /// Whether this attempt has chosen another value for a part, so that the type needs another attempt.
+    /// Whether this attempt has found a required field or chosen another sample value. If so, another attempt follows.
     pub(super) has_learned: bool,
 }
 
@@ -87,7 +87,7 @@ impl Samples {
             self.choices.insert(part, choice + 1);
             self.has_learned = true;
         }
-        // A field that is missing in the part must not be reported as missing in the enclosing type.
+        // The error is replaced, so that a field that the part lacks does not count as missing in the outer type.
         given.map_err(|_| Refusal::Other)
     }
 }

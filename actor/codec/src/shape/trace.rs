@@ -23,7 +23,7 @@ const TUPLE_PARTS: usize = 16;
 pub(super) fn shape_of<T: DeserializeOwned>() -> Shape {
     let mut search = Search {
         deserialize: |tracer| {
-            // The tracer has recorded the requests of `T`. The error says nothing more.
+            // The tracer records what `T` asks for. The error adds no information, so it is ignored.
             let _refused = T::deserialize(tracer);
         },
         path: Vec::new(),
@@ -145,8 +145,8 @@ impl Search {
         Shape::Struct(names.iter().zip(fields).map(shape).collect())
     }
 
-    /// Traces the part at the end of the current path. Tries again while the preceding parts refuse their sample
-    /// values and other values remain.
+    /// Traces the part at the end of the current path. To reach it, the tracer gives sample values to the parts before
+    /// it. If such a part refuses its value, this function tries again with the next sample value, until none is left.
     fn look(&mut self) -> Observation {
         loop {
             let mut observation = Observation::default();
@@ -334,7 +334,7 @@ struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    /// The elements of a `T` up to number `last`.
+    /// Provides the elements of a `T` up to the index `last`. The tracer enters the element at this index.
     fn up_to<T>(last: usize, tracer: Tracer<'a>) -> Self {
         Self { of: type_name::<T>(), next: 0, last, tracer: Some(tracer) }
     }
@@ -388,7 +388,7 @@ impl<'de> MapAccess<'de> for OneField<'_> {
         if let Some(tracer) = &mut self.tracer
             && tracer.path.is_empty()
         {
-            // Serde reads the name of a field as a variant of an enum. An alias gives the same variant.
+            // Identifies the field by the enum variant that serde decodes its name to. Aliases give the same variant.
             tracer.observation.field = format!("{:?}", std::mem::discriminant(&field));
         }
         Ok(Some(field))

@@ -30,8 +30,8 @@ pub type OnCommit = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 pub enum DedupResult {
     /// The call or message is new, and runs.
     Run,
-    /// The call ran before, with this answer. The step of that run may still be uncommitted. So the
-    /// activation first waits for all earlier steps, by an empty [`Persistence::commit`], and then answers.
+    /// The call ran before, with this answer. The step of that run may still be uncommitted. So the activation calls
+    /// [`Persistence::commit`] without a step to wait for all earlier steps, and then answers.
     CachedReply(Result<Vec<u8>, Failure>),
     /// The message was processed before, and no caller needs the answer.
     Duplicate,
@@ -70,9 +70,9 @@ pub trait Persistence: Send {
     /// Checks whether a call or message was processed before.
     fn deduplicate(&mut self, origin: &InvocationSource) -> DedupResult;
 
-    /// Checks in advance whether the store would refuse a step that sends these messages, and returns the
-    /// reason. The activation then undoes only the current turn. If the store refused the step later, in
-    /// [`Self::commit`], all turns after it would be undone, too.
+    /// Checks in advance whether the store would refuse a step that sends these messages, and returns the reason. With
+    /// this early check, the activation undoes only the current turn. If [`Self::commit`] refused the step later, all
+    /// following turns would be undone, too.
     fn refusal(&mut self, _origin: &InvocationSource, _sends: &[Outgoing]) -> Option<Failure> {
         None
     }

@@ -106,7 +106,7 @@ pub enum ReminderChange {
         /// The name under which the actor has set the reminder.
         name: String,
     },
-    /// Sets an additional reminder that retries the firing that caused this step. The recurring reminder itself
+    /// Sets an additional reminder to retry the refused firing that caused this step. The recurring reminder itself
     /// moves to its next due time.
     RetryFiring {
         /// The name of the new reminder, see [`RetriedFiring`](crate::RetriedFiring).

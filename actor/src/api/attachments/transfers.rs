@@ -8,8 +8,8 @@ use crate::activation::host::objects::{Attachment, ObjectAccess, ObjectDownload,
 use crate::durable::large_blob::LargeBlob;
 use crate::durable::turn_context::TurnContext;
 
-/// Writes a large object that the actor then has under a name. If the writer is dropped before it is finished, nothing
-/// changes.
+/// Writes a large object, and attaches it to the actor under a name. If the writer is dropped before it is finished,
+/// nothing changes.
 pub struct AttachmentWriter {
     name: String,
     content: LargeBlobWriter,
@@ -20,7 +20,7 @@ impl AttachmentWriter {
         Self { name: name.to_owned(), content }
     }
 
-    /// Appends bytes. Waits while earlier ones are on their way to the nodes that store them.
+    /// Appends bytes. Waits while earlier bytes are still on their way to the nodes that store them.
     ///
     /// # Errors
     /// If a part of the object cannot be stored, or the tenant has no room for it.
@@ -39,8 +39,8 @@ impl AttachmentWriter {
     }
 }
 
-/// A large object that a handler writes, and then puts into the state of its actor. If the state does not
-/// contain the object after the handler, the object expires after a day.
+/// Writes a large object that the handler then puts into the state of its actor. If the state does not contain the
+/// object when the handler ends, the object expires after a day.
 pub struct LargeBlobWriter {
     upload: Box<dyn ObjectUpload>,
     access: Arc<dyn ObjectAccess>,
@@ -56,7 +56,7 @@ impl LargeBlobWriter {
         Self { upload, access, turn }
     }
 
-    /// Appends bytes. Waits while earlier ones are on their way to the nodes that store them.
+    /// Appends bytes. Waits while earlier bytes are still on their way to the nodes that store them.
     ///
     /// # Errors
     /// If a part of the object cannot be stored, or the tenant has no room for it.

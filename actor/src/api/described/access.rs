@@ -89,8 +89,8 @@ impl GuestAccess {
         self.state.fields()
     }
 
-    /// The version of the actor type that wrote the plain fields. `None` unless that version is older than this
-    /// build's. For an older version, the program must return migrated fields.
+    /// The version of the actor type that wrote the plain fields, if it is older than this build's version. In that
+    /// case, the program must migrate the fields and return them. `None` if the fields need no migration.
     pub const fn older_version(&self) -> Option<u32> {
         self.state.older_version
     }
@@ -204,8 +204,8 @@ impl GuestAccess {
     }
 }
 
-/// Converts an error of the store for the program. The store has already made the turn fail, so the text of
-/// the error is enough.
+/// Converts a store error to the failure that the program gets. The failure keeps only the text of the error. That is
+/// enough, because the store has already made the turn fail.
 fn failure_of(error: StateError) -> Failure {
     Failure::new(FailureCode::ActivationFailed, error.to_string())
 }

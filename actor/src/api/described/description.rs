@@ -27,7 +27,7 @@ pub struct TypeDescription {
     pub name: String,
     /// Mailbox capacity, idle time and kept history.
     pub options: ActorOptions,
-    /// The fields of the state and the methods. A collection must be among the fields.
+    /// The methods, and the fields of the state. Handlers can use only the collections that are listed as fields.
     pub schema: TypeSchema,
     /// What happens to messages that a method refuses, by the method's name. By default, they are retried.
     pub on_error: BTreeMap<String, OnError>,

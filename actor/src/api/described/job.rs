@@ -81,7 +81,8 @@ impl Job<StateCell<DescribedState>> for Envelope<DescribedCall> {
 struct VolatileTurn {
     running: BoxFuture<Ran>,
     activation: Arc<Activation<StateCell<DescribedState>>>,
-    /// The name of the method if the turn handles a message. A failure is then reported only to the node.
+    /// The name of the method if the turn handles a message, and `None` for a call. No caller waits for a message, so
+    /// its failure is reported only to the node.
     message: Option<&'static str>,
     /// The reply channel. `None` once the caller has been answered.
     reply: Option<Box<EncodedPayload>>,

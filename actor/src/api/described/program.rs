@@ -7,8 +7,8 @@ use crate::api::described::request::EndedOperation;
 
 /// Runs the handlers of described types.
 ///
-/// A program computes either inside of [`Self::start`], or on a thread of its own. In the second case, the
-/// future resolves when the thread has finished. Nothing else may delay the future.
+/// A program computes either inside [`Self::start`] or on a thread of its own. In the second case, the future that
+/// `start` returns resolves when the thread has finished. The future must not wait for anything else.
 pub trait GuestProgram: Send + Sync + 'static {
     /// Starts a handler, and computes until it ends or waits.
     fn start(&self, call: GuestCall, access: GuestAccess) -> BoxFuture<GuestProgress>;
@@ -53,7 +53,7 @@ pub struct GuestReply {
     pub fields: Option<Vec<u8>>,
     /// Whether a retry of the message is useless.
     pub no_retry: bool,
-    /// Whether the actor is deleted.
+    /// Whether the handler asks to delete its actor.
     pub deletes: bool,
 }
 

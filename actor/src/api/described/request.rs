@@ -31,7 +31,7 @@ pub enum GuestOperation {
         is_query: bool,
         /// How long the handler waits. `None`: as long as the node's settings say.
         timeout: Option<Duration>,
-        /// The idempotency key, if the handler has one of its own.
+        /// The idempotency key, if the handler has chosen one for this call.
         key: Option<Vec<u8>>,
     },
     /// Waits for this time. The answer is empty.
@@ -40,7 +40,7 @@ pub enum GuestOperation {
     ReadObject {
         /// The name under which the actor has the object.
         name: String,
-        /// The first byte to read, and the one after the last.
+        /// The positions of the bytes to read. The end is exclusive.
         range: Range<u64>,
     },
     /// Stores a large object. The answer is an [`Attachment`](crate::Attachment) as MessagePack.
@@ -62,7 +62,7 @@ pub enum GuestOperation {
     },
 }
 
-/// A part of a large object that a handler writes. The next part may follow when this one is written.
+/// A part of a large object that a handler writes. The handler may send the next part only after this part is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectPart {
     /// A number that the handler chooses. It is the same for all parts of the object.

@@ -42,7 +42,7 @@ impl Schema {
 
     /// The single finding that is reported if the next build has none of the types of this schema.
     fn without_successor(&self) -> Finding {
-        /// The number of types that the finding names.
+        /// The maximum number of types that the finding names.
         const NAMED: usize = 5;
         let mut names: Vec<&str> = self.types.keys().map(String::as_str).take(NAMED).collect();
         if self.types.len() > NAMED {

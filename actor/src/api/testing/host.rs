@@ -166,7 +166,7 @@ impl Host for TestHost {
         0
     }
 
-    /// The same default as on a real node.
+    /// Returns the default timeout of a real node.
     fn default_deadline(&self) -> Duration {
         Duration::from_secs(30)
     }

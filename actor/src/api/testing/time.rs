@@ -17,7 +17,7 @@ const UNIX_START_MS: u64 = 1_767_225_600_000;
 /// this time, the test fails with a message instead of hanging.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The clock of a tested actor, and its sleeping handler.
+/// The virtual clock of a tested actor. It also wakes the actor's handler at the end of a sleep.
 #[derive(Clone, Default)]
 pub(super) struct VirtualTime(Arc<Mutex<Inner>>);
 
@@ -27,7 +27,7 @@ struct Inner {
     /// The number of sleeps so far. It distinguishes sleeps that end at the same time.
     sleeps: u64,
     sleeping: BTreeMap<(Instant, u64), Waker>,
-    /// The tasks of an actor whose calls go through its mailbox.
+    /// The tasks that an activation has spawned. They exist only if the actor's calls go through its mailbox.
     tasks: Vec<BoxFuture<()>>,
 }
 

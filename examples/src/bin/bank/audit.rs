@@ -66,7 +66,7 @@ fn audit_once(
     Ok(AuditReport { total, is_balanced: errors.is_empty() && total == sum(before), errors })
 }
 
-/// The money of an account: its balance, and the credits that are held because the balance would overflow.
+/// The money of an account: its balance, plus incoming amounts that it holds aside because the balance would overflow.
 pub(crate) fn holdings(http_client: &mut HttpClient, id: &str) -> Result<u128, String> {
     let mut value = |method| match http_client.call(id, method, &[], None)?.result {
         Ok(value) => Ok(value),

@@ -41,7 +41,7 @@ pub(super) struct TypeLists {
     pub(super) pause: Duration,
 }
 
-/// The content of a list.
+/// A decoded list of actor types: the types themselves, and the values of the list's special entries.
 #[derive(Debug)]
 pub(super) struct Hosted {
     types: Arc<[String]>,
@@ -92,8 +92,8 @@ impl TypeLists {
         self.lists.get(&self.own)
     }
 
-    /// Copies the content of a member's list into the member. Returns false if the list is not known yet. Then the
-    /// member keeps its types, its build and its format level.
+    /// Sets a member's types, build and other values from the list of actor types that the member has announced.
+    /// Returns false if that list is not known yet. Then the member keeps its types, its build and its format level.
     pub(super) fn fill(&self, member: &mut Member) -> bool {
         let hosted = self.lists.get(&member.info.types);
         member.decision = hosted.map_or(0, |hosted| hosted.decision);

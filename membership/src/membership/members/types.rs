@@ -50,7 +50,7 @@ impl Members {
         let types = self.types.own().map(Hosted::types).unwrap_or_default().to_vec();
         let types = announced(types, &context.options, Some(weight));
         self.announce(types.clone(), 0, context);
-        // The announcement of the stop is an entry in the list of types. Leaders must get it together with
+        // The announcement of the stop is an entry in the list of types. Shard leaders must get the list together with
         // the weight 0. Otherwise they would assume a drain, and begin to replace this node.
         self.broadcast(&[own_identity(context), Message::Types(types)], context);
     }

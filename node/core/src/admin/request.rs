@@ -39,7 +39,7 @@ const LENGTH_BYTES: usize = 4;
 pub enum ActorQuery {
     /// The steps of the actor, newest first. Answered by a list of [`StepStatus`](crate::StepStatus).
     Log {
-        /// The first step; the newest by default.
+        /// The step at which the list begins; the newest by default.
         from: Option<ObjectId>,
         /// The maximum number of steps. The leader returns at most a thousand.
         limit: usize,

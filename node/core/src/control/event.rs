@@ -13,7 +13,7 @@ use crate::engine::{Report, Routes};
 use crate::limits::ControlLimits;
 use crate::machine;
 
-/// The node behind an address that was dialled without success.
+/// What a dial found at an address, if it reached no peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// No known node.

@@ -6,8 +6,8 @@ use gritmesh_shard::FIRST_LEVEL;
 pub(super) struct FormatLevels {
     /// The highest level that a shard on this node has had. Nodes that do not support it get no shards.
     found: u8,
-    /// The highest level that peers have reported. It only explains to the operator why this node gets no
-    /// shards. Placement ignores it, because one false report would otherwise stop all moves of shards.
+    /// The highest level that peers have reported. It is used only to tell the operator why this node gets no shards.
+    /// Placement ignores it, because one false report would otherwise stop all moves of shards.
     reported: u8,
 }
 

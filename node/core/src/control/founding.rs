@@ -19,7 +19,7 @@ impl Control {
     pub(super) fn found(&mut self, now: Instant, out: &mut Effects) {
         let table = self.stored_table.take().unwrap_or_else(|| self.initial_table());
         self.founding = self.engines;
-        // The routes come first, because an engine must know the token range of a shard that it leads.
+        // Publish the routes before the engines create the shards, because a leader must know its shard's token range.
         self.tell_placement(now, sharding::Event::Table(table.clone()));
         self.exchange_effects(now, out);
         out.push(Effect::Found(table.shards().to_vec()));

@@ -83,9 +83,9 @@ fn host(member: &membership::Member) -> sharding::RoutingMember {
     }
 }
 
-/// Converts a member to a candidate for shards. A member remains a candidate if it is down, or if it has stopped and
-/// kept its data, because it may return. Returns `None` for any other member that has left. If a member's release does
-/// not support the shards' format level, the candidate counts as dead until it is upgraded.
+/// Converts a member to a candidate for shards. A member that is down, or has stopped and kept its data, may return, so
+/// it remains a candidate. Returns `None` for a member that has left without announcing a stop. If a member's release
+/// does not support the shards' format level, the candidate counts as dead until it is upgraded.
 pub(super) fn candidate(member: &membership::Member, format_level: u8) -> Option<Candidate> {
     let stops = member.weight_before_stop.is_some();
     (stops || member.state != MemberState::Left).then(|| Candidate {

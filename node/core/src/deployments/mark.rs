@@ -6,14 +6,14 @@ use gritmesh_store::ObjectId;
 /// The size of the decision's number at the beginning of a mark.
 const NUMBER_BYTES: usize = size_of::<u64>();
 
-/// Names the build whose code made a step. The mark has the form of an object id, because the step's field has
-/// that type. It has two parts: the number of the last decision that gave actors to another build, and the
+/// Identifies the build whose code made a step. The mark is stored as an object id, because the field in the step has
+/// that type. It has two parts: the number of the last deployment decision that moved actors between builds, and the
 /// first bytes of the bundle's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BuildMark(pub(crate) ObjectId);
 
 impl BuildMark {
-    /// The mark of a build after a decision. `None` if the bundle has no valid id.
+    /// The mark for `build` and the deployment decision with this number. `None` if the bundle has no valid id.
     pub(crate) fn of(build: &DeployedBuild, decision: u64) -> Option<Self> {
         let mut bytes = [0; 32];
         let hash: ObjectId = build.build.object.parse().ok()?;

@@ -7,8 +7,8 @@ use parking_lot::lock_api::GetThreadId;
 
 const NO_THREAD: usize = 0;
 
-/// The thread that handles a batch of a machine. A thread only asks whether it is the holder itself, so relaxed
-/// atomics are enough.
+/// Records which thread is handling a batch of a machine: the holder. A thread only checks whether it is the holder
+/// itself, so relaxed atomics are enough.
 pub(super) struct Holder {
     thread: AtomicUsize,
     /// Whether the thread has posted events to another, idle machine, which it must run after this batch.

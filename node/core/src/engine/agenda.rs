@@ -45,7 +45,7 @@ impl Agenda {
         self.changed.remove(&shard);
     }
 
-    /// Sets the next deadline to `due` if that is earlier. Every part that gets an earlier deadline must call
+    /// Sets the next deadline to `due` if that is earlier. Any code that gives a shard an earlier deadline must call
     /// this function, because the engine does not ask all shards for their deadlines after every batch.
     pub(crate) fn wake_by(&mut self, due: Instant) {
         self.due = self.due.min(due);

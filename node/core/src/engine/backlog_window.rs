@@ -42,7 +42,7 @@ impl BacklogWindow {
         Self { pairs: BTreeMap::new(), messages: 0, next_expiry: Instant::ZERO, size, timeout }
     }
 
-    /// Whether the next read has to wait. A read is never split, so the last one may exceed the size.
+    /// Whether the next read has to wait. A read is never split, so the last read may take the count above `size`.
     pub(super) const fn is_full(&self) -> bool {
         self.messages >= self.size
     }
@@ -75,7 +75,8 @@ impl BacklogWindow {
         }
     }
 
-    /// Stops counting all messages of a pair. After a failure, delivery drops them from memory and waits.
+    /// Stops counting all messages of a pair whose delivery has failed, because delivery drops them
+    /// from memory and waits.
     pub(super) fn handle_failed(&mut self, pair: &PairName) {
         self.remove(pair);
     }

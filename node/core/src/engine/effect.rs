@@ -22,7 +22,7 @@ pub(crate) type Effects = machine::Effects<Persist, Effect>;
 pub(crate) enum Persist {
     /// A batch of records.
     Write { engine: u8, number: u64, batch: Arc<Batch> },
-    /// Objects of a snapshot that a replica is fetching. They do not delay the batches.
+    /// Objects of a snapshot that a replica is fetching. The disk writes them separately, so no batch waits for them.
     Load { engine: u8, number: u64, rows: Arc<[Change]> },
 }
 
@@ -33,7 +33,7 @@ pub(crate) enum Report {
     Own(Descriptor),
     /// This node no longer leads the shard.
     LostLeadership(ShardId),
-    /// This node leads the shard, and the shard has a learner although no move was requested.
+    /// This node leads the shard, and has found a learner without a requested move. Usually an earlier leader added it.
     HasLearner(ShardId),
     /// Whether this node holds a replica of the shard.
     Holds { shard: ShardId, holds: bool },
@@ -92,8 +92,8 @@ impl From<Outbound> for Effect {
     }
 }
 
-/// Effects that wait until the engine is released, because they run application code or take long. Some of them end with
-/// a [`ShardEvent`](crate::shard::ShardEvent).
+/// Effects that run after the engine is unlocked, because they run application code or take long. Some of them report
+/// their result with a [`ShardEvent`](crate::shard::ShardEvent).
 pub(crate) enum Run {
     /// Run an administrative call, for example a query about an actor's history.
     Administer { shard: ShardId, envelope: Envelope },
@@ -106,8 +106,8 @@ pub(crate) enum Run {
     Evict { shard: ShardId, leads: bool },
     /// Remove a paused actor from memory without running its code.
     EvictActor(ActorAddress),
-    /// Deliver a message of a committed step, then report `ShardEvent::Delivered`. `held_from` is the first message
-    /// that the sender still holds for the receiver.
+    /// Deliver a message of a committed step, then report `ShardEvent::Delivered`. `held_from` is the sequence number
+    /// of the oldest message that the sender still holds for the receiver.
     Message {
         shard: ShardId,
         message: Arc<PendingMessage>,
@@ -115,8 +115,8 @@ pub(crate) enum Run {
         held_from: u64,
         log_index: u64,
     },
-    /// Deliver a reminder, then report `ShardEvent::Fired`. With `skip`, the reminder is too late to run, and
-    /// the actor only records a step.
+    /// Deliver a reminder, then report `ShardEvent::Fired`. With `skip`, the reminder is so late that its handler does
+    /// not run, and the actor only records a step.
     Fire { shard: ShardId, reminder: Arc<PendingReminder>, skip: bool, refusals: Refusals },
     /// Pause an actor that keeps failing in this method. It may be on another node.
     Pause { actor: ActorAddress, method: String, reason: String },
@@ -134,8 +134,8 @@ impl From<Run> for Effect {
 
 /// Work that would block an engine for too long.
 pub(crate) enum BulkTask {
-    /// Read the next chunk of a snapshot and send it to a peer, then report `ShardEvent::ChunkSent`. With
-    /// `verify`, the hashes of objects are checked first, because the peer could not use an earlier chunk.
+    /// Read the next chunk of a snapshot and send it to a peer, then report `ShardEvent::ChunkSent`. With `verify`, the
+    /// task first checks the hashes of the objects. It is set, for example, if the peer could not use an earlier chunk.
     SendChunk {
         to: NodeId,
         stream_id: StreamId,
@@ -146,10 +146,10 @@ pub(crate) enum BulkTask {
         snapshot: Snapshot,
         verify: bool,
     },
-    /// Check a received chunk, if there is one. Then determine the next request, if a new stream is needed,
-    /// and report [`Event::Checked`](super::Event::Checked).
+    /// Check a received chunk of a snapshot, if there is one. If the leader must begin a new stream of chunks, prepare
+    /// the request for it. Then report [`Event::Checked`](super::Event::Checked).
     Check { shard: ShardId, pull: u64, assembly: Box<SnapshotAssembly>, chunk: Option<Vec<u8>> },
-    /// Check whether a cut is due for a busy actor, whose last step has the number `newest`.
+    /// Check whether the history of a busy actor must be cut. `newest` is the number of the actor's last step.
     CheckHistory { actor: ActorAddress, newest: u64 },
     /// Plan the next cut of an actor's history, then report `ShardEvent::CutPlanned`. `now_unix_ms` is the
     /// time at which the age of the steps is measured, and `plan` identifies the plan.
@@ -180,7 +180,7 @@ pub(crate) enum Metric {
     Repaired,
     /// This many commands of the log were applied. Refused ones are not counted.
     Committed(u64),
-    /// The replicas refused steps of these actors, because the steps did not follow the actors' heads.
+    /// The replicas refused steps of these actors, because each step was not based on its actor's current head.
     Refused(Vec<ActorAddress>),
     /// Expired answers of calls with idempotency keys were removed.
     Forgotten(u64),
@@ -200,6 +200,6 @@ pub(crate) struct StreamId {
     pub(crate) shard: ShardId,
     /// The last log entry that the snapshot includes.
     pub(crate) index: u64,
-    /// The number that the follower gave to its request.
+    /// The id of the stream. The follower chooses it when it requests the stream.
     pub(crate) stream: u64,
 }

@@ -19,11 +19,11 @@ use crate::wire::ShardLocation;
 pub(crate) enum Event {
     /// A call from this node. It may come from an activation that left memory before it could run the call.
     Submit(Envelope),
-    /// A call from another engine of this node, which received it before the shard table was known. The
-    /// call's shard belongs to this engine.
+    /// A call for a shard of this engine. Another engine of this node received the call before the shard table was
+    /// known, and has passed it on.
     Passed(RoutedCall),
-    /// A call from a peer for an actor that is not in memory here, with the version of the shard that the peer
-    /// knows.
+    /// A call from a peer for an actor that is not in memory here. `version` is the shard's term and
+    /// epoch as the peer knows them.
     Received { call: RoutedCall, shard: ShardId, version: Version },
     /// A peer has answered a call. `slot` identifies the call.
     Reply { slot: u64, result: Result<Vec<u8>, Failure> },

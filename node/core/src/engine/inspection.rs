@@ -13,7 +13,7 @@ pub struct ReplicaReport {
     pub status: ReplicaStatus,
     /// The end of the leader's lease, if this replica leads.
     pub lease: Option<Instant>,
-    /// Whether the shard is served here, as text.
+    /// Whether this node serves the shard, as text, such as `serves` or `is about to serve`.
     pub serving: &'static str,
     /// The last log entry whose effect on the state is on the disk.
     pub persisted: u64,

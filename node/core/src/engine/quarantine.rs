@@ -112,7 +112,7 @@ impl Quarantine {
         }
     }
 
-    /// Handles promises that have reached the disk. The other members can now be notified.
+    /// Handles damaged replicas whose promise never to vote again is now on disk, and notifies the other members.
     pub(super) fn handle_promised(&mut self, promises: Vec<(ShardId, ReplicaId)>, context: &mut Context<'_>) {
         for (shard, replica) in promises {
             let Some(damaged) = self.replicas.get_mut(&shard) else { continue };
@@ -132,7 +132,8 @@ impl Quarantine {
     ) -> Option<Tombstone> {
         let shard = header.shard;
         let quarantined = self.replicas.get_mut(&shard)?.replica.as_mut()?;
-        // Without routes, the shard's current epoch is unknown, so every epoch counts as outdated.
+        // Without routes, the shard's current epoch is unknown. The maximum makes every message's epoch
+        // count as outdated.
         let routes = context.shared.routes.as_ref();
         let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
         match quarantined.handle_message(from, header, known) {
@@ -146,8 +147,9 @@ impl Quarantine {
             // The shard's token range is not known yet, so its rows cannot be removed. The leader will retry.
             QuarantineAction::Replace(_) => {}
         }
-        // The message may enable the replica to write its promise never to vote again. The promise needs the replica's
-        // id, which the message may contain. Also, a sole voter promises only after another replica contacts it.
+        // Try again to write the replica's promise never to vote again, because this message may have
+        // made it possible. The message may contain the missing replica id, and a sole voter promises
+        // only after another replica contacts it.
         self.promise_silence(shard, context);
         None
     }

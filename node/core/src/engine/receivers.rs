@@ -106,8 +106,8 @@ impl SnapshotReceivers {
                 tracing::warn!(%peer, %shard, %error, "a chunk of a shard's snapshot cannot be used");
                 self.shards.remove(&shard);
                 context.out.push(Effect::Count(Metric::BadTransfer));
-                // If the leader's data is damaged, this node's replica is still intact, so this is not an
-                // error.
+                // Return an error only if this node's disk is damaged or its release is too old. If the leader's data
+                // is damaged, this node's replica is still intact.
                 let is_own_damage = matches!(&error, ShardStateError::Disk(error) if error.is_damage());
                 return if is_own_damage || error.needs_newer_release() { Err(error) } else { Ok(()) };
             }
@@ -136,8 +136,8 @@ impl SnapshotReceivers {
         Ok(())
     }
 
-    /// Writes a shard's checked objects and rows to the disk, but only if the snapshot is complete, a newer snapshot
-    /// was offered, or too many bytes are in memory, for this transfer or for all transfers together.
+    /// Starts to write a shard's checked objects and rows to the disk if the snapshot is complete (`all`), if a newer
+    /// snapshot was offered, or if too many bytes are in memory, for this transfer or for all transfers together.
     fn load(&mut self, shard: ShardId, all: bool, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits.pulls;
         let is_full = self.held_bytes() >= limits.held_bytes;
@@ -154,7 +154,8 @@ impl SnapshotReceivers {
         }
     }
 
-    /// The bytes of objects and rows in memory that are not on the disk yet. Heads have a limit of their own.
+    /// The bytes of objects and rows in memory that are not on the disk yet. Heads have a separate
+    /// limit, and do not count.
     fn held_bytes(&self) -> usize {
         self.shards.values().map(SnapshotReceiver::held_bytes).sum::<usize>() + self.loads.bytes()
     }
@@ -274,7 +275,7 @@ impl SnapshotReceivers {
 
 /// The outcome of writing a part of a snapshot to the disk.
 pub(super) enum Loaded {
-    /// No such write has this number, or the write will be retried.
+    /// Nothing to do: the number belongs to no known write, or the write will be retried.
     Unknown,
     /// The part is on the disk.
     Fetching(ShardId),

@@ -19,14 +19,14 @@ use super::backlog_window::BacklogWindow;
 use super::options::Options;
 use crate::limits::EngineLimits;
 
-/// The fixed cost of a read, as a number of rows. It is added to the rows that the read returns.
+/// The fixed cost of a read, in rows. A read uses this much of a slice's budget, plus the rows that it returns.
 const READ: usize = 8;
 
 /// The number of bytes that take as long to read as a small row.
 const ROW_BYTES: usize = 4096;
 
-/// The cost of a row with arguments of this size, as a number of small rows. If all rows cost the same, a slice
-/// could read hundreds of megabytes, and the engine would miss its heartbeats.
+/// The cost of a row with arguments of this size, as a number of small rows. If size did not count, one slice could
+/// read hundreds of megabytes, and the engine would miss its heartbeats.
 pub(crate) const fn rows_worth(argument_bytes: usize) -> usize {
     1 + argument_bytes / ROW_BYTES
 }
@@ -122,7 +122,7 @@ impl RecoveryTurns {
         (!self.requested.is_empty()).then(|| self.window.next_expiry())
     }
 
-    /// Whether a read can start as soon as a slice has budget for it.
+    /// Whether a read waits for nothing but the budget of a slice.
     fn has_work(&self) -> bool {
         !self.shards.is_empty() || (!self.requested.is_empty() && !self.window.is_full())
     }
@@ -140,8 +140,8 @@ impl RecoveryTurns {
         self.left > 0
     }
 
-    /// Takes the next read that delivery has requested. These reads alternate with the pages of shards, so the
-    /// result is `None` if a page comes next. It is also `None` while the window is full.
+    /// Takes the next read that delivery has requested. These reads alternate with the scans of newly led shards, so
+    /// the result is `None` if a scan has the next turn. It is also `None` while the backlog window is full.
     pub(super) fn next_read(&mut self) -> Option<OutboxRead> {
         self.last_was_requested = !self.last_was_requested && !self.shards.is_empty();
         let turn = self.last_was_requested || self.shards.is_empty();
@@ -166,7 +166,8 @@ impl RecoveryTurns {
     pub(crate) fn handle_answer(&mut self, pair: &PairName, sequence: u64, result: &Result<(), Failure>) {
         match result {
             Ok(()) => self.window.handle_acknowledged(pair, sequence),
-            // The messages still count, because delivery keeps them and resends them after a few milliseconds.
+            // The messages stay in the backlog window, because delivery keeps them and resends them in
+            // a few milliseconds.
             Err(failure) if failure.code == FailureCode::OutOfOrder => {}
             Err(_) => self.window.handle_failed(pair),
         }

@@ -207,8 +207,8 @@ impl Engine {
         let mut shard = self.remove(id)?;
         let context = &mut Context { now, shared: &mut self.shared, out };
         shard.stop_leading(context);
-        // The delayed changes of the tables are dropped. The disk keeps an earlier state of the tables, and
-        // the log entries that follow it.
+        // Drop the shard's changes in write-behind. Nothing is lost: the disk keeps an earlier state of the tables, and
+        // the log entries that follow that state.
         let ranges = context.shared.key_ranges(id);
         context.shared.writer.replace(id, &ranges);
         context.out.push(Effect::Report(Report::Holds { shard: id, holds: false }));
@@ -365,7 +365,7 @@ fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError> {
     loop {
         let rows = match options.disk.scan(disk_tables::REPLICA, &from[..]..&[u8::MAX; 8][..], 1) {
             Ok(rows) => rows,
-            // The damaged records may belong to any shard, so every shard is checked.
+            // The damaged records may belong to any shard, so return every possible shard of this engine.
             Err(error) if error.is_damage() => {
                 let all = 0..SHARDS_MAX as u32;
                 return Ok(all.map(ShardId).filter(|shard| options.serves(*shard)).collect());

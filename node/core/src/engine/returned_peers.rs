@@ -43,7 +43,8 @@ impl ReturnedPeers {
         }
     }
 
-    /// Whether replicas of this peer can take over the leadership now, even if the peer has restarted.
+    /// Whether replicas of this peer can take over the leadership now. False for a while after the peer has returned,
+    /// because it may have restarted.
     pub(crate) fn can_lead(&self, now: Instant, peer: NodeId) -> bool {
         let is_able_since = |back: Instant| now >= back + self.unable_for;
         self.since.get(&peer).is_none_or(|since| since.is_some_and(is_able_since))

@@ -97,7 +97,7 @@ impl Router {
     ) {
         let Options { me, index, engines, .. } = context.shared.options;
         if usize::from(index) != engine_of_shard(shard, engines) {
-            // The call came to this engine because the shard table was not known yet.
+            // The shard belongs to another engine. The call came here because the shard table was not known yet.
             return context.out.push(Effect::Pass { call, shard });
         }
         let here = shards.get_mut(&shard);
@@ -191,8 +191,8 @@ impl Router {
         }
     }
 
-    /// Handles a call from a peer. If the peer knows a newer version of the shard than this node, the call
-    /// waits for the routing update that must be on its way. This node may be the new leader.
+    /// Handles a call from a peer. If the peer knows a newer version of the shard than this node, this node may be the
+    /// new leader. So the call waits for the routing update, which must be on its way.
     pub(super) fn handle_received(
         &mut self,
         call: RoutedCall,

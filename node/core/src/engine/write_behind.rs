@@ -19,8 +19,8 @@ use gritmesh_runtime::{Change, Instant, ShardId, Table};
 
 type Rows = BTreeMap<RowKey, Option<Arc<[u8]>>>;
 
-/// The table, a number, and the key of a row. The number repeats the first bytes of the key, so that most
-/// comparisons need not read the key from the heap. The number does not change the sort order.
+/// The table, a prefix of the key as a number, and the key of a row. With the prefix, most comparisons need not read
+/// the key from the heap. The prefix does not change the sort order.
 type RowKey = (Table, u64, Vec<u8>);
 
 /// Delayed changes.
@@ -63,7 +63,7 @@ impl WriteBehind {
         }
     }
 
-    /// Records that the changes now include those of the shard's log entries up to `index`.
+    /// Records that the delayed changes now cover the shard's log entries up to `index`.
     pub(super) fn note_applied(&mut self, shard: ShardId, index: u64) {
         self.applied.insert(shard, index);
     }

@@ -26,7 +26,8 @@ pub(crate) struct Writer {
     number: u64,
     /// Shards with commands to propose when the disk is free.
     proposing: BTreeSet<ShardId>,
-    /// Whether the next batch contains the last shards of a new cluster.
+    /// Whether this engine has created all its shards of a new cluster, and reports that when the next
+    /// batch is on disk.
     founding: bool,
     /// Whether all writes have stopped, because the state in memory may be wrong.
     halted: bool,
@@ -116,8 +117,8 @@ impl Writer {
             self.behind.record(now, shard, record);
         }
         if progress.config.is_some() {
-            // The configuration is written now. The tables on the disk must not lag behind it, so they are
-            // written too.
+            // The replica's new configuration goes into the next batch. The tables on the disk must not be older than
+            // the configuration, so write-behind is flushed too.
             self.behind.flush_soon();
         }
     }
@@ -139,7 +140,7 @@ impl Writer {
         self.behind.add(changes);
     }
 
-    /// Like [`Self::write_behind`], for a change that must be written even if the log does not grow.
+    /// Like [`Self::write_behind`], but also starts the delay, so the change is written even if no log entry follows.
     pub(crate) fn write_soon(&mut self, now: Instant, change: Option<Change>) {
         if let Some(change) = change {
             self.behind.add(vec![change]);
@@ -329,7 +330,7 @@ impl Writer {
     /// Retries a batch that the disk did not accept.
     pub(super) fn retry(&mut self, now: Instant) -> Option<Persist> {
         let writing = self.writing.as_mut()?;
-        // `full` stays set until the retry succeeds.
+        // This clears only `retry_at`. `full` stays set until the retry succeeds.
         writing.retry_at.take_if(|at| *at <= now)?;
         let (engine, number) = (self.engine, writing.number);
         Some(Persist::Write { engine, number, batch: Arc::clone(&writing.batch) })

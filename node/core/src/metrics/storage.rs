@@ -61,7 +61,7 @@ impl StorageMetrics {
                 "Estimated size of the copies that this node must still send",
             ),
         };
-        // This metric is visible before the first measurement.
+        // Set a placeholder, so that the tenants' metric is visible before the first measurement.
         metrics.set_tenants(Vec::new());
         metrics
     }
@@ -74,7 +74,7 @@ impl StorageMetrics {
             && self.due_s.compare_exchange(due_s, next_s, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// Replaces the sizes by new ones, each with its tenant and its kind of data.
+    /// Replaces the metrics of the tenants' disk usage. Each entry has a tenant, a kind of data, and a size in bytes.
     pub(crate) fn set_tenants(&self, mut sizes: Vec<(String, String, u64)>) {
         if sizes.is_empty() {
             sizes.push((DEFAULT_TENANT.to_owned(), "history".to_owned(), 0));

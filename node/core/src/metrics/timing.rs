@@ -47,7 +47,7 @@ impl EncodeMetric for Timing {
         let counts = self.0.buckets.iter().map(|count| count.load(Ordering::Relaxed));
         let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
-        // An `f64` is exact to about a nanosecond up to a total of a hundred days.
+        // As an `f64`, the sum keeps a precision of about a nanosecond until it reaches a hundred days.
         let sum_s = Duration::from_nanos(self.0.sum_ns.load(Ordering::Relaxed)).as_secs_f64();
         encoder.encode_histogram::<NoLabelSet>(sum_s, count, &buckets, None)
     }

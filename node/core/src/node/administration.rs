@@ -122,7 +122,7 @@ fn look_up(node: &Node, header: Header, query: ActorQuery, payload: Box<dyn Payl
     let (disk, clock) = (Arc::clone(&node.environment.disk), Arc::clone(&node.environment.clock));
     node.environment.spawn.spawn(Box::pin(async move {
         let Header { address, deadline, .. } = &header;
-        // If the history is cut during a long query, the snapshot still has all steps.
+        // The query reads a snapshot of the disk, so it still finds all steps if the history is cut meanwhile.
         payload.answer(match disk.snapshot() {
             Ok(snapshot) => admin::answer(&*snapshot, &*clock, address, query, *deadline).await,
             Err(error) => Err(admin::failed(error.into())),

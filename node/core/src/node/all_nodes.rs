@@ -43,8 +43,8 @@ pub(super) async fn forget(
             return Err(NodeRequestError::Unknown { node: member });
         }
     }
-    // This node goes first. If any node considers the member alive, this node probably does too. It then refuses the
-    // command, and the other nodes need not be asked.
+    // This node executes the command first. If any node considers the member alive, this node probably does too. In
+    // that case this node refuses the command, and the other nodes need not be asked.
     let me = node.info.node_id;
     command(node, me, NodeRequest::Forget { node: member }, timeout).await?;
     let others = view.active().filter(|(other, _)| **other != me);
@@ -89,12 +89,13 @@ pub(super) async fn finalize_upgrade(
     let shards = node.shard_count();
     let status = UpgradeStatus { format_level: level, shards, finalized: 0, unreachable: Vec::new() };
     if level == FIRST_LEVEL {
-        // Every shard has at least this level, so no node is asked. The first release could not decode the request.
+        // Every shard already has the first level, so no node is asked. Nodes of the first release
+        // cannot decode the request.
         return Ok(UpgradeStatus { finalized: shards, ..status });
     }
     if !dry_run {
-        // A dry run on all nodes comes first. One of them may know of a member with an older release, and a
-        // shard's level can never be lowered.
+        // A shard's level can never be lowered, so all nodes make a dry run first. It fails if any node knows of a
+        // member with an older release.
         ask_all(node, status.clone(), true, timeout).await?;
     }
     ask_all(node, status, dry_run, timeout).await
@@ -121,7 +122,7 @@ async fn ask_all(
             Err(_) => status.unreachable.push(name),
         }
     }
-    // A shard that has just moved may be counted twice.
+    // A shard that has just moved may be counted twice, so limit the count to the number of shards.
     status.finalized = status.finalized.min(status.shards);
     Ok(status)
 }

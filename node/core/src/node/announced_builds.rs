@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use gritmesh_membership::{Member, View};
 use gritmesh_runtime::{NodeId, ShardId};
 
-/// Whether one of two members may be able to run work that the other cannot. True if a build is unknown.
+/// Whether two members announce different schemas, so that one may be able to run work that the other cannot. True if
+/// the build of either member is unknown.
 pub(super) fn differ(view: &View, one: NodeId, other: NodeId) -> bool {
     let schema = |node: NodeId| view.members.get(&node).and_then(schema_of);
     schema(one).is_none() || schema(one) != schema(other)

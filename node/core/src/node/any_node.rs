@@ -8,7 +8,7 @@ use super::{Node, answers, requests};
 use crate::requests::{NodeAnswer, NodeRequest, NodeRequestError};
 use crate::status::NodeReport;
 
-/// Sends a request to one node, and extracts the kind of answer that belongs to the request.
+/// Sends a request to one node. `read` extracts the result from the kind of answer that the request expects.
 pub(super) async fn ask_for<T>(
     node: &Node,
     asked: NodeId,

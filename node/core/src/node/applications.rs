@@ -43,7 +43,7 @@ use crate::status::{LetterStatus, MessageStatus};
 use crate::steady::SteadyClock;
 
 impl Node {
-    /// Starts a node. The caller must then register the node as the handler of its network at once.
+    /// Starts a node. Immediately afterwards, the caller must register the node as the handler of its network.
     ///
     /// `info` contains the bound address and the node's new incarnation, which must already be durable.
     /// `stored_records` contains the records that an earlier process of this node left on the disk.
@@ -229,8 +229,8 @@ impl Node {
         self.hosting.actor_type(actor_type).is_some_and(|hosted| !hosted.info().durable)
     }
 
-    /// The parameters of a method, in order. This node need not host the type. If builds have different parameters,
-    /// prefers a build for whose parameters `fits` returns true.
+    /// The parameters of a method, in order. This node need not host the type. If the parameters differ between builds,
+    /// returns a list that `fits` accepts, if there is one.
     ///
     /// # Errors
     /// If no node has the method, or if no parameters fit and a node has not answered.
@@ -297,7 +297,7 @@ impl Node {
         self.lifecycle.must_stop()
     }
 
-    /// The node's time: the wall clock, without jumps that the node has not accepted yet.
+    /// The node's wall-clock time. It ignores a jump of the system's clock until the node has accepted the jump.
     #[doc(hidden)]
     pub fn unix_time(&self) -> UnixTime {
         self.environment.clock.unix_time()

@@ -38,15 +38,16 @@ pub(super) struct Builds {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The cached answers: when the nodes were asked, and which node's build can run the work, if any. The
-    /// key contains the shard, the work, and whether the asked nodes would take over the shard.
+    /// The cached answers: when the nodes were asked, and which node's build can run the work, if any. The key contains
+    /// the shard, the work, and whether the request announced a transfer of the shard.
     answers: BTreeMap<(ShardId, Work, bool), (Instant, Option<NodeId>)>,
     /// When each shard last moved to another build.
     handed_over: BTreeMap<ShardId, Instant>,
-    /// Shards that this node keeps because only its build can run some work, each with the end time and the work.
+    /// Shards that this node keeps leading because only its build can run some work. Each entry says
+    /// until when, and for which work.
     kept: BTreeMap<ShardId, (Instant, Work)>,
-    /// Shards that other nodes keep because this node's build cannot run their work, and when those nodes
-    /// last asked about them.
+    /// Shards that another node keeps leading because this node's build cannot run their work. Each entry says when
+    /// that node last asked whether this has changed.
     kept_from_here: BTreeMap<ShardId, Instant>,
     /// The number of calls that are searching for another build.
     searching: usize,

@@ -20,7 +20,7 @@ use crate::engine::{BulkTask, Event, StreamId};
 use crate::shard::ShardEvent;
 use crate::wire::Bulk;
 
-/// Checks a chunk of a snapshot, if there is one. Then determines the next request, if the snapshot needs one.
+/// Checks a chunk of a snapshot, if there is one. Then prepares a request to the leader, if a new stream is needed.
 ///
 /// # Errors
 /// If the chunk is invalid, or this node's disk cannot be read.
@@ -95,10 +95,12 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
             BulkTask::SendChunk { to, stream_id, sender, number, request, cursor, snapshot, verify } => {
                 let (body, next) =
                     read_chunk(&node, to, stream_id, number, (&*snapshot, verify), (&request, &cursor));
-                // A node that stops can release its data directory only after the last snapshot is gone.
+                // Drop the snapshot before the wait: a stopping node cannot release its data directory
+                // while a snapshot exists.
                 drop(snapshot);
-                // `verify` makes the chunk urgent. It is set after a failed attempt, and also if this replica has found
-                // damage. In the second case, a busy receiver still limits the rate.
+                // A chunk with `verify` is urgent, so it skips the default rate limit. `verify` is set
+                // after a failed attempt, or if this replica has found damage. In the second case, a
+                // busy receiver still limits the rate.
                 let urgency = Urgency::of_chunk(verify);
                 copies::wait_to_send(&node, body.len(), urgency).await;
                 node.peers.send(TrafficClass::Bulk, to, &body);

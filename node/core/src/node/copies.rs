@@ -33,7 +33,7 @@ use crate::options::CopyRate;
 use crate::status::CopyStatus;
 use pace::Pace;
 
-/// Whether a copy has a lower priority than calls.
+/// The priority of a copy. With `Low`, the copy waits for the rate limit, so that calls come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     Low,

@@ -17,13 +17,13 @@ pub(crate) enum Deferred {
     RefuseUnhosted { envelope: Envelope, failure: Failure },
     /// Retry a call soon, because this node is still loading the code of the actor.
     WaitForBuild { envelope: Envelope, failure: Failure },
-    /// Find a build for a call that came here because the leader of its shard does not host the actor's type.
+    /// Find a build that can run a call. The call came here because its shard's leader does not host the actor's type.
     FollowBuild { shard: ShardId, envelope: Envelope },
     /// Perform an effect of an engine.
     Run(Run),
     /// Answer a request about pieces of large objects that this node has sent to itself.
     AskSelf { number: u64, question: Question },
-    /// Remove the actors that now belong to another node from memory.
+    /// Remove actors from memory if these routes assign them to another node.
     Reconcile(Arc<Routes>),
 }
 

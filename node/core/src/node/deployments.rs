@@ -84,8 +84,8 @@ impl Deployments {
         Ok(pruned)
     }
 
-    /// All builds, the newest first. If the deployment actor does not answer, these are the builds that this
-    /// node knows.
+    /// Lists all builds, the newest first. If the deployment actor does not answer, returns the builds in this node's
+    /// copy of the build table.
     pub async fn list(&self) -> Result<Vec<Build>, Failure> {
         Ok(self.table().await.builds().rev().map(|build| build.build.clone()).collect())
     }
@@ -121,7 +121,7 @@ impl Deployments {
         direct_call::run(&self.node, table.find(build)?, call).await
     }
 
-    /// The newest build table that this node can get.
+    /// Fetches the build table from the deployment actor. If that actor does not answer, returns this node's copy.
     async fn table(&self) -> Arc<BuildTable> {
         let decider = decider_of(Arc::<Node>::clone(&self.node));
         match decider.table().await {
@@ -203,7 +203,7 @@ pub(super) async fn answer(node: &Node, from: Option<NodeId>, decision: u64) -> 
     NodeAnswer::Deployments(report.expect("texts and numbers can be encoded"))
 }
 
-/// Starts to fetch the newest build table, because an actor's step names a decision that this node does not know yet.
+/// Starts to fetch the newest build table, because an actor's step names a deployment decision that is unknown here.
 pub(super) fn catch_up(node: &Node) {
     if node.hosting.builds.begin_to_ask() {
         let asking = node.machines.node();

@@ -71,7 +71,7 @@ pub(super) async fn measure(node: &Node) -> DiskUsage {
         if bytes > READ_BYTES {
             sample.tables.push((table, bytes));
         } else {
-            // The estimate leaves out the newest rows, which may be all rows of a new node.
+            // The disk's estimate omits the newest rows, and a new node may have no others. So the rows are read.
             let read = add_rows(disk, table, &mut owners);
             *data.entry(kind_of(table)).or_default() += read.saturating_sub(bytes);
             yield_once().await;
@@ -224,7 +224,7 @@ fn owner_at(disk: &dyn Disk, tables: &[(Table, u64)], mut position: u64) -> Opti
         }
     }
     let range = token_range(Token(first), Token(last));
-    // All rows with one token belong to the same actor.
+    // All rows with one token belong to the same actor, so one row is enough.
     let limit = if first == last { 1 } else { ROWS_MAX };
     let rows = disk.scan(table, &range.start..&range.end, limit).ok()?;
     // The rows may be compressed on the disk, so the position is scaled to their real size.
@@ -245,7 +245,7 @@ fn owner_of(disk: &dyn Disk, table: Table, key: Vec<u8>) -> Option<Owner> {
     let key = Bytes::from(key);
     let actor = match ActorKey::split(&key) {
         Ok((actor, _)) => actor,
-        // The key of an object has only the token of its actor.
+        // The key of an object contains only its actor's token, so the head at that token supplies the address.
         Err(_) => {
             let token = Token(u64::from_be_bytes(*key.first_chunk()?));
             let range = token_range(token, token);

@@ -36,7 +36,7 @@ pub(super) fn open(node: Arc<Node>, address: &ActorAddress) -> Result<Box<dyn Pe
     Ok(opened)
 }
 
-/// Ends a message whose type no node hosts. Delivery retries it, unless an operator has skipped it.
+/// Fails a message because no node hosts its receiver's type. Delivery retries it, unless an operator has skipped it.
 pub(super) fn refuse_unhosted(node: &Arc<Node>, message: Envelope, failure: Failure) {
     let actor_type = message.header.address.actor_type().to_owned();
     counts::count(node, Metric::UnknownType { actor_type });
@@ -73,8 +73,8 @@ pub(super) fn skip_unloaded(
     let Ok(mut history) = histories.open(address) else { return Some((message, failure)) };
     match history.deduplicate(origin) {
         DedupResult::Run => {}
-        // An earlier attempt has made a dead letter of the message, but the sender did not get the answer.
-        // The sender's later messages wait for this answer.
+        // An earlier attempt has made a dead letter of the message, but the sender did not get the answer. Answer
+        // again, because the sender's later messages wait for that answer.
         DedupResult::Duplicate => {
             message.payload.answer(Ok(Vec::new()));
             return None;

@@ -25,8 +25,8 @@ use crate::metrics::{LetterLabel, MethodLabel, Metrics};
 /// The maximum number of failed messages that wait for the application.
 const WAITING_MAX: usize = 1024;
 
-/// The label of types and methods that this node does not host. Their names come from senders, so there is no
-/// limit to their number.
+/// The metric label for all types and methods that this node does not host. Senders choose these names, so a label for
+/// each name could make the number of labels grow without limit.
 const OTHER: &str = "other";
 
 /// Counts and reports failed messages.
@@ -35,7 +35,7 @@ pub(super) struct FailedMessages {
     metrics: Arc<Metrics>,
     /// The methods of each type that this node hosts.
     methods: BTreeMap<String, BTreeSet<String>>,
-    /// The queue of the application's function, if it has one.
+    /// The failed messages that wait for the application's function. `None` if the application has registered none.
     queue: Option<Mutex<Queue>>,
     /// Limits log lines about paused actors.
     paused_lines: Mutex<LogLimit>,
@@ -139,7 +139,7 @@ async fn report(
                 "the application's function for failed messages panicked, and is called for the next one"
             );
         }
-        // A function that never waits must not keep other tasks from running.
+        // The application's function may never wait, so give other tasks a chance to run.
         poll_fn(|cx| spawn.poll_proceed(cx)).await;
     }
 }

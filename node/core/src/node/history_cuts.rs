@@ -39,15 +39,16 @@ use crate::shard::{DueCut, ShardEvent, callback};
 use crate::status::StoredQuery;
 use crate::watcher::Mark;
 
-/// While the disk is full, a cut must delete at least this many times as many bytes as it writes.
+/// The minimum ratio of the bytes that a cut deletes to the bytes that it writes, while the disk is full.
 const WORTH: u64 = 8;
 
 /// Determines how often rounds check the age of a history. The interval is the history's maximum age divided by this
 /// number, but at most `look_every` times this number.
 const AGE_READS: u32 = 64;
 
-/// If a round finds more than `looked_at / BEHIND` deleted actors between two pauses, the next pause is `SPEEDUP` times
-/// shorter. The removal of a deleted actor needs two checks, so the usual pace would remove only 500 in a second.
+/// Speeds up a round while deleted actors pile up. If more than one in `BEHIND` of the actors checked between two
+/// pauses is deleted, the next pause is `SPEEDUP` times shorter. The removal of a deleted actor needs two checks, so
+/// the usual pace would remove only 500 actors in a second.
 const BEHIND: usize = 4;
 const SPEEDUP: u32 = 20;
 
@@ -84,8 +85,7 @@ struct Round {
     /// The last actor whose history was checked, after which the round continues. `None` when all histories
     /// were checked.
     after: Option<String>,
-    /// The numbers of histories, steps and bytes that this round would have cut without the setting
-    /// `history.dry_run`.
+    /// The numbers of histories, steps and bytes that this round would have cut if `history.dry_run` were off.
     excess: (u64, u64, u64),
     /// Limits the log lines of a dry run, because a node with few actors ends a round every second.
     excess_lines: LogLimit,
@@ -93,7 +93,7 @@ struct Round {
     begun_unix_ms: (u64, u64),
     /// The number of deleted actors with a due cut or purge that the round has found since the last pause.
     deleted: usize,
-    /// The number of steps and actors that this node had removed at the last pause.
+    /// The total number of steps and actors that this node had removed when the round last paused.
     removed: u64,
     purges: Purges,
 }
@@ -136,7 +136,7 @@ impl Round {
         address: &ActorAddress,
     ) -> Result<Option<DueCut>, ShardStateError> {
         let mut kept = kept_history(node, address);
-        // A dry run reports its counts after each round, so each round must count everything.
+        // A dry run reports its counts after each round, so it checks the age of every history in every round.
         let look_every = node.options.limits.cut.look_every;
         let age = kept.age.filter(|age| node.options.history_dry_run || self.reads_age(*age, look_every));
         let Some(head) = head(&*node.environment.disk, address)? else { return Ok(None) };
@@ -158,7 +158,7 @@ impl Round {
             }
         }
         if node.options.history_dry_run {
-            // A dry run still cuts the steps before an actor's deletion, and the objects that earlier cuts have left.
+            // Even a dry run cuts the steps before an actor's deletion, and objects left over from earlier cuts.
             kept = KeptHistory::FOREVER;
         }
         // Deleting the objects that earlier cuts have left is as much work as cutting a long history.
@@ -173,7 +173,7 @@ impl Round {
         self.begun_unix_ms.0 / period_ms != self.begun_unix_ms.1 / period_ms
     }
 
-    /// After the last history, logs how much would have been cut.
+    /// Ends the round if it has checked the last history. In a dry run, logs how much the round would have cut.
     fn end_if_complete(&mut self, now: Instant) {
         if self.after.is_some() {
             return;
@@ -189,7 +189,7 @@ impl Round {
 /// report them.
 pub(super) async fn check_busy(weak: &Weak<Node>, address: &ActorAddress, newest: u64) {
     let due_cut = |node: Arc<Node>| {
-        // The head on the disk may be thousands of steps behind.
+        // The head on the disk may be thousands of steps behind, so use the step number `newest` if it is higher.
         let stored = head(&*node.environment.disk, address).ok()??;
         let head = HeadRow { number: newest.max(stored.number), ..stored };
         let (actor, kept) = (ActorKey::of(address), kept_history(&node, address));
@@ -296,8 +296,8 @@ pub(super) async fn cut(
         return node.machines.tell_shard(shard, no_cut);
     };
     let as_long = DueCut { actor: actor.clone(), steps: u64::MAX, kept, due_unix_ms: 0 };
-    // A shard cuts many short histories at once, but only a few long ones. Many large commands would fill the log. So
-    // if the command of a short history is large, the cut starts again, and the history counts as long.
+    // A shard cuts many short histories concurrently, but only a few long ones, because many large commands would fill
+    // the log. So if a short history yields a large command, its cut starts again as the cut of a long history.
     if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
         node.machines.tell_shard(shard, no_cut);
         drop(node);

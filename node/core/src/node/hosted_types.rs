@@ -20,7 +20,7 @@ pub(super) struct HostedTypes {
     current: ArcSwap<TypeSelection>,
 }
 
-/// The code of one actor type in several builds, each with the mark of its build.
+/// The code of one actor type in several builds. Each has the `BuildMark` that identifies its build.
 pub(super) type MarkedTypes = Vec<(Arc<dyn ActorType>, BuildMark)>;
 
 /// Which code runs the actors of each type.
@@ -31,8 +31,8 @@ pub(super) struct TypeSelection {
     pub(super) ramps: BTreeMap<String, TypeRamp>,
     /// The types that this node will host as soon as it has loaded their build.
     pub(super) loading: BTreeSet<String>,
-    /// The code of all loaded builds by actor type, with the marks of the builds. Replaced builds are
-    /// included, because they finish their invocations.
+    /// The code of all loaded builds by actor type. Replaced builds are included, because their running invocations
+    /// must still finish.
     pub(super) marks: BTreeMap<String, MarkedTypes>,
 }
 
@@ -69,8 +69,8 @@ impl TypeSelection {
         Self { registry, ramps: BTreeMap::new(), loading: BTreeSet::new(), marks: BTreeMap::new() }
     }
 
-    /// The mark of the deployed build whose code an activation runs. `info` belongs to the activation. `None` if the
-    /// code belongs to the application of this node.
+    /// Identifies the deployed build whose code an activation runs. `info` is the activation's type information. `None`
+    /// if the code belongs to the application of this node.
     pub(super) fn mark(&self, actor_type: &str, info: &TypeInfo) -> Option<BuildMark> {
         let known = self.marks.get(actor_type)?;
         known.iter().find(|(of_type, _)| std::ptr::eq(of_type.info(), info)).map(|(_, mark)| *mark)

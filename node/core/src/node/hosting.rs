@@ -71,7 +71,7 @@ impl Hosting {
         self.types.current().choose(actor).ok().cloned()
     }
 
-    /// The mark of the deployed build whose code the actor runs now. `None` if it is not deployed code.
+    /// Identifies the deployed build whose code the actor runs now. `None` if the actor runs no deployed code.
     pub(super) fn mark_of(&self, actor: &ActorAddress) -> Option<BuildMark> {
         let types = self.types.current();
         if types.marks.is_empty() {
@@ -108,7 +108,7 @@ impl Hosting {
         &self.directory
     }
 
-    /// The activation that can run a call without an engine, if the actor is in memory.
+    /// The actor's activation, if it is in memory and the call may bypass the engine. Administrative calls may not.
     pub(super) fn in_memory(&self, header: &Header) -> Option<Arc<dyn AnyActivation>> {
         let asks_engine = is_administrative(&header.method);
         if asks_engine { None } else { self.directory.get(&header.address) }

@@ -16,7 +16,7 @@ pub(super) fn start(node: &Arc<Node>) {
     let clock = Arc::clone(&node.environment.clock);
     let spawn = Arc::clone(&node.environment.spawn);
     let mut next = clock.now();
-    // Report the time at once, so that due reminders and messages from outside do not wait for the first second.
+    // Tell the engines the time now, so that due reminders and messages from outside need not wait a second.
     tell_time(node);
     node.environment.spawn.spawn(Box::pin(async move {
         let mut sweep = Sweep::default();

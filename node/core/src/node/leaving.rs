@@ -43,9 +43,9 @@ async fn hand_over(node: &Node, how: control::Event) {
     let ended = node.lifecycle.begin_drain(true).wait();
     node.machines.tell_control(how);
     ended.await;
-    // Wait for the answers to calls that this node has sent to other nodes before now. Some of these calls waited
-    // here for an actor that was handed over, and their callers get the answer from this node. Later calls do not
-    // count, because a node under load would never stop.
+    // Wait for the answers to calls that this node has sent to other nodes before now. Some of these calls waited here
+    // for an actor that was handed over, and their callers get the answer from this node. Do not wait for later calls:
+    // a node under load would then never stop.
     let begun = node.environment.clock.now();
     wait_for_calls(node, |sent| sent.since < begun, Duration::MAX).await;
 }

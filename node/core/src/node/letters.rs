@@ -67,8 +67,8 @@ pub(super) async fn replay(
     };
     let answer = calls::call(node, call, caller).await;
     let result = answer.result?;
-    // A query makes no step that could delete the letter. Neither does a call that gets a recorded answer. Such a call
-    // occurs if the client has sent the message twice, and both copies have become dead letters.
+    // A query makes no step, so the letter must be deleted separately. The same holds for a call that gets a recorded
+    // answer. That happens if the client has sent the message twice, and both copies have become dead letters.
     if makes_no_step || answer.is_replayed {
         let deletion = ActorCommand::DropLetter { sender, sequence: letter.sequence };
         if let Err(failure) = administration::command(node, receiver, &deletion, None).await

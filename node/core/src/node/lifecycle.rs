@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use crate::latch::Latch;
 
 pub(super) struct Lifecycle {
-    /// Whether this node has held all shards that placement assigns to it, at some moment since it started.
-    /// Later moves do not make the node unready.
+    /// Whether this node has, at some moment since its start, held all shards that placement assigns to it. The flag
+    /// stays set, so that later shard moves do not make the node unready.
     settled: AtomicBool,
     drain: Mutex<Drain>,
     /// Whether the node is about to stop.

@@ -17,7 +17,7 @@ use crate::limits::DriverLimits;
 use crate::objects::{self, Objects};
 use crate::shard::ShardEvent;
 
-/// Identifies the timers of Control. The following numbers identify the timers of the engines.
+/// The machine id for the timers of Control. The ids of the engines follow it.
 const CONTROL_ID: usize = 0;
 const FIRST_ENGINE_ID: usize = 1;
 /// Identifies the timers of the machine for large objects.
@@ -32,7 +32,7 @@ pub(super) struct Machines {
     objects: Driver<Objects>,
 }
 
-/// Items grouped by engine, so that each engine gets all of its items at once.
+/// Items grouped by engine, so that each engine gets all of its items in one batch.
 pub(super) struct PerEngine<T>(Vec<Vec<T>>);
 
 impl<T> PerEngine<T> {
@@ -91,8 +91,8 @@ impl Machines {
         }
     }
 
-    /// Returns whether this thread has locked a machine. If so, the thread calls [`Self::resume`] after it has unlocked
-    /// the machine.
+    /// Returns whether this thread has locked a machine. If so, the thread postpones running other machines: it calls
+    /// [`Self::resume`] after it has unlocked that machine.
     pub(super) fn postpone(&self) -> bool {
         self.control.postpone() || self.objects.postpone() || self.engines.iter().any(Driver::postpone)
     }

@@ -43,8 +43,8 @@ impl LargeObjects {
         Ok(Upload::new(self.upload_pieces(self.new_upload())?))
     }
 
-    /// Like [`Self::upload`], for a handler. A handler may keep its upload open for minutes without writing. So a
-    /// handler can begin an upload only while half of the node's transfers are free for clients and deployments.
+    /// Like [`Self::upload`], for a handler. A handler may keep its upload open for minutes without writing. So half of
+    /// the node's transfer permits are reserved for clients and deployments: this fails unless they are free.
     fn upload_of_actor(&self) -> Result<Upload, LargeObjectError> {
         let transfer = self.node.transfers.begin(self.limits().transfers.div_ceil(2))?;
         Ok(Upload::new(PieceUpload::new(self.clone(), self.new_upload(), transfer)))
@@ -87,8 +87,8 @@ impl LargeObjects {
         Ok(PieceUpload::new(self.clone(), upload, transfer))
     }
 
-    /// Returns the ids of the pieces that the cluster lacks. The cluster keeps all other pieces for the upload, unless
-    /// the tenant has offered far more than its size limit within a day.
+    /// Returns those `ids` whose pieces the cluster lacks. The upload claims the other pieces, so that they do not
+    /// expire. It claims none if the tenant has offered far more than its size limit within a day.
     ///
     /// # Errors
     /// If the upload began too long ago, or too many uploads and downloads run on this node.
@@ -98,13 +98,13 @@ impl LargeObjects {
         ids: Vec<ObjectId>,
     ) -> Result<Vec<ObjectId>, LargeObjectError> {
         self.check_time(upload)?;
-        // The holders look up each piece, so these requests count as uploads, whose number is limited.
+        // The holders must look up each piece, so this request counts against the limit of concurrent uploads.
         let _transfer = self.node.transfers.begin(self.limits().transfers)?;
         Ok(renewals::offer(self, upload, ids).await)
     }
 
     /// Checks whether the tenant has room for a new object of this size. [`Upload`] does this by itself. A client that
-    /// stores single pieces would otherwise learn of the limit only when it has sent them all.
+    /// stores single pieces should call this first, or it learns of the limit only after it has sent them all.
     ///
     /// # Errors
     /// If the object would exceed the limit of the tenant, or the catalog does not answer.
@@ -131,15 +131,15 @@ impl LargeObjects {
         let length = blob.length();
         // A few small indexes can describe terabytes, so the limit is checked before any of them is read.
         let is_new = self.list(id.to_string(), None, 1).await?.is_empty();
-        // A small object has a single piece, which is larger than the object's content.
+        // A small object is a single piece that is larger than its content, so count the larger size.
         let mut unfinished_bytes = length.max(root.len() as u64);
         if is_new {
             self.check_room(length).await?;
             unfinished_bytes += renewals::count_object(self, id, unfinished_bytes).await?;
         }
-        // The client may have stored several objects with one upload, or this object may have existed before.
-        // The catalog keeps the pieces of only one upload for each object. So a new upload claims the pieces
-        // for this object alone.
+        // The client may have stored several objects with one upload, or this object may have existed before. The
+        // catalog keeps the pieces of only one upload for each object. So the pieces are claimed again, under a new
+        // upload id that belongs only to this object.
         let own = self.new_upload();
         claim_all(self, own, id, is_new).await?;
         let stored = self.add(own, StoredObject { id, bytes: length }).await?;

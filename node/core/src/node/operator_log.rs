@@ -42,7 +42,7 @@ pub(super) struct OperatorLog {
 struct OnceWarned(BTreeMap<String, Instant>);
 
 impl OnceWarned {
-    /// Whether to log a warning: it was not logged yet, and it can be remembered.
+    /// Records a one-time warning. Returns false if it was logged before, or if there is no room to remember it.
     fn is_new(&mut self, now: Instant, what: &str) -> bool {
         if self.0.contains_key(what) {
             return false;
@@ -67,7 +67,7 @@ impl OperatorLog {
         }
     }
 
-    /// Whether to log a warning that this node has not logged yet.
+    /// Returns whether to log the one-time warning `what` now, and remembers it so that it is not repeated.
     pub(super) fn warns_once(&self, what: &str) -> bool {
         self.warned.lock().is_new(self.clock.now(), what)
     }

@@ -37,8 +37,8 @@ impl Node {
         report::cluster(self)
     }
 
-    /// The cluster as this node sees it. This node also asks every node that accepts no shards for its drain
-    /// progress, because such a node may be draining, or may only be configured to accept no shards.
+    /// Returns the cluster as this node sees it, with the progress of drains. Asks every node that accepts no shards
+    /// for that progress, because such a node is either draining or only configured to accept no shards.
     pub async fn cluster_status_asked(&self, timeout: Duration) -> ClusterStatus {
         all_nodes::cluster_status(self, timeout).await
     }
@@ -84,8 +84,8 @@ impl Node {
         report::locate(self, address)
     }
 
-    /// Lists actors in memory on this node, of one type or of all. Also returns how many actors of all types
-    /// are in memory. The list has at most `limit` entries, and fits into one envelope.
+    /// Lists the actors in memory on this node, optionally only those of one type. Also returns their total number,
+    /// regardless of type. The list has at most `limit` entries, and fits into one envelope.
     pub fn actors(&self, actor_type: Option<&str>, limit: usize) -> (Vec<ActorStatus>, usize) {
         report::actors(self, actor_type, limit)
     }
@@ -172,8 +172,8 @@ impl Node {
         any_node::ask_for(self, node, request, timeout, page).await
     }
 
-    /// The reminders of durable actors in the shards that the given node leads, this one or another. The page has
-    /// at most `limit` entries, and fewer if they would be too large for one answer.
+    /// The reminders of durable actors in the shards that `node` leads. `node` may be this node. The page has at most
+    /// `limit` entries, and fewer if they would be too large for one answer.
     ///
     /// # Errors
     /// If the node cannot be reached, does not answer in time, or refuses the request.
@@ -190,8 +190,8 @@ impl Node {
         any_node::ask_for(self, node, request, timeout, page).await
     }
 
-    /// Stuck work in the shards that the given node leads, this one or another, oldest first. The page has at
-    /// most `limit` entries, and fewer if they would be too large for one answer.
+    /// Stuck work in the shards that `node` leads, oldest first. `node` may be this node. The page has at most `limit`
+    /// entries, and fewer if they would be too large for one answer.
     ///
     /// # Errors
     /// If the node cannot be reached, does not answer in time, or refuses the request.
@@ -225,7 +225,7 @@ impl Node {
         any_node::ask_for(self, node, NodeRequest::Disk, timeout, usage).await
     }
 
-    /// The actors with steps that would be deleted now, in the shards that the given node leads, this one or another.
+    /// The actors whose histories a cut would shorten now, in the shards that `node` leads. `node` may be this node.
     ///
     /// # Errors
     /// If the node cannot be reached, does not answer in time, or has an earlier release.

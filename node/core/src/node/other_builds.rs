@@ -23,7 +23,7 @@ enum Other {
 /// Answers whether this node's build can run the work. If it can, and if this node `takes_over` the shard
 /// from the node that asks, this node keeps the shard for a while.
 pub(super) fn runs(node: &Node, from: Option<NodeId>, shard: ShardId, takes_over: bool, work: Work) -> bool {
-    // A peer can send any shard number, but only existing shards may take memory here.
+    // A peer can send any shard number. Record only existing shards, so that memory use stays bounded.
     let exists = node.cluster.tokens_of(shard).is_some();
     let runs = exists && !node.lifecycle.is_draining() && node.hosting.can_run(&work);
     if !takes_over || !exists {
@@ -111,10 +111,11 @@ pub(super) fn pass_on(node: Arc<Node>, message: Envelope, failure: Failure) -> O
         return Some((message, failure));
     };
     let header = &message.header;
-    // The shard cannot move while one of its handlers waits for this call.
+    // If an actor of this shard is in the call chain, the shard cannot move until this call ends. So the call fails
+    // now, and the search runs in the background. A message of a durable actor fails now too, because `Delivery`
+    // retries it.
     let is_of_shard = |link: &ActorAddress| node.cluster.shard_of(link.token()) == Some(shard);
     if header.chain.to_vec().iter().any(is_of_shard) || header.origin.is_delivery() {
-        // Delivery retries messages of durable actors by itself.
         let waits =
             (failure.code == FailureCode::NewerState).then(|| (header.address.clone(), failure.clone()));
         find_for(&node, shard, work, waits);
@@ -271,8 +272,8 @@ async fn hand_over(node: &Node, shard: ShardId, work: &Work, deadline: Instant) 
     other
 }
 
-/// Whether this node can hand the shard over to the node `to` now, which has another build. That node must have a
-/// replica. While the shard needs both builds, the node with the higher version of the application leads.
+/// Whether this node can now hand the shard over to `to`, a node with another build. That node must have a replica.
+/// While the shard needs both builds, the node with the higher version of the application leads.
 fn may_lead(node: &Node, shard: ShardId, to: NodeId) -> bool {
     let now = node.environment.clock.now();
     let is_needed = node.builds.kept_for(now, shard).is_some();

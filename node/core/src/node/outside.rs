@@ -108,8 +108,8 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
     const NS_PER_MS: u64 = 1_000_000;
     loop {
         let (unix, now) = (clock.unix_time(), clock.now());
-        // The two clocks are read one after the other. The result is only valid if the millisecond did not
-        // change in between.
+        // The milliseconds come from the wall clock, and the nanoseconds from the monotonic clock. The result is only
+        // valid if the millisecond did not change between the reads.
         if clock.unix_time() == unix {
             return unix.0.saturating_mul(NS_PER_MS) + now.as_nanos() % NS_PER_MS;
         }
@@ -141,7 +141,7 @@ pub(super) fn fired(
         return ShardEvent::Fired { reminder, result: Err(failure) };
     }
     if !is_recorded {
-        // The actor has not stored this failure as an answer, so it has not reported the dead letter either.
+        // The actor reports a dead letter only if it stores the failure as an answer. It has not, so report it here.
         let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
         node.dead_letters.add(DeadLetter { address, method, arguments, failure: &failure });
     }

@@ -215,7 +215,7 @@ impl TypePauses {
         if self.methods.is_empty() {
             return Ok(stored);
         }
-        // The stored names are refused even if `methods` lacks them: the actor's build may have just been replaced.
+        // Refuse the paused names and aliases even if `methods` lacks them: the actor's build may have just changed.
         let stored_names = self.methods.keys().chain(self.aliases.keys());
         let mut names: Vec<_> = stored_names.map(|name| MethodNames { name, aliases: &[] }).collect();
         for method in methods {

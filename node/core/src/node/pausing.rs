@@ -113,7 +113,8 @@ pub(super) async fn change(
     }
 }
 
-/// Stores the pauses of a type in one shard. A marker without pauses is deleted after the actors have left memory.
+/// Stores the pauses of a type in one shard, which evicts the type's actors there. If no pause is left (`is_empty`),
+/// then deletes the marker's row.
 async fn store(
     node: &Node,
     marker: &ActorAddress,

@@ -71,8 +71,8 @@ async fn purge(
         fences.entry(tokens).and_modify(|known| *known = index.max(*known)).or_insert(index);
     }
     let node = weak.upgrade()?;
-    // `Delivery` must have no work left for any pair in which this actor is the sender. As long as `Delivery` remembers
-    // a pair, it expects the pair's sequence numbers to continue without a gap.
+    // `Delivery` must have no work left for any pair in which this actor is the sender. While it remembers a pair, it
+    // expects sequence numbers without a gap, but after a purge they may jump ahead.
     let is_released =
         |receiver| released_at(&node, shard, &PairName { sender: address.clone(), receiver }).is_some();
     if !receivers.into_iter().all(is_released) || is_in_memory(&node, address) {
@@ -99,7 +99,7 @@ fn plan(node: &Node, shard: ShardId, actor: &ActorKey) -> Option<PlannedPurge> {
     })
 }
 
-/// The fence for the shard of a sender. `None` if the sender holds a message for the receiver, or does not answer.
+/// Asks a sender's shard for its fence. `None` if the sender holds a message for the receiver, or does not answer.
 async fn ask_sender(node: &Node, sender: &ActorAddress, receiver: &ActorAddress) -> Option<Fence> {
     let tokens = node.cluster.tokens_of(node.cluster.shard_of(sender.token())?)?;
     let timeout = Some(node.options.limits.calls.delivery);

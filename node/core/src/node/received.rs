@@ -1,5 +1,5 @@
-//! Handles calls from peers, and answers to calls that this node has sent. A call runs at once if its actor is
-//! in memory. All other calls and all answers go to the engines, in one batch of events for each engine.
+//! Handles calls from peers, and answers to calls that this node has sent. A call runs immediately if its actor is in
+//! memory. All other calls and all answers go to the engines, in one batch of events for each engine.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -120,8 +120,8 @@ fn receive(
         Ok(address) => address,
         Err(error) => return Err((reply_to, Failure::new(FailureCode::BadAddress, error.to_string()))),
     };
-    // The token in the envelope is only used to find activations. A new activation computes the token from
-    // its address.
+    // The token in the envelope only serves to find an existing activation. From here on, the token is computed from
+    // the address.
     let header = header(address);
     events.add(node.cluster.shard_of(header.address.token()), route(node, call, header, (caller, reply_to)));
     Ok(())

@@ -9,8 +9,8 @@ use super::Node;
 use crate::admin;
 use crate::shard::{ShardEvent, callback, not_led};
 
-/// Answers with the index of the last applied log entry if the outbox has no message of `pair` left, and with `None`
-/// otherwise. This node leads the sender's shard.
+/// Answers whether the sender's outbox still has a message of `pair`: with `None` if it has, and otherwise with the
+/// index of the last applied log entry. The answer is a failure unless this node leads the sender's shard.
 pub(super) fn answer(node: &Node, shard: ShardId, pair: PairName, payload: Box<dyn Payload>) {
     // A former leader would not know the sender's newest messages, so the shard first confirms that this node leads it.
     let (on_commit, confirmed) = callback();

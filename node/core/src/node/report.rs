@@ -69,7 +69,7 @@ pub(super) fn own(node: &Node) -> NodeReport {
     let aside: usize = node.machines.peek_engines(Engine::standing_aside).sum();
     let is_voter = aside > 0 && shards(&routes).iter().any(|shard| shard.replicas.contains(&me));
     let format_level = node.machines.peek_control(Control::format_level);
-    // The node may be removed permanently, so other nodes must have its pieces of large objects, too.
+    // A drained node may be removed permanently. So it must also have handed over its pieces of large objects.
     let is_empty = || shards_led == 0 && replicas == 0 && !is_voter && !objects::has_pieces(node);
     NodeReport {
         node_id: me.to_string(),
@@ -84,8 +84,8 @@ pub(super) fn own(node: &Node) -> NodeReport {
     }
 }
 
-/// Actors in memory on a node, of one type or of all, and the number of all actors in memory. The list has at most
-/// `limit` entries, and fits into one envelope.
+/// Lists the actors in memory on a node, optionally only those of one type. Also returns their total number, regardless
+/// of type. The list has at most `limit` entries, and fits into one envelope.
 pub(super) fn actors(node: &Node, actor_type: Option<&str>, limit: usize) -> (Vec<ActorStatus>, usize) {
     let found = node.hosting.statuses(&node.info.name, node.ticker.elapsed_seconds(), actor_type, limit);
     (found, node.hosting.directory().len())

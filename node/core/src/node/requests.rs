@@ -40,7 +40,7 @@ pub(super) fn extract<T>(
     })
 }
 
-/// Refuses a request to a node with an older version. That node could not decode the request, and would never answer.
+/// Fails if the asked node runs an older release, which could not decode the request and would never answer.
 pub(super) fn refuse_older(node: &Node, asked: NodeId, what: &str) -> Result<(), NodeRequestError> {
     if asked == node.info.node_id || node.cluster.announces_build(asked) {
         return Ok(());

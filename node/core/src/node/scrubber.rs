@@ -71,7 +71,8 @@ struct Scrubber {
     store_at: Instant,
     /// Whether the last read has failed.
     has_failed: bool,
-    /// The damaged pieces of this round. They are not stored, so after a restart only the next round counts them.
+    /// The damaged pieces that this round has found. The set is not stored on disk. After a restart, these pieces are
+    /// not counted until the next round finds them.
     damaged_pieces: BTreeSet<Piece>,
     /// For each damaged object or piece that was checked again, whether it is repaired. A restart repeats these checks.
     rechecked: Vec<bool>,
@@ -96,7 +97,7 @@ impl Scrubber {
         scrubber
     }
 
-    /// Checks the next page. Returns the pause before the next call.
+    /// Checks the next page of stored data. Returns how long to pause before the next page.
     fn step(&mut self, node: &Node) -> Duration {
         let (limits, now_ms) = (&node.options.limits.scrub, node.unix_time().0);
         let bytes = match self.progress.stage {
@@ -156,7 +157,7 @@ impl Scrubber {
         Some((shard, node.cluster.tokens_of(shard)?))
     }
 
-    /// Checks the next rows of a table. A page ends with its shard, so that all damage in it belongs to this shard.
+    /// Checks the next page of rows of a table. A page never spans two shards, so all its damage belongs to `shard`.
     fn check_rows(
         &mut self,
         node: &Node,
@@ -214,9 +215,9 @@ impl Scrubber {
             None if node.cluster.others_are_alive(shard) => {
                 node.machines.tell_shard(shard, ShardEvent::RecordsDamaged(error.to_string()));
             }
-            // Another replica is down, so the damaged one stays active for now. In quarantine, it would never vote
-            // again. The shard could then have no majority, or lose the only copy of a change. The next round finds the
-            // damage again.
+            // Another replica is down, so the damaged replica is not quarantined yet. In quarantine, it would never
+            // vote again. The shard could then have no majority, or lose the only copy of a change. The next round
+            // finds the damage again.
             None => tracing::warn!(
                 %shard, %error,
                 "the records of a replica are damaged: it is replaced when all other replicas of its shard are up"
@@ -239,8 +240,8 @@ impl Scrubber {
         Ok(pieces.into_iter().map(|piece| self.check_piece(node, piece)).sum())
     }
 
-    /// Checks a piece and returns its size, which determines the scrubber's next pause. A damaged piece counts with the
-    /// maximum size, so that the pieces of a damaged file are not all replaced at once.
+    /// Checks a piece and returns its size, which determines the scrubber's next pause. For a damaged piece, returns
+    /// the maximum size. This spreads the repairs of a damaged file's pieces over time.
     fn check_piece(&mut self, node: &Node, piece: Piece) -> usize {
         let bytes = objects::check(node, &piece);
         if bytes.is_none() && self.damaged_pieces.len() < node.options.limits.scrub.found {

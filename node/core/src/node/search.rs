@@ -64,8 +64,8 @@ pub(super) async fn page(
     page
 }
 
-/// The version of an actor's state if the actor matches, or the reason why the actor is skipped. `None` if it
-/// does not match.
+/// Evaluates the expression for one actor. Returns `None` if the actor does not match. Otherwise returns the version of
+/// its state and, if the expression could not be evaluated, the reason.
 fn evaluate(
     node: &Node,
     expression: &Expression,

@@ -44,7 +44,7 @@ pub(super) fn page(node: &Node, query: &StoredQuery, limit: usize) -> StoredPage
     StoredPage { shards: heads.shards, ..page }
 }
 
-/// The heads of the shards that a node leads: the key and the address of each actor, and the number of its
+/// Iterates over the heads in the shards that a node leads. Yields each actor's key, its address, and the number of its
 /// steps.
 pub(super) struct Heads<'a> {
     disk: &'a dyn Reads,
@@ -62,7 +62,7 @@ pub(super) struct Heads<'a> {
 type Head = (ActorKey, ActorAddress, u64);
 
 impl<'a> Heads<'a> {
-    /// The heads after the position of the query.
+    /// Starts after the actor `query.after`, or at the first head if there is none.
     pub(super) fn after(node: &'a Node, query: &StoredQuery) -> Self {
         let after = query.after.as_ref().and_then(|after| after.parse::<ActorAddress>().ok());
         let after = after.map(|after| ActorKey::of(&after));

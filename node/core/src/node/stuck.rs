@@ -30,8 +30,7 @@ use crate::requests::{LISTED_BYTES_MAX, NodeAnswer, NodeRequest, NodeRequestErro
 use crate::shard::Outputs;
 use crate::status::{StuckKind, StuckPage, StuckPosition, StuckQuery, StuckStatus};
 
-/// The maximum number of matching entries that are taken from one shard for each kind of stuck work. The limit
-/// applies to the kinds that the shard has in memory.
+/// The maximum number of matching messages, and of matching reminders, that are taken from the memory of one shard.
 const SCANNED_MAX: usize = 10_000;
 
 /// The maximum time for one page. The node that asks waits a little longer.
@@ -51,7 +50,7 @@ enum Found {
     Unreadable(ActorAddress, Unreadable),
 }
 
-/// The request for the stuck work of a node. Nodes of earlier releases know only some filters.
+/// Builds the request for a node's stuck work. Fails if the node's release is too old to know the query's filters.
 pub(super) fn request(
     node: &Node,
     asked: NodeId,
@@ -124,7 +123,7 @@ struct Oldest<'a> {
     node: &'a Node,
     query: &'a StuckQuery,
     limit: usize,
-    /// At most `limit` entries.
+    /// The oldest matches so far, at most `limit`.
     found: BTreeMap<StuckPosition, StuckStatus>,
     /// The number of all entries that match.
     total: u64,

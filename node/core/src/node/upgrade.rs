@@ -74,11 +74,11 @@ pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
     let voters: BTreeSet<&NodeId> = shards(&routes).iter().flat_map(|shard| &shard.replicas).collect();
     let known =
         view.members.values().filter(|it| it.state != MemberState::Left || voters.contains(&it.info.node_id));
-    // This node does not know members that died before it started. Those that hold a replica may return, so
-    // they count as members with the first release.
+    // This node does not know members that died before it started. Those that hold a replica may return, so they count
+    // as members that support only the first format level.
     let unknown = voters.iter().copied().filter(|voter| !view.members.contains_key(*voter));
     let unknown: BTreeSet<String> = unknown.map(NodeId::short).collect();
-    // A member whose level is not known yet counts as a member with the first release.
+    // A member whose level is not known yet is assumed to support only the first format level.
     let known = known.map(|member| (member.format_level.unwrap_or(FIRST_LEVEL), member.info.name.as_str()));
     let levels: Vec<(u8, &str)> =
         known.chain(unknown.iter().map(|name| (FIRST_LEVEL, name.as_str()))).collect();

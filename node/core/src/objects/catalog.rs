@@ -16,7 +16,7 @@ pub const CATALOG_ID: &str = "objects";
 /// The maximum number of objects in one list.
 const LISTED_MAX: usize = 1000;
 
-/// The maximum number of objects in the history of a ref. The history is written again with each change.
+/// The maximum number of objects in the history of a ref. Each change of the ref rewrites the whole history.
 const REF_CHANGES_MAX: usize = 100;
 
 /// Lists the large objects of a tenant. Only Gritmesh itself calls this actor, never an application.
@@ -25,7 +25,7 @@ const REF_CHANGES_MAX: usize = 100;
 pub struct Catalog {
     /// The tenant's objects by id. The id is derived from the content.
     objects: Map<String, CatalogEntry>,
-    /// For each upload whose claims keep the pieces of an object, the id of this object.
+    /// Maps each upload to the object whose pieces its claims keep.
     uploads: Map<String, String>,
     /// The object that each ref names.
     refs: Map<String, String>,
@@ -39,8 +39,8 @@ pub struct Catalog {
     /// The actor of each unconfirmed attachment, oldest attachment first. An attachment is confirmed once a node finds
     /// it in a committed step.
     unconfirmed: Map<String, String>,
-    /// For each replaced upload, when a newer upload of the same object replaced it, in milliseconds since 1970. A
-    /// holder that has missed the newer upload needs the old claims until it gets the new ones.
+    /// The uploads that a newer upload of the same object has replaced, each with the time of that in milliseconds
+    /// since 1970. A holder that has missed the newer upload needs the old claims until it gets the new ones.
     replaced: Map<String, u64>,
 }
 
@@ -318,7 +318,7 @@ impl Catalog {
         self.unconfirmed.range(start..end, limit.min(LISTED_MAX))
     }
 
-    /// Records that the states of actors contain these attachments. The actors will release them by messages.
+    /// Records that the states of actors contain these attachments. An actor sends `detach` when it removes one.
     #[internal]
     pub fn confirm(&mut self, keys: Vec<String>) -> Result<(), StateError> {
         for key in &keys {

@@ -27,7 +27,8 @@ pub(crate) fn claim_page(
         let rows = disk.scan(disk_tables::PIECE, from..&range.end[..], limit.max(1))?;
         Ok(rows.into_iter().map(|(key, _)| key).collect())
     };
-    // A page fails as a whole, so the claims just before the damage are read one by one.
+    // One unreadable claim fails the whole page. So after a failure, only a single claim is read, which may still lie
+    // before the damage.
     let error = match read(&range.start, limit).or_else(|_| read(&range.start, 1)) {
         Ok(keys) => return Ok(ClaimPage { keys, has_skipped: false }),
         Err(error) => error,

@@ -29,7 +29,7 @@ pub(super) struct Holder {
     last_write: u64,
     /// Pieces that pending changes write or claim, with the number of these changes.
     claimed: BTreeMap<Piece, usize>,
-    /// The pieces in `claimed` whose content is being written, and not only a claim.
+    /// The pieces in `claimed` for which a pending change writes the content, and not only a claim.
     arriving: BTreeMap<Piece, usize>,
     /// Pieces that pending changes delete, with the number of these changes. If a piece is also in `claimed`,
     /// a later change stores it again.
@@ -135,8 +135,8 @@ impl Holder {
                 }
                 Ok(PieceState::Arrives) => holdings.push(Holding::Expects),
                 Ok(PieceState::Absent) => holdings.push(self.expect(now, from, &claim.piece)),
-                // `Expects` neither confirms this piece nor requests it. The other pieces of the offer still get their
-                // answers.
+                // The state of this piece is unreadable. Answer `Expects`, which neither confirms nor requests it, so
+                // that the other pieces of the offer still get their answers.
                 Err(error) if error.is_damage() => holdings.push(Holding::Expects),
                 Err(error) => {
                     tracing::warn!(%error, "the pieces on this node cannot be listed");
@@ -258,9 +258,9 @@ impl Holder {
         Ok(if others.is_empty() { PieceState::Absent } else { PieceState::OnDisk })
     }
 
-    /// Decides whether a node should send a piece that this node lacks. Only one node sends it.
+    /// Decides whether `from` should send a piece that this node lacks. Only one node at a time is asked for a piece.
     fn expect(&mut self, now: Instant, from: NodeId, piece: &Piece) -> Holding {
-        // A full disk would refuse the piece, so the other node should not send it.
+        // A full disk would refuse the piece. `Expects` tells the other node not to send it.
         if !self.disk.has_room() {
             return Holding::Expects;
         }

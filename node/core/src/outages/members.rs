@@ -45,7 +45,7 @@ impl Members {
                 self.down.remove(&info.node_id);
                 (info, Change::Left)
             }
-            // Each change of a member also has an event of its own.
+            // Each change of a member also arrives as a separate event, so this summary needs no log line.
             ClusterEvent::MembershipChanged { .. } => return,
         };
         let (_, lines) = self.window.get_or_insert((now, 0));

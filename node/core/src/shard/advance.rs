@@ -26,7 +26,7 @@ use crate::watcher::Mark;
 pub(crate) type Frames = BTreeMap<NodeId, Vec<Vec<u8>>>;
 
 impl Shard {
-    /// Does the shard's work at the end of a batch.
+    /// Runs after a batch of events: proposes queued commands, applies committed entries, and rebalances the shard.
     pub(crate) fn advance(
         &mut self,
         frames: &mut Frames,
@@ -44,7 +44,7 @@ impl Shard {
         self.release_observers(context);
         rebalance(self, context);
         self.transfer_when_settled(context);
-        // Proposals and applied entries may have produced messages and log entries.
+        // The work above may have produced Raft messages and log entries, so process the log again.
         if self.advance_log(frames, receivers, context)? {
             self.renew_lease(context);
         }
@@ -144,8 +144,8 @@ impl Shard {
             }
             let result = result_of(outcome);
             match outcome {
-                // The actor has no head because it was loaded just before its purge, not because it had a second
-                // activation.
+                // The actor was loaded just before its purge, so its head is gone. This refusal does not indicate a
+                // second activation, and is not reported.
                 Outcome::Refused { current: None, .. } if self.tables.level() >= PURGE_LEVEL => {}
                 Outcome::Refused { actor, .. } => refused.push(actor.address()?),
                 Outcome::LevelSet { level } => context.out.push(Effect::Report(Report::Level(*level))),

@@ -22,14 +22,14 @@ pub(crate) use entry::Commit;
 pub(super) use entry::Proposed;
 use entry::{Entry, ProposedEntry, messages_of, stepping};
 
-/// The commands that change one shard, from the request for a change until the change is on the disk.
+/// Tracks the commands of one shard, from when they are queued until their changes are on the disk.
 pub(super) struct Commits {
     shard: ShardId,
     /// Commands and linearizable reads that arrived since the last proposal.
     queued: Vec<Queued>,
     /// Proposed commands, and the linearizable reads between them, in order.
     waiting: VecDeque<Waiting>,
-    /// The number of commands in `waiting` that `waiting.len()` does not count: all but the first of each entry.
+    /// The number of commands in `waiting` beyond the first of each log entry. `waiting.len()` omits them.
     further: usize,
     /// Actors with steps that are not on the disk yet.
     unpersisted: BTreeMap<ActorKey, UnpersistedSteps>,
@@ -114,8 +114,8 @@ impl Commits {
         self.queued.push(Queued::Commit(commit, refusal));
     }
 
-    /// Counts the messages in the actor's earlier steps, as long as these steps are neither committed nor refused.
-    /// Returns 0 if the step in `commit` sends no messages itself.
+    /// The number of messages in the undecided steps of the actor of `commit`: steps that are neither committed nor
+    /// refused yet. Returns 0 if the step in `commit` sends no messages itself.
     pub(super) fn sending(&self, commit: &Commit) -> u64 {
         let actor = stepping(&commit.command).filter(|_| messages_of(&commit.command) > 0);
         actor.and_then(|actor| self.unpersisted.get(actor)).map_or(0, |steps| steps.messages)
@@ -125,7 +125,7 @@ impl Commits {
     /// it still leads.
     pub(super) fn observe(&mut self, on_commit: OnCommit) {
         match self.queued.is_empty() {
-            // All earlier commands are already proposed, so the read need not wait for the disk.
+            // No command is queued, so the read need not wait for the next proposal, which may wait for the disk.
             true => self.waiting.push_back(Waiting::Observer(on_commit)),
             false => self.queued.push(Queued::Observer(on_commit)),
         }
@@ -230,7 +230,7 @@ impl Commits {
     fn follows_refused(&mut self, command: &Command) -> Option<Failure> {
         let Command::Step(step) = command else { return None };
         let (before, failure) = self.refused.remove(&step.actor)?;
-        // A step that does not build on the refused one may be proposed: the actor was loaded again.
+        // A step that does not build on the refused step comes from a reloaded actor, so it may be proposed.
         (step.expected == Some(before)).then_some(failure)
     }
 

@@ -25,7 +25,7 @@ pub(crate) enum ShardEvent {
     SetTarget { voters: Vec<NodeId>, leader: NodeId },
     /// Transfer the leadership to a node whose build can run a call that this node's build cannot.
     HandOver { to: NodeId },
-    /// All actors that [`Run::Evict`] found have been removed from memory.
+    /// An eviction ([`Run::Evict`]) has ended: the actors that were in memory at its start have been removed.
     Evicted,
     /// Other nodes report another leader. The replica must check whether it still leads.
     CheckLeadership,
@@ -54,7 +54,7 @@ pub(crate) enum ShardEvent {
     BeginCut { cut: Box<DueCut>, wall_ms: u64, on_full: OnCommit },
     /// Write the changes of all applied entries to the disk now, so that a cut can be planned. Report when done.
     FlushForCut(OnCommit),
-    /// The next cut of an actor's history is planned. `None` if nothing is to be deleted.
+    /// The planning of a cut of an actor's history has ended. `cut` is `None` if nothing is to be deleted.
     CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<CutCommand>, OnCommit)> },
 }
 
@@ -109,7 +109,7 @@ impl ShardEvent {
                 }
             }
             Self::Fired { reminder, result } => {
-                // Usually the step that ran a message from outside has already removed the message.
+                // The step that runs a message from outside usually removes it. If it has not, remove it here.
                 let waits = result.is_ok() && shard.outputs().is_some_and(|it| it.is_waiting(&reminder));
                 let removal = if waits { reminder.removal_of_outside_message() } else { None };
                 handle_fired(shard, &reminder, result, removal, context);

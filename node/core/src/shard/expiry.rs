@@ -26,7 +26,7 @@ use crate::engine::options::Options;
 /// scan.
 const ROUNDS: u32 = 24;
 
-/// If at least one in this many scanned answers has expired, the scan is behind, and continues at once.
+/// A scan is behind if at least one in this many scanned answers has expired. It then continues without a pause.
 const BEHIND: usize = 4;
 
 /// Whether the next scan for expired answers or dead letters is due.
@@ -53,7 +53,7 @@ pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, further_looks: &mut usize,
         shard.commit_in_background(Commit::of(command, None), context);
     }
     if !letters.is_empty() && shard.refusal(context).is_none() && !context.shared.writer.is_full() {
-        // If this node loses the leadership before the commit, the next leader counts these letters again.
+        // If this node loses the leadership before the commit, the next leader adds these letters to the metric again.
         context.out.push(Effect::Count(Metric::LettersExpired(letters.len() as u64)));
         for command in letters {
             shard.commit_in_background(Commit::of(command, None), context);

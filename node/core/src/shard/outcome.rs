@@ -26,7 +26,7 @@ pub(super) fn perform(
         }
         Outcome::Paused { actor, .. } => context.out.push(Run::EvictActor(actor.address()?)),
         Outcome::Purged { actor, is_done: true } => {
-            // A call may have loaded the tombstone just before the purge was proposed.
+            // A call may have loaded the tombstone just before the purge was proposed, so evict that activation.
             context.out.push(Run::EvictActor(actor.address()?));
             context.out.push(Effect::Reach(shard, Mark::Purges));
         }

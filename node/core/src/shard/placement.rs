@@ -93,7 +93,7 @@ impl TargetPlacement {
         &self.voters
     }
 
-    /// Whether the voters of the target placement are exactly the members, and all of them vote.
+    /// Whether the shard's members in `config` are exactly the target's voters, with no learner and no joint consensus.
     pub(super) fn has_voters_of(&self, config: &Config) -> bool {
         let mut members: Vec<NodeId> = config.members.iter().map(|member| member.node).collect();
         members.sort_unstable();
@@ -107,8 +107,8 @@ impl TargetPlacement {
         self.leader != me && votes && !config.joint
     }
 
-    /// The nodes that may take over the leadership, best first: the leader in the target placement and, if this
-    /// node must give up the shard, the other voters in it.
+    /// The nodes that may take over the leadership, best first. The target's leader comes first. If this node must give
+    /// up the shard, the target's other voters follow.
     pub(super) fn successors(&self, me: NodeId) -> impl Iterator<Item = NodeId> {
         let others = self.voters.iter().filter(move |node| **node != me && self.is_urgent);
         std::iter::once(&self.leader).chain(others).copied()

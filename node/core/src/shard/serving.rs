@@ -43,7 +43,7 @@ pub(super) struct Serving {
     leads: bool,
     phase: Phase,
     eviction: Eviction,
-    /// Actors may be loaded once the state on the disk contains this entry.
+    /// The index of the log entry whose changes must be on the disk before actors may be loaded.
     readable_from: u64,
     /// The leadership transfer that runs, or that starts once no actor is in memory.
     transfer: Option<LeadershipTransfer>,
@@ -56,7 +56,7 @@ pub(super) struct Serving {
 #[derive(Debug)]
 struct LeadershipTransfer {
     to: NodeId,
-    /// When the transfer is cancelled and the shard is served here again.
+    /// The deadline of the transfer. After it, the transfer is cancelled and the shard is served here again.
     until: Instant,
     /// Whether all actors have left memory and the replica has started the transfer.
     begun: bool,
@@ -67,7 +67,7 @@ struct LeadershipTransfer {
 struct Eviction {
     /// The number of running evictions. Each removes the actors that were in memory when it started.
     rounds: u32,
-    /// Whether a call was delivered since the last eviction started. Its actor needs another eviction.
+    /// Whether a call was delivered since the last eviction started. If so, its actor needs another eviction.
     has_delivered: bool,
 }
 

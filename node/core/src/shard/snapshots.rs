@@ -24,7 +24,7 @@ pub(crate) struct Snapshots {
     /// For each follower that has requested a snapshot, the [place](Cursor::place) of the next chunk; `None` if
     /// all were sent.
     unsent: BTreeMap<NodeId, Option<(Table, Token)>>,
-    /// Whether an object was unreadable, so that others may be damaged too.
+    /// Whether an object was unreadable. Others may be damaged too, so new snapshots check the hashes of objects.
     objects_damaged: bool,
 }
 
@@ -35,8 +35,8 @@ struct SnapshotView {
     snapshot: Snapshot,
     /// When to drop the snapshot, unless a follower requests more of it.
     until: Instant,
-    /// The position of the last request. A second request for the same position means that the follower could not
-    /// use the chunks.
+    /// The cursor at which the follower's last request began. A second request for the same cursor means that the
+    /// follower could not use the chunks.
     begun: Option<Cursor>,
     /// Whether to check the hashes of objects, because the follower could not use earlier chunks.
     verify: bool,
@@ -233,7 +233,7 @@ impl Snapshots {
         }
     }
 
-    /// The progress of the followers with their snapshots.
+    /// Adds to each follower's status how far the transfer of its snapshot has come.
     pub(super) fn followers(&self, followers: Vec<FollowerStatus>) -> Vec<Follower> {
         let follower = |FollowerStatus { node, needs_snapshot, .. }| {
             let unsent = self.unsent.get(&node).copied().unwrap_or(Some(Follower::NOTHING_SENT));

@@ -127,8 +127,8 @@ impl Tables {
         snapshot.finish().into_iter().chain(level).collect()
     }
 
-    /// Returns whether the next batch contains a snapshot from the leader. If it does, no entry can be
-    /// applied until the batch is on the disk.
+    /// If a snapshot from the leader waits for the next write batch, marks it as being written and returns true. No
+    /// entry can then be applied until that batch is on the disk.
     pub(super) fn write_installed(&mut self) -> bool {
         let has_begun = self.installing == Installing::Begun;
         if has_begun {

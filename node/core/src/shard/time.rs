@@ -37,8 +37,8 @@ use bytes::Bytes;
 use gritmesh_runtime::{Change, Instant, Reads, ShardId, Table};
 use gritmesh_shard::{Command, IdempotencyRow, StepCommand, date_letter};
 
-/// An actor stamps each answer with a time. The leader keeps this stamp if it differs from the shard's clock by at most
-/// this many milliseconds. This avoids copying the row.
+/// The tolerance for the time that an actor stamps on an answer, in milliseconds. The leader replaces the stamp only if
+/// it differs from the shard's clock by more than this, because replacing it copies the row.
 const NEAR_MS: u64 = 1_000;
 
 /// How many times the shard's clock is written to the disk in one retention period of answers. A restart extends this
@@ -50,8 +50,8 @@ const STORES: u32 = 24;
 /// expire, and steps may have a much shorter retention period than answers.
 const UNSTORED_MS: u64 = 10_000;
 
-/// The longest time, in milliseconds, for which no step is deleted because of its age after a shard's clock has started
-/// from the wall clock. The wall clock may have been wrong.
+/// A shard's clock that starts from the wall clock may be wrong. So for up to this many milliseconds after such a
+/// start, no step is deleted because of its age.
 const DOUBTED_MS: u128 = 60 * 60 * 1_000;
 
 /// The key prefix of the stored time, followed by the shard's number.

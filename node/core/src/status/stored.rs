@@ -127,8 +127,8 @@ pub struct FoundPage {
     pub scanned_to: Option<String>,
     /// The number of actors for which the expression was evaluated.
     pub evaluated: u64,
-    /// The newest version of the requested actor type among the builds of the nodes. `None` if no type was
-    /// requested, or if no node hosts it as a durable one.
+    /// The newest state version of the requested actor type among the builds of the nodes. `None` if no type was
+    /// requested, or if no node hosts it as a durable type.
     pub type_version: Option<u32>,
     /// The number of shards that the nodes led and could read.
     pub shards: u32,

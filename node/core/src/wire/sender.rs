@@ -68,7 +68,7 @@ fn marked(mark: u8, text: &str) -> Vec<u8> {
     [&[mark][..], &length.to_le_bytes(), text.as_bytes()].concat()
 }
 
-/// Reads the caller from the bytes of a call with its prefix. Only valid for a call for which no actor waits.
+/// Reads the caller from the bytes of a call with its prefix. Only valid if the call chain is empty.
 ///
 /// # Errors
 /// If the prefix is malformed.

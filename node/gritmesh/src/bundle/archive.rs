@@ -47,7 +47,8 @@ fn unpack_plain(bytes: &[u8]) -> Result<BundleFiles, BundleError> {
             continue;
         }
         let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-        // A sparse file can be much larger than the archive, so it is refused like a link.
+        // Only regular files are accepted. A sparse file gets the same error as a link, because its content can be much
+        // larger than the archive.
         if !kind.is_file() {
             return Err(BundleError::Link { path });
         }
@@ -69,7 +70,7 @@ pub(super) fn pack(files: &BundleFiles) -> Vec<u8> {
         header.set_entry_type(EntryType::Regular);
         header.set_size(content.len() as u64);
         header.set_mode(0o644);
-        // Other programs warn about a header without these numbers.
+        // Other `tar` programs warn about a header that has no owner, group or time.
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(0);

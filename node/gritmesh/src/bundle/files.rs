@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use super::error::BundleError;
 
-/// Maximum size of all files of a bundle. A node unpacks a bundle in memory, and Rust modules rarely have
-/// more than a few megabytes.
+/// Maximum total size of a bundle's files. A limit is needed because a node unpacks a bundle in memory. Rust modules
+/// rarely have more than a few megabytes.
 pub(crate) const BUNDLE_BYTES_MAX: usize = 64 << 20;
 
-/// Maximum number of files of a bundle. An archive may contain a million empty files in little space.
+/// Maximum number of files in a bundle. Without this limit, a small archive could contain a million empty files.
 pub(super) const FILES_MAX: usize = 1000;
 
 /// Longest path in a bundle. Most file systems have the same limit for a name.
 pub(super) const PATH_BYTES_MAX: usize = 255;
 
-/// The end of the names of WebAssembly modules.
+/// The file name extension of WebAssembly modules.
 const MODULE_ENDING: &str = ".wasm";
 
 /// Files by their paths, which use `/` and begin at the top of the bundle.
@@ -46,7 +46,7 @@ impl BundleFiles {
         self.files.get(path).map(Vec::as_slice)
     }
 
-    /// The number of bytes that still fit.
+    /// The number of bytes that can still be added before the bundle reaches its size limit.
     pub(super) const fn room(&self) -> usize {
         BUNDLE_BYTES_MAX - self.bytes
     }
@@ -67,8 +67,8 @@ impl BundleFiles {
         self.bytes = self.files.values().map(Vec::len).sum();
     }
 
-    /// Moves all files up if they are in one common folder, because archives of a folder often contain the
-    /// folder itself.
+    /// If all files are in the same top-level folder, removes that folder from their paths. An archive of a folder
+    /// often contains the folder itself.
     pub(super) fn without_common_folder(self) -> Self {
         let folder = |path: &String| path.split_once('/').map(|(folder, _)| folder.to_owned());
         let Some(common) = self.files.keys().next().and_then(folder) else { return self };

@@ -26,7 +26,7 @@ pub(super) fn read(folder: &Path) -> Result<BundleFiles, BundleError> {
         None => reader.add_modules()?,
     }
     for asset in &manifest.assets {
-        // Assets may overlap, and may contain the module.
+        // The file may already have been added: as the module, or as part of another asset.
         if reader.files.get(asset).is_none() {
             reader.add(asset)?;
         }

@@ -17,12 +17,12 @@ pub(super) const MANIFEST: &str = "gritmesh.toml";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Manifest {
-    /// The name that all versions share.
+    /// The bundle's name, which is the same in all its versions.
     pub(super) name: Option<String>,
     pub(super) version: Option<String>,
     /// The path of the module. By default, the only `.wasm` file beside the manifest.
     pub(super) module: Option<String>,
-    /// Whether the bundle may replace actor types of the nodes themselves, or of another bundle.
+    /// Whether the bundle may replace actor types that are compiled into the nodes or that belong to another bundle.
     #[serde(default)]
     pub(super) take_over: bool,
     /// Files and folders that belong to the bundle.
@@ -31,7 +31,8 @@ pub(super) struct Manifest {
     /// Variables that the handlers can read.
     #[serde(default)]
     pub(super) env: BTreeMap<String, String>,
-    /// The names of secret variables. Each node reads their values from files, because many clients can read a bundle.
+    /// The names of secret variables. Their values are not in the bundle, because many clients can read a bundle. Each
+    /// node reads the values from its own files.
     #[serde(default)]
     pub(super) secrets: Vec<String>,
     #[serde(default)]
@@ -121,7 +122,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// The limits of the bundle and those of each type, with the prefix of their keys.
+    /// Returns the limits of the bundle and of each type. Each comes with the prefix of its TOML keys, such as
+    /// `limits.`.
     fn all_limits(&self) -> impl Iterator<Item = (String, &BundleLimits)> {
         let of_types =
             self.types.iter().map(|(name, of_type)| (format!("types.{name}.limits."), &of_type.limits));

@@ -56,7 +56,8 @@ pub(crate) fn download(url: &Url) -> Result<Vec<u8>, DownloadError> {
         let mut response = agent.get(url.as_str()).call().map_err(|error| failed(&url, &error))?;
         let status = response.status();
         if status.is_success() {
-            // The library refuses a body that reaches its limit, even if nothing follows.
+            // The limit is one byte above the maximum, because `ureq` refuses a body that is exactly as long as the
+            // limit.
             let body = response.body_mut().with_config().limit(BUNDLE_BYTES_MAX as u64 + 1);
             return body.read_to_vec().map_err(|error| failed(&url, &error));
         }

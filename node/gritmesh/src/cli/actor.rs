@@ -23,7 +23,7 @@ use crate::http_client::{ApiError, HttpClient, percent_encode};
 /// Number of steps per request. A node returns at most this many.
 const PAGE_STEPS: usize = 1000;
 
-/// Maximum number of steps to read when a user gives a step's number or the beginning of its id.
+/// Maximum number of steps to search for a step that the user names by its number or by the beginning of its id.
 const SEARCH_STEPS: usize = 100_000;
 
 /// Number of digits of a step's id that tables show.
@@ -123,8 +123,8 @@ fn find_step(client: &HttpClient, address: &ActorAddress, named: &str) -> Result
     if named.len() == ID_DIGITS_ALL {
         return Ok(named.to_owned());
     }
-    // Both a number and the beginning of an id can consist of digits only. A text counts as a number only if
-    // it is shorter than the ids in tables.
+    // A text of digits can be a step's number or the beginning of its id. It counts as a number only if it is shorter
+    // than the abbreviated ids that the command prints.
     let number = named.parse::<u64>().ok().filter(|_| named.len() < ID_DIGITS);
     let is_it = |step: &StepStatus| match number {
         Some(number) => step.number == number,

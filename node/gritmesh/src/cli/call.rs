@@ -10,11 +10,11 @@ use super::arguments::{CallArguments, MessageArguments, SendArguments};
 use super::output::{CommandError, Output};
 use crate::http_client::{ApiError, percent_encode};
 
-/// Time for the transfer of the answer. The client waits for the sum of the call's timeout and this time.
+/// Extra time for the answer to reach the client. The client waits for the call's timeout plus this time.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// Client timeout for calls without `--timeout`. The node's own timeout applies first, but the client does not
-/// know it.
+/// Client timeout for calls without `--timeout`. It is long, so that the node's own timeout expires first. The client
+/// does not know the node's timeout.
 const CALL_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) fn call(arguments: CallArguments, output: &Output) -> Result<(), CommandError> {
@@ -50,7 +50,8 @@ pub(super) fn path(verb: &str, address: &ActorAddress, method: &str) -> String {
     )
 }
 
-/// Builds the query string of a request: the duration, if there is one, and `args=named` for named arguments.
+/// Builds the query string of a request. It has the parameter `name` with the `duration`, if there is a duration, and
+/// `args=named` if the arguments are named.
 fn query(message: &MessageArguments, name: &str, duration: Option<Duration>) -> String {
     let duration = duration.map(|duration| {
         format!("{name}={}", percent_encode(&humantime::format_duration(duration).to_string()))

@@ -18,7 +18,7 @@ use super::requests::{read, typed};
 use super::upload::Retries;
 use crate::http_client::{ApiError, HttpClient, percent_encode};
 
-/// Timeout for a decision, which is a step of a durable actor.
+/// Timeout for a deployment decision, such as a rollback. Each decision is a step of the deployment actor.
 const DECISION_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long to wait for nodes that load a build slowly.
@@ -76,7 +76,7 @@ fn list(connection: &ConnectionArguments, output: &Output) -> Result<(), Command
     Ok(())
 }
 
-/// Sends a request for a decision, and shows the build that it is about.
+/// Requests a deployment decision, waits until the nodes have loaded the affected build, and shows that build.
 fn decide(
     connection: &ConnectionArguments,
     path: &str,
@@ -106,7 +106,7 @@ fn hint_if_unknown(error: CommandError, hint: &str) -> CommandError {
 /// Shows what a command waits for: a line for each change, and on a terminal also a spinner.
 struct LoadProgress<'a> {
     spinner: ProgressBar,
-    /// The last line.
+    /// The progress line that was shown last.
     shown: String,
     output: &'a Output,
 }
@@ -158,7 +158,8 @@ fn until_loaded(
         progress.show(format!("{build_id} is {}: {what}", state.as_str()));
         thread::sleep(LOAD_PAUSE);
         value = progress.retries().run(|| client.get(&build_path(&build_id, ""))).map_err(|api_error| {
-            // The cluster continues with the build, even if no node answers this command any more.
+            // The nodes continue to load the build even if this command reaches none of them. So the outcome is
+            // unknown.
             if api_error.code() == "unreachable" {
                 let detail = format!("the nodes began to load {build_id}, but now: {}", api_error.detail());
                 ApiError::new("unknown_outcome", detail)

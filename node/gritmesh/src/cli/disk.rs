@@ -16,7 +16,7 @@ use super::requests::read;
 use super::stuck::note_missing;
 use crate::http_client::ApiError;
 
-/// The text in a table cell for all tenants, all types or all kinds of data.
+/// The text of a table cell in a row that adds up all tenants, all types or all kinds of data.
 const ALL: &str = "(all)";
 
 /// The answer of `/v1/disk`.

@@ -24,8 +24,8 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(200);
 /// Interval between two progress lines when there is no terminal.
 const LOG_PERIOD: Duration = Duration::from_secs(5);
 
-/// Maximum number of successive reports that no other node can take the shards. After one more such report,
-/// the command fails.
+/// How many progress reports in a row may say that no other node can take the shards. After one more such report, the
+/// command fails.
 const ALONE_MAX: u32 = 15;
 
 pub(super) fn drain(arguments: &DrainArguments, output: &Output) -> Result<(), CommandError> {
@@ -146,7 +146,8 @@ impl DrainWait<'_> {
             // restarts whenever a report shows a node that can take over.
             alone = if report.takeover_candidates == 0 { alone + 1 } else { 0 };
             let is_over = timeout.is_some_and(|timeout| begun.elapsed() >= timeout);
-            // With `--force` and a timeout, the command waits until the timeout for another node to join.
+            // With `--force` and a timeout, the command keeps waiting until the timeout, because another node may still
+            // join.
             let is_forced = self.forced && timeout.is_some();
             match result_of(&report, alone > ALONE_MAX, is_forced, is_over) {
                 Some(result) => return result,

@@ -12,9 +12,9 @@ use tracing_subscriber::{EnvFilter, reload};
 use super::printable::one_row;
 use crate::config::{LogFilter, LogFormat};
 
-/// The highest level at which noisy libraries log if the filter does not name them. Their `info` lines are
-/// not meant for operators, and their many `debug` lines hide all other lines. In a filter, the directive with
-/// the longest matching target wins. These names are as short as possible, so that any target in a user's
+/// The most verbose level of each noisy library, unless the user's filter names the library. The libraries' `info`
+/// lines are not meant for operators, and their many `debug` lines hide all other lines. In a filter, the directive
+/// with the longest matching target wins. The names here are as short as possible, so that any target in a user's
 /// filter overrides them.
 ///
 /// `multistream_select` and `yamux` warn about every closed connection. These warnings are not needed,
@@ -75,15 +75,15 @@ pub(super) fn start(filter: &LogFilter, format: LogFormat) -> Log {
     Log { replace }
 }
 
-/// Writes one field in the library's format, but escapes control characters and line breaks, because some
-/// fields contain text from untrusted peers.
+/// Writes one field of a log line in the format of `tracing_subscriber`. Escapes control characters and line breaks,
+/// because some fields contain text from untrusted peers.
 fn write_field(writer: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
     let value = one_row(&format!("{value:?}"));
     match (field.name(), writer.has_ansi_escapes()) {
         // The message is the first field, and its name is not shown.
         ("message", _) => writer.write_str(&value),
-        // These fields contain the source location of lines from the `log` crate. The line already shows the
-        // target.
+        // The `log.*` fields contain the source location of a line from the `log` crate. They are left out, because the
+        // line already shows its target.
         (name, _) if name.starts_with("log.") => Ok(()),
         (name, true) => write!(writer, " \u{1b}[3m{name}\u{1b}[0m\u{1b}[2m=\u{1b}[0m{value}"),
         (name, false) => write!(writer, " {name}={value}"),
@@ -94,13 +94,13 @@ fn parsed(filter: &LogFilter) -> EnvFilter {
     EnvFilter::try_new(with_quiet_libraries(filter.as_str())).expect("a `LogFilter` is always valid")
 }
 
-/// Adds lower levels for noisy libraries that the filter does not name. Raises no level.
+/// Adds directives to a filter that make the noisy libraries log less. No library logs more because of them.
 fn with_quiet_libraries(filter: &str) -> String {
     let plain = |part: &str| part.trim().parse::<LevelFilter>().ok();
     let level = filter.split(',').filter_map(plain).next_back().unwrap_or(LevelFilter::OFF);
     let quiet = LIBRARIES.iter().filter(|(_, most)| *most < level);
     let mut parts: Vec<String> = quiet.map(|(target, most)| format!("{target}={most}")).collect();
-    // If two parts of a filter have the same target, the later one applies.
+    // The user's filter comes last, because the later of two directives with the same target wins.
     parts.push(filter.to_owned());
     parts.join(",")
 }

@@ -41,7 +41,7 @@ pub(super) fn create(arguments: &NewArguments, program: &str, output: &Output) -
     }
     fs::create_dir_all(folder).map_err(|error| failed(folder, &error))?;
     let library = library(folder, arguments.library.as_deref()).inspect_err(|_| {
-        // The folder is empty. If it cannot be removed, the next attempt uses it.
+        // A failed removal does no harm: the folder is empty, so the next run of the command can use it.
         let _still_there = fs::remove_dir(folder);
     })?;
     fs::create_dir_all(folder.join("src")).map_err(|error| failed(folder, &error))?;
@@ -154,12 +154,12 @@ fn next_steps(folder: &Path, name: &str, program: &str, guest: bool) -> Vec<Stri
     }
 }
 
-/// `chat-room` as the name of a module or of an actor type: `chat_room`.
+/// Converts a project's name to the name of a module or an actor type: `chat-room` becomes `chat_room`.
 fn snake(name: &str) -> String {
     name.replace('-', "_")
 }
 
-/// `chat-room` as the name of a type: `ChatRoom`.
+/// Converts a project's name to the name of a Rust type: `chat-room` becomes `ChatRoom`.
 fn pascal(name: &str) -> String {
     let with_capital = |word: &str| {
         let (first, rest) = word.split_at(word.len().min(1));

@@ -135,8 +135,8 @@ impl Output {
         self.log("ERROR", reason, &format!("error: {}", one_row(reason)));
     }
 
-    /// Prints a line on standard error. If logs are in JSON, the line looks like a log line, but it is
-    /// printed at every log level.
+    /// Prints a line on standard error. If logs are in JSON, the line has the format of a log line, but the log filter
+    /// never hides it.
     fn log(self, level: &str, message: &str, plain: &str) {
         let line = match self.log_format {
             LogFormat::Pretty => printable(plain),

@@ -38,7 +38,7 @@ fn escaped(text: &str, is_bad: impl Fn(char) -> bool) -> String {
     printed
 }
 
-/// Control characters, and characters that change the layout of others.
+/// Whether `c` is a control character, or a character that changes the layout of the text around it.
 fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -43,19 +43,19 @@ pub(super) fn removed_on_signal(
     create: impl FnOnce() -> io::Result<NamedTempFile>,
 ) -> io::Result<NamedTempFile> {
     let executor = Builder::new_current_thread().enable_io().build()?;
-    // The signals are caught before the file exists, so that an early one cannot leave it behind. SIGHUP is not
-    // caught, because that would undo `nohup`.
+    // The signal handlers are installed before the file is created, so that an early signal cannot leave the file
+    // behind. SIGHUP gets no handler, because a handler would undo `nohup`.
     let (mut interrupt, mut terminate) = {
         let _entered = executor.enter();
         (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
     };
     let file = create();
     let path = file.as_ref().ok().map(|file| file.path().to_owned());
-    // The thread runs even after the file is gone. Once a signal has a handler, its default action never returns, so
-    // this thread must still end the process.
+    // The thread keeps running after the file is gone. A signal that once had a handler never gets its default action
+    // back, so this thread must end the process.
     thread::Builder::new().spawn(move || {
         executor.block_on(select(pin!(interrupt.recv()), pin!(terminate.recv())));
-        // The file may already have its final name.
+        // The removal fails if the file already has its final name. That error is ignored.
         let _ = path.map(fs::remove_file);
         std::process::exit(INTERRUPTED)
     })?;

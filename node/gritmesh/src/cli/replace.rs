@@ -20,7 +20,7 @@ use crate::http_client::{ApiError, HttpClient};
 const PATH: &str = "/v1/cluster/redundancy";
 const COMPLETE: &str = "all shards and large objects have their copies";
 
-/// Interval between two progress requests. Each of them asks all nodes.
+/// Interval between two progress requests. For each request, the contacted node asks all other nodes.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
 /// Interval between two progress lines.
@@ -35,7 +35,8 @@ pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), C
         |name: &str, id: &str| name == target || (target.len() >= ID_DIGITS_MIN && id.starts_with(target));
     let (_, ClusterStatus { members, .. }) = read(&client, "/v1/cluster")?;
     let (_, RedundancyStatus { absent, .. }) = read(&client, PATH)?;
-    // The node may be listed as up: the cluster has not noticed its loss yet, or its successor has the same name.
+    // A member that is listed as up is accepted, too. The cluster may not have noticed the loss yet, or the node that
+    // replaces the lost one may have the same name.
     let is_known = members.iter().any(|member| is_meant(&member.name, &member.node_id))
         || absent.iter().any(|member| is_meant(&member.name, &member.node_id));
     if !is_known {

@@ -56,7 +56,7 @@ struct Stuck {
 struct Bulk<'a> {
     arguments: &'a BulkArguments,
     kind: StuckKind,
-    /// If set, only messages for this method count.
+    /// If set, the request is sent only for messages to this method.
     method: Option<&'a str>,
     /// The end of the output line `3 of 5 …`, for example `are resumed`.
     end: &'static str,
@@ -238,7 +238,7 @@ fn run_for_all(
     let (mut sent, mut failed, mut missing) = (0, Vec::new(), Missing::default());
     loop {
         let after = page.next.take().filter(|_| all && !dry_run);
-        // The list of retried messages has only one page, so messages beyond this page are missing.
+        // The API returns only the first page of retried messages. If there are more, `--all` misses them.
         missing.partial |= all && !dry_run && after.is_none() && page.stuck.len() < page.total;
         let items: Vec<_> = page.stuck.drain(..).map(|one| (one.actor.clone(), one)).collect();
         missing.add(page);
@@ -275,7 +275,8 @@ fn run_for_all(
     missing.report(all, output)
 }
 
-/// Removes paused types and methods from a page, and returns their number. Their entries have no actor id.
+/// Removes the entries of paused types and methods from a page, and returns how many it removed. Only these entries
+/// have no actor id.
 fn remove_types(page: &mut Stuck) -> usize {
     let listed = page.stuck.len();
     page.stuck.retain(|one| one.actor.contains('/'));

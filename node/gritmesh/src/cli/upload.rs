@@ -15,7 +15,7 @@ use super::requests::typed;
 use crate::http::BODY_BYTES_MAX;
 use crate::http_client::{ApiError, HttpClient};
 
-/// How much of an object is cut into pieces at once.
+/// The size of a portion: the part of an object that the client cuts into pieces in one pass.
 pub(super) const PORTION_BYTES: usize = 8 << 20;
 
 /// Timeout for a request that transfers at most one portion of a file.
@@ -119,14 +119,15 @@ pub(super) fn path_of(object: &str, end: &str) -> String {
 #[derive(Clone, Copy)]
 pub(super) struct Retries<'a> {
     pub(super) output: &'a Output,
-    /// The command's progress bar, which would overwrite a note.
+    /// The command's progress bar. It is hidden while a note is printed, because it would overwrite the note.
     pub(super) bar: &'a ProgressBar,
 }
 
 impl Retries<'_> {
     /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
     pub(super) fn run<T>(self, request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
-        // The retry period starts at the first failure, because one request about a whole object may outlast that period.
+        // `RETRY_TIME_MAX` counts from the first failure, because a single request about a whole object may take
+        // longer.
         let mut failed = None;
         loop {
             let error = match request() {

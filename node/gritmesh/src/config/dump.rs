@@ -202,7 +202,8 @@ fn write_line(toml: &mut String, comment: &str, key: &str, value: String) {
     writeln!(toml, "# {comment}\n{key} = {value}").expect("writing to a string does not fail");
 }
 
-/// A TOML string. TOML has the same escapes as JSON. Unprintable characters are escaped, too.
+/// Formats a text as a TOML string. It uses JSON's escapes, which are valid in TOML, and also escapes all unprintable
+/// characters.
 fn quoted(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     let mut quoted = String::with_capacity(json.len());

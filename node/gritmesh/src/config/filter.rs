@@ -33,7 +33,7 @@ impl FromStr for LogFilter {
     type Err = LogFilterError;
 
     fn from_str(text: &str) -> Result<Self, LogFilterError> {
-        // Filters for spans may contain commas and need no level, so the library parses them.
+        // A filter with spans (`[…]`) may contain further commas and needs no level. So only `EnvFilter` checks it.
         let filter = if text.contains('[') { text.to_owned() } else { with_levels(text)? };
         match EnvFilter::try_new(&filter) {
             Ok(_) => Ok(Self(filter)),

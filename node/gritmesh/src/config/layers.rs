@@ -41,9 +41,9 @@ impl Layers {
         self
     }
 
-    /// Adds environment variables: `GRITMESH_TIMEOUTS__CALL=5s` sets `call` in `[timeouts]`. Variables
-    /// without the prefix are ignored. If a service is called `gritmesh`, an orchestrator publishes its
-    /// address in variables with the same prefix. They are ignored, too.
+    /// Adds environment variables: `GRITMESH_TIMEOUTS__CALL=5s` sets `call` in `[timeouts]`. Variables without the
+    /// prefix `GRITMESH_` are ignored. An orchestrator publishes the address of a service called `gritmesh` in
+    /// variables with the same prefix. These variables are ignored, too.
     #[must_use]
     pub fn environment(mut self, variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let text = |(name, value): (OsString, OsString)| {

@@ -18,11 +18,11 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// One year. No client repeats a request after such a long time, so older answers would only fill the disks.
+/// One year. No client repeats a request after a longer time, so keeping answers longer would only fill the disks.
 const ANSWERS_KEPT_MAX: Duration = Duration::from_secs(31_557_600);
-/// More than the number of connections that a node serves at once, so a higher limit would have no effect.
+/// The highest value of `limits.http_requests`. A node serves fewer connections, so more would have no effect.
 const HTTP_REQUESTS_MAX: usize = 1_000_000;
-/// More steps than an actor makes in its life.
+/// The highest value of `history.steps`. No actor ever makes this many steps.
 const HISTORY_STEPS_MAX: u64 = 1_000_000_000_000;
 /// A hundred years. A longer time would have the same effect as `off`.
 const HISTORY_AGE_MAX: Duration = Duration::from_secs(3_155_760_000);
@@ -35,16 +35,16 @@ const SCRUB_MIN: Size = Size(1 << 10);
 const SCRUB_MAX: Size = Size(1 << 40);
 /// At the minimum rate, copying a terabyte takes twelve days.
 const COPY_MIN: Size = Size(1 << 20);
-/// The minimum is just enough for a handler to read its arguments. The maximum lets it run for about half an hour.
+/// The minimum of points just lets a handler read its arguments. The maximum lets it run for about half an hour.
 const GUEST_POINTS_MIN: u64 = 100_000;
 const GUEST_POINTS_MAX: u64 = 1_000_000_000_000;
 /// A compiled module needs about a megabyte of memory to start. WebAssembly can address 4 GiB.
 const GUEST_MEMORY_MIN: Size = Size(1 << 20);
 const GUEST_MEMORY_MAX: Size = Size(4 << 30);
-/// The result of a guest is one frame, which has at most 4 MiB. Even an error needs some room in it.
+/// A guest returns its result in one frame of at most 4 MiB. The minimum leaves enough room for an error.
 const GUEST_OUTPUT_MIN: Size = Size(1 << 10);
 const GUEST_OUTPUT_MAX: Size = Size(4 << 20);
-/// An operator needs some time to notice a dead letter.
+/// The lowest value of `timeouts.letters_kept`. An operator needs time to notice a dead letter before it is deleted.
 const LETTERS_KEPT_MIN: Duration = HOUR;
 
 /// A value outside the range of its setting.

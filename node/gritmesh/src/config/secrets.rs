@@ -56,7 +56,7 @@ impl SecretString {
         match self.0.as_str() {
             "" => "",
             file if file.starts_with('@') => file,
-            // The placeholder is long enough for a secret, so the printed settings can be loaded again.
+            // The placeholder has at least the minimum length of a secret, so the printed settings can be loaded again.
             _ => "<redacted: put it here>",
         }
     }

@@ -36,7 +36,7 @@ pub struct Settings {
     /// the client. The node ignores this header in requests from other addresses.
     #[serde(deserialize_with = "networks::list")]
     pub trusted_proxies: Vec<IpNetwork>,
-    /// The host at which other nodes reach this one, if it listens on all addresses. Empty: detected.
+    /// The host at which other nodes reach this node, if it listens on all addresses. Empty: the node detects the host.
     #[serde(deserialize_with = "units::text")]
     pub advertise: String,
     /// Addresses of nodes through which this node joins a cluster, `HOST:PORT` each. The list may be the same for

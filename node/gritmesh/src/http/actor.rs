@@ -40,7 +40,8 @@ const REASON_BYTES_MAX: usize = 1024;
 /// The default reason for a pause.
 const NO_REASON: &str = "paused by an operator";
 
-/// The durable actor that the path and the header `X-Tenant` name. Some node must host its type.
+/// The durable actor that a request names in its path and in the header `X-Tenant`. The request is refused unless some
+/// node hosts the actor's type.
 #[derive(Clone, Debug)]
 pub(super) struct Subject(pub(super) ActorAddress);
 

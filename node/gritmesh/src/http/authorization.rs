@@ -12,8 +12,8 @@ use super::problem::{HttpCode, Problem};
 use super::request::tenant;
 use super::state::{AppState, SharedState};
 
-/// The address of an operator. Handlers of administrative commands have this argument, so that they run only for
-/// authorized requests.
+/// The network address from which an operator sent a request. Handlers of administrative commands take this argument,
+/// so that they run only for authorized requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Operator(pub(super) SocketAddr);
 
@@ -117,8 +117,8 @@ fn authorize(state: &AppState, from: SocketAddr, headers: &HeaderMap) -> Result<
     }
 }
 
-/// Checks that a request comes from this machine. A token does not replace this check, because the request
-/// accesses local files.
+/// Checks that a request with a `file` source comes from this machine. Even a request with the token must pass this
+/// check, because the request reads local files.
 pub(super) fn check_local(from: SocketAddr, headers: &HeaderMap) -> Result<(), Problem> {
     let is_local = from.ip().to_canonical().is_loopback() && proxy_header(headers).is_none();
     match is_local && !headers.contains_key(ORIGIN) {

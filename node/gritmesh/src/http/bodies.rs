@@ -44,8 +44,8 @@ const POLLS_MAX: u32 = 2;
 const DISCARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Limits on awaited bodies. One address may use a quarter of each limit, which is more than one client
-/// needs. A proxy sends the bodies of many clients from one address, but it can buffer them first.
+/// Limits on the bodies that are still arriving. One address may use a quarter of each limit, which is more than one
+/// client needs. A proxy sends the bodies of many clients from one address, but it can buffer them first.
 const LIMITS: AwaitedLimits = AwaitedLimits {
     bodies: Limit { total: 1024, per_address: 256 },
     bytes: Limit { total: 256 * 1024 * 1024, per_address: 64 * 1024 * 1024 },

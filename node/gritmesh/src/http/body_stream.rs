@@ -17,7 +17,7 @@ pub(super) const PORTION_TIME_MAX: Duration = Duration::from_secs(30);
 /// A body that is read while it arrives.
 pub(super) struct BodyStream {
     rest: BodyDataStream,
-    /// The bytes that are missing from the current portion, and how long the node still waits for them.
+    /// How many bytes of the current `PORTION_BYTES` have not arrived yet, and how long the node still waits for them.
     missing: usize,
     patience: Duration,
 }

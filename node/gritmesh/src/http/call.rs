@@ -52,7 +52,7 @@ pub(super) async fn call(State(state): State<SharedState>, request: Request) -> 
     let Invocation { call, .. } = Invocation::read(&state, request, Verb::Call).await?;
     let DynamicAnswer { result, is_replayed } = state.core.call_keyed(call).await;
     let answer = result.and_then(|answer| json(&answer));
-    // A recorded error is an answer, too, so its response gets the same header.
+    // A handler's error can be a recorded answer, too. So an error response also gets `Idempotent-Replayed`.
     Ok(marked(answer.map(Json).map_err(Problem::from), is_replayed))
 }
 
@@ -65,7 +65,7 @@ fn marked(response: impl IntoResponse, is_replayed: bool) -> Response {
     response
 }
 
-/// An answer in MessagePack as JSON.
+/// Converts an answer from MessagePack to JSON.
 pub(super) fn json(answer: &[u8]) -> Result<serde_json::Value, Failure> {
     codec::to_json(answer).map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))
 }
@@ -105,13 +105,13 @@ pub(super) async fn send(State(state): State<SharedState>, request: Request) -> 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stored {
     Now,
-    /// By an earlier request with the same idempotency key.
+    /// An earlier request with the same idempotency key has committed the message.
     Before,
-    /// The actor is volatile.
+    /// The message is not committed, because the actor is volatile.
     Never,
 }
 
-/// The guarantee for an accepted message.
+/// The texts that tell the client what is guaranteed for an accepted message.
 const ON_DISK: &str = "a majority of replicas has the message on disk; it runs once";
 const IN_MEMORY: &str = "the actor is volatile: the message is in this node's memory and runs at most once; it is lost if \
                          the node stops or dies before the actor receives it";
@@ -137,8 +137,9 @@ impl AppState {
     }
 }
 
-/// Refuses a message that the leader of the actor's shard could not store, unless the actor is volatile. `paused` is
-/// the leader's answer to the question whether the actor is paused.
+/// Finds out why the leader of the actor's shard did not store a message. Succeeds if the actor is volatile, and fails
+/// otherwise. `paused` is the leader's answer to the query whether the actor is paused. The leader refuses that query
+/// only for volatile actors.
 pub(super) fn check_volatile(paused: Result<Option<PausedStatus>, Failure>) -> Result<(), Failure> {
     match paused {
         Err(failure) if failure.code == FailureCode::UnknownMethod => Ok(()),
@@ -210,7 +211,7 @@ struct Parameters {
     args: Option<ArgumentForm>,
 }
 
-/// The form of the arguments in a body, if it is not the usual one.
+/// The form of the arguments in a request's body, if they are not given in the order of the parameters.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ArgumentForm {

@@ -16,8 +16,8 @@ pub(super) fn is_clock_valid() -> bool {
     is_valid(SystemTime::now())
 }
 
-/// Whether a time is in the years 1970 to 9999. The last minute does not count, because the HTTP library
-/// reads the clock later than this function.
+/// Whether a time is in the years 1970 to 9999. The last minute of 9999 counts as invalid, because the HTTP library
+/// reads the clock a little later than this check.
 fn is_valid(time: SystemTime) -> bool {
     time.duration_since(UNIX_EPOCH).is_ok_and(|since| since + Duration::from_secs(60) < END)
 }

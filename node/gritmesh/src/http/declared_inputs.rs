@@ -12,7 +12,7 @@ use utoipa::openapi::OpenApi;
 
 use super::problem::{Problem, bad_request};
 
-/// The prefix of all checked routes. The routes of probes and metrics have no prefix, so they accept any parameter.
+/// The prefix of all checked routes. The routes of health checks and metrics lack it, so they accept any parameter.
 const PREFIX: &str = "/v1";
 
 /// The inputs of all routes, by path and method. The paths lack `PREFIX`, because some routes also exist without it.

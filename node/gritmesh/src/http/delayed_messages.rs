@@ -16,8 +16,8 @@ use super::problem::Problem;
 /// least one KiB.
 const WAITING_KIB_MAX: usize = 64 * 1024;
 
-/// Maximum memory for the messages of one tenant. In addition, a tenant may not use more memory than remains
-/// free for others. So one tenant cannot use up all the memory.
+/// Maximum memory for the delayed messages of one tenant. A tenant also may not use more memory than is still free. So
+/// one tenant cannot use up all the memory.
 const TENANT_KIB_MAX: usize = 16 * 1024;
 
 /// The delayed messages of one node. They are lost on drop.

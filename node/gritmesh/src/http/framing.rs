@@ -102,7 +102,7 @@ enum Position {
     Head(Head),
     /// Inside a body, with the number of remaining bytes.
     Body(u64),
-    /// After the last request of the connection. Further bytes of the connection are not inspected.
+    /// After the last request that the node serves on this connection. Further bytes are not inspected.
     End,
 }
 

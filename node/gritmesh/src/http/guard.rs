@@ -49,7 +49,8 @@ async fn pass(state: &AppState, route: &str, request: Request, next: Next) -> Re
     parameters::check_escapes(request.uri())?;
     duplicates::check(&request)?;
     state.hosts.check(&request)?;
-    // Calls and messages must be fast, and their parser already refuses unknown parameters.
+    // Calls and messages skip the check of declared inputs. They must be fast, and their parser already refuses unknown
+    // parameters.
     let is_call = [call::CALL, call::SEND].contains(&route);
     let inputs = if is_call { None } else { state.inputs.of(request.method(), route) };
     let request = receive(state, route, inputs, request).await?;

@@ -43,7 +43,7 @@ impl IdleConnections {
 /// The state of a connection.
 #[derive(Debug)]
 enum Stage {
-    /// Idle, with its number in the registry.
+    /// The connection is idle. The number identifies it in `IdleConnections`.
     Idle(u64),
     /// A request runs, or its answer is incomplete.
     Serving,

@@ -80,8 +80,8 @@ pub(super) async fn replay(
     if let Some(arguments) = with {
         let arguments = codec::arguments_from_json(arguments.to_string().as_bytes());
         sent.arguments = arguments.map_err(|error| bad_request(error.to_string()))?;
-        // The client's key stands for the original arguments, so a call with other arguments needs another
-        // key.
+        // The client's idempotency key stands for the original arguments. So a replay with other arguments must not use
+        // that key.
         sent.key = None;
     }
     tracing::info!(%actor, sender = letter.sender, sequence = letter.sequence, %peer, "request to replay a dead letter");

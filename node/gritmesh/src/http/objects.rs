@@ -16,7 +16,7 @@ use super::problem::{HttpCode, Problem, bad_request};
 use super::request::{QueryParameters, bad_path, tenant};
 use super::state::SharedState;
 
-/// Default and maximum number of objects or refs on a page. The catalog itself returns no more.
+/// Default and maximum number of objects or refs on a page. The maximum is the most that the catalog returns.
 pub(super) const SHOWN: usize = 100;
 pub(super) const SHOWN_MAX: usize = 1000;
 

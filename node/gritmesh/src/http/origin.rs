@@ -164,8 +164,8 @@ fn is_same(origin: &HeaderValue, requested: &HostAndPort) -> bool {
     page().is_some_and(|(page, port)| page.is_at(requested, port))
 }
 
-/// Refuses a body that is not JSON. The routes of large objects also accept bytes. A web page may send some
-/// other types without a preflight request, so they must be refused here.
+/// Refuses a body that is not JSON. The routes of large objects also accept bytes. A web page can send some other
+/// content types without a preflight request, so this check must refuse them.
 fn refuse_other_types(request: &Request) -> Result<(), Problem> {
     let has_body = request.body().size_hint().exact() != Some(0);
     let takes_bytes = request.uri().path().starts_with(LARGE_OBJECTS);

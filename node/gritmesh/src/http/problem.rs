@@ -278,7 +278,7 @@ impl From<Failure> for Problem {
             more: Map::new(),
         };
         if code == FailureCode::ActorError {
-            // If the error has no JSON form, this field is null, and the text in `detail` remains.
+            // If the handler's error has no JSON form, the field `error` is null. `detail` still has the error as text.
             problem = problem.with("error", codec::to_json(&data).unwrap_or(Value::Null));
         }
         problem

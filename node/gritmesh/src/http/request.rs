@@ -62,7 +62,7 @@ pub(super) fn check_single(headers: &HeaderMap, name: &str) -> Result<(), Proble
     }
 }
 
-/// Reads a body that has already been received.
+/// Returns the bytes of a body. The checks before the handlers have already received the whole body.
 pub(super) async fn read_body(body: Body) -> Result<Bytes, Problem> {
     let body = to_bytes(body, BODY_BYTES_MAX).await;
     body.map_err(|error| bad_request(format!("the body cannot be read: {error}")))

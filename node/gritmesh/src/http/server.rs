@@ -20,8 +20,8 @@ use super::state::HttpOptions;
 /// How long running requests may take when the server closes.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How long the server must have no open connection until it counts as unused. This time is not zero, because
-/// a client without keep-alive has no connection between two requests.
+/// The server counts as unused after it has had no open connection for this time. The time is not zero, because a
+/// client without keep-alive has no connection between two requests.
 const QUIET_TIME: Duration = Duration::from_millis(500);
 
 /// The pause after a failed `accept`, for example when the process runs out of files.
@@ -37,7 +37,7 @@ pub(crate) struct Server {
     accepting: AbortHandle,
 }
 
-/// The number of open connections, and the time of its last change.
+/// The number of open connections, and the time at which that number last changed.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     connections: usize,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 
-/// A node's token, if it has one. It can be replaced while requests run.
+/// The token that a node requires for administrative requests, if it has one. It can be replaced while requests run.
 #[derive(Clone)]
 pub(crate) struct Token(Arc<ArcSwapOption<String>>);
 

@@ -22,7 +22,7 @@ pub(super) struct WriteObserver<S> {
     stream: S,
     tracker: Arc<ConnectionTracker>,
     stall_max: Duration,
-    /// Set while the client accepts no bytes.
+    /// The timeout of a stalled write. It is set only while the client accepts no bytes.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 

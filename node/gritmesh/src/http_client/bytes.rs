@@ -11,8 +11,8 @@ use ureq::http::Response;
 use super::{ApiError, HttpClient, RequestError, Target, answer, request_error};
 
 impl HttpClient {
-    /// Sends a POST request that may run twice. If no node answers, but one may have run the request, the error is
-    /// `unknown_outcome`.
+    /// Sends a POST request that is safe to repeat. If no node answers, but a node may have run the request, the error
+    /// is `unknown_outcome`.
     pub(crate) fn post_repeatable(
         &self,
         path: &str,

@@ -22,12 +22,12 @@ pub struct CutCommand {
     pub actor: ActorKey,
     /// The number of the oldest step before the cut.
     pub from: u64,
-    /// The deleted steps, oldest first. There are none if the command only deletes objects that earlier cuts
-    /// have left.
+    /// The deleted steps, oldest first. The list is empty if the command only deletes objects that did not fit into the
+    /// commands of earlier cuts.
     pub steps: Vec<ObjectId>,
     /// The oldest step that stays.
     pub oldest: ObjectId,
-    /// The number of the newest step that `located` takes into account.
+    /// The number of the newest step that the plan has considered. If the actor has a newer step, the cut does nothing.
     pub newest: u64,
     /// When the cut was made.
     pub time_unix_ms: u64,
@@ -37,10 +37,11 @@ pub struct CutCommand {
     /// names the pack that contains an object. Each id is paired with a kept step whose pack also contains
     /// the object, or with `None` if no kept pack does.
     pub located: Vec<(ObjectId, Option<ObjectId>)>,
-    /// The loose objects that change. If the actor was deleted, all its other loose objects are deleted, too.
+    /// The loose objects that change. If `reason` is `Deletion`, the command deletes all other loose objects of the
+    /// actor.
     pub loose: Vec<LooseEntry>,
-    /// The head's `remainder` before and after this command. A remainder is the first page in the list of objects that
-    /// later commands must delete.
+    /// The head's `remainder` before and after this command. Objects that later commands must delete are kept in a
+    /// linked list of pages. A remainder is the id of the first page.
     pub remainders: (Option<ObjectId>, Option<ObjectId>),
 }
 
@@ -49,7 +50,7 @@ pub struct CutCommand {
 pub struct LooseEntry {
     /// The id of the object, which is also in the key of its row.
     pub id: ObjectId,
-    /// How often the object occurs in the state after the oldest kept step. At zero, it is deleted.
+    /// How often the object occurs in the state after the oldest kept step. Zero means that the object is deleted.
     pub occurrences: u64,
     /// The row of the object, if this cut turns it into a loose object.
     pub row: Option<Bytes>,
@@ -69,9 +70,9 @@ impl CutCommand {
         Some(Horizon { oldest, number, previous, time_unix_ms: self.time_unix_ms, reason: self.reason })
     }
 
-    /// Adds a step that the actor made while the leader planned the cut. The step precedes the command in the log.
-    /// `committed` is the step's id, or `None` if the step may still be refused. The caller must add steps in order,
-    /// the committed ones first.
+    /// Updates the command for a step that the actor made while the leader planned the cut. The step precedes the
+    /// command in the log. `committed` is the step's id, or `None` if the step may still be refused. The caller must
+    /// add steps in order, the committed ones first.
     ///
     /// After the cut, the step's pack may be the only one that contains an object of the deleted packs. The object's
     /// location row must then name this step. If such a step may still be refused, the function returns false, and the
@@ -170,7 +171,7 @@ impl CutCommand {
         let (actor, from, oldest) = (body.actor()?, body.u64()?, body.id()?);
         let (newest, time_unix_ms) = (body.u64()?, body.u64()?);
         let reason = CutReason::from_number(body.u8()?).ok_or_else(|| body.malformed())?;
-        // The counts need no check: with a wrong count, the reader fails at the end of the body.
+        // The lengths of the lists need no check: if one is too large, the reader fails at the end of the body.
         let steps: Vec<ObjectId> = (0..body.u32()?).map(|_| body.id()).collect::<Result<_, _>>()?;
         let (mut located, mut loose) = (Vec::new(), Vec::new());
         for _ in 0..body.u32()? {

@@ -27,7 +27,7 @@ const SET_LEVEL: u8 = 8;
 const CUT_HISTORY: u8 = 9;
 const PURGE: u8 = 10;
 
-/// Replaces the length of a pack that no longer exists, because its step was cut from the history.
+/// A mark that an entry has instead of a pack's length if the pack is gone, because its step was cut from the history.
 pub(crate) const CUT: u32 = u32::MAX;
 
 impl Commands {

@@ -22,7 +22,7 @@ pub struct PurgeCommand {
     pub has_loose: bool,
     /// The first and the last token of the shard.
     pub tokens: (Token, Token),
-    /// The highest sequence number of the actor's messages; 0 if it has sent none.
+    /// The highest sequence number of the messages that the actor has sent; 0 if it has sent none.
     pub sequence: u64,
     /// The fences for the shards of the actor's senders.
     pub fences: Vec<Fence>,
@@ -34,7 +34,7 @@ pub struct PurgeCommand {
 pub struct Fence {
     /// The first and the last token of the senders' shard.
     pub tokens: (Token, Token),
-    /// The index of the entry in the log of that shard.
+    /// The index of that entry in the log of the senders' shard.
     pub index: u64,
 }
 

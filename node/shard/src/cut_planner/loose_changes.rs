@@ -29,7 +29,7 @@ use crate::step_index::IndexedStep;
 
 /// Size of a loose object in the command, without its content.
 const LOOSE_ENTRY_BYTES: usize = 44;
-/// Size at which a page ends. The last part may add 7 KiB, and the page must fit into one object.
+/// A page of removed parts is full at this size. Its last part may add 7 KiB, and the page must fit into one object.
 const PAGE_BYTES: usize = 48 * 1024;
 
 /// The changes of loose objects that the search has found so far.
@@ -50,7 +50,7 @@ pub(super) struct LooseChanges {
 /// The part of a [`CutCommand`](crate::CutCommand) that adds and deletes loose objects.
 pub(super) struct LooseEntries {
     pub(super) entries: Vec<LooseEntry>,
-    /// The first page of the parts that are still to be deleted.
+    /// The id of the first page that lists the removed parts which later commands must delete.
     pub(super) remainder: Option<ObjectId>,
     /// The approximate size of the deleted objects.
     pub(super) bytes: u64,
@@ -106,7 +106,8 @@ impl LooseChanges {
         Ok(Some(Self {
             token,
             has_loose: before.is_some(),
-            // The `+ 1` is for a page that the search reads and deletes. At least one other object must be deleted.
+            // The `+ 1` is for a page of removed parts, which the search reads and deletes. The command must also be
+            // able to delete at least one other object.
             counted_max: changes.counts.len() + 1 + limits.unneeded.max(1),
             changes,
             rows,
@@ -162,8 +163,8 @@ fn roots<'a>(objects: &'a StepObjects<'_>) -> StateRoots<'a> {
     StateRoots { objects, core: Some(step.core()), inbox: step.inbox(), outbox: step.outbox() }
 }
 
-/// Encodes removed parts as a linked list of pages, and returns the last page first. That page links to
-/// `next`, the rest of an older list.
+/// Encodes removed parts as a linked list of pages. The first returned page is the last of the new pages in the list.
+/// It links to `next`, the rest of an older list.
 fn pages(parts: &[RemovedPart], mut next: Option<ObjectId>) -> Vec<Object> {
     let (mut pages, mut parts) = (Vec::new(), parts.iter().peekable());
     while parts.peek().is_some() {

@@ -93,8 +93,8 @@ pub enum DeliveryEffect {
         /// The last entry of the shard's log that is applied completely.
         log_index: u64,
     },
-    /// Propose the removal of outbox rows. A proposal may be lost: the next one includes these rows, or a new
-    /// leader sends the messages again and then removes them.
+    /// Propose the removal of outbox rows. A lost proposal does no harm: the next proposal includes these rows, or a
+    /// new leader sends the messages again and then removes them.
     Prune {
         /// The shard of the sender.
         shard: ShardId,

@@ -43,9 +43,9 @@ pub(super) struct Pair {
     resend_at: Option<Instant>,
     pruning: Pruning,
     pub(super) loading: Option<Loading>,
-    /// This pair's share of the sender's total of pending messages.
+    /// The number of this pair's pending messages that the sender's total currently includes.
     pub(super) counted: u64,
-    /// The pair's key in the queue of pairs that need a load.
+    /// The pair's key in the queue of pairs that wait to read message bodies from disk.
     pub(super) load_ticket: Option<u64>,
     pub(super) timer: Option<(Instant, TimerKey)>,
 }
@@ -81,7 +81,7 @@ pub(super) enum Refusal {
     Stale,
     /// The message is sent again after a wait.
     Retry,
-    /// The handler of the first message has panicked, or made a step that is too large, this many times.
+    /// The first pending message made its handler fail, for example with a panic. The value counts these failures.
     Panicked(u32),
 }
 
@@ -294,7 +294,8 @@ impl Pair {
         timed_out
     }
 
-    /// Resets the backoff for an unreachable receiver. If the pair waits for a route, it retries by `route_until`.
+    /// Resets the backoff for an unreachable receiver. A pair that waits for a route retries at `route_until` at the
+    /// latest.
     pub(super) fn route_may_exist(&mut self, route_until: Instant) {
         self.streak.unrouted = 0;
         if let Wait::Backoff { until, unrouted: true } = self.wait {

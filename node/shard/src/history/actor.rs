@@ -27,7 +27,7 @@ use crate::replay::{ReplayedLetter, split_key};
 use crate::rows::IdempotencyRow;
 use crate::state::read_head;
 
-/// The name of the plain fields in the core. An empty value means that no step has set any.
+/// The key under which the core stores the actor's plain fields. An empty value means that no step has set them.
 pub(crate) const STATE: &[u8] = b"state";
 /// The prefix of a collection's name in the core.
 pub(crate) const FIELD: &[u8] = b"fields/";
@@ -56,16 +56,16 @@ pub(super) struct ActorHistory {
     pub(super) inbox: Mailbox,
     pub(super) outbox: Mailbox,
     pub(super) reminders: OnceCell<ReminderRows>,
-    /// Answers that may not be on disk yet.
+    /// The answers to calls with an idempotency key, while these answers may not be on disk yet.
     pub(super) answers: BTreeMap<Vec<u8>, IdempotencyRow>,
-    /// The answers that may not be on disk yet, oldest first, each with the number of its step.
+    /// The keys of `answers`, oldest first, each with the number of the step that made the answer.
     pub(super) answered: VecDeque<(u64, Vec<u8>)>,
     /// Why the history can make no further steps: a step was refused, or could not be built. The first reason
     /// is kept.
     pub(super) broken: Arc<OnceLock<FailureCode>>,
-    /// Steps that are neither committed nor refused yet.
+    /// The number of steps that are neither committed nor refused yet.
     undecided: Arc<AtomicU32>,
-    /// The number of turns that still check for room in the outbox.
+    /// How many more successful checks for room in the outbox are needed before turns omit the check.
     unchecked: u32,
     pub(super) letters: ActorLetters,
 }
@@ -131,8 +131,8 @@ impl ActorHistory {
     /// Keeps the answer of a step until it is on disk.
     pub(super) fn keep_answer(&mut self, step: u64, suffix: Vec<u8>, answer: IdempotencyRow) {
         if self.answered.len() >= self.pool.limits.answers_before_look {
-            // The head is written in the same batch as the answer, so it shows whether the answer is on disk. The
-            // answer's own row does not, because retention may already have deleted it.
+            // The stored head shows whether an answer is on disk, because both are written in the same batch. The
+            // answer's own row does not show it, because the row may already have expired.
             let head = read_head(&self.actor, &*self.pool.reads);
             let written = head.ok().flatten().map_or(0, |head| head.number);
             while let Some((_, oldest)) = self.answered.pop_front_if(|(step, _)| *step <= written) {
@@ -174,7 +174,7 @@ impl ActorHistory {
         }
     }
 
-    /// Lets a replay run only while its letter exists.
+    /// Decides whether the replay of a dead letter runs. It runs only while the letter still exists.
     fn dedup_replay(&self, letter: &ReplayedLetter) -> DedupResult {
         match self.letters.find(letter, &self.address, &self.pool) {
             Ok(Some(_)) => DedupResult::Run,
@@ -285,7 +285,7 @@ impl Persistence for ActorHistory {
             newest: self.newest,
             core: self.core.clone(),
             state: self.state.clone(),
-            // The reminders are loaded now, because later steps change their rows.
+            // The snapshot loads the reminders now, because later steps may change the reminders' rows on disk.
             reminders: self.reminders().clone().into(),
             // The snapshot shares this flag, because the answer to a query must fail if an earlier step is refused.
             broken: Arc::clone(&self.broken),

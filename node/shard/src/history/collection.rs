@@ -14,18 +14,18 @@ use gritmesh_store::{
 
 use super::pool::ObjectPool;
 
-/// The limit of `Map` keys must equal that of tree keys, so that a handler gets the error for a long key at
-/// once, not when the tree is written.
+/// `Map` keys and tree keys must have the same length limit. Then a handler gets the error for a long key immediately,
+/// not later when the tree is written.
 const _: () = assert!(gritmesh_actor::MAP_KEY_BYTES_MAX == gritmesh_store::KEY_BYTES_MAX);
 
 /// A collection that reads tree nodes on demand and keeps changes in memory until they are flushed.
 pub(super) struct TreeCollection {
     pool: Arc<ObjectPool>,
     root: Option<ObjectId>,
-    /// The number of entries, including the changes. A list asks for it at each push.
+    /// The number of entries, including the unflushed changes. It is cached, because a list needs it for each push.
     len: u64,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// A failed read that has left `len` wrong. It fails the flush, because the changes may depend on `len`.
+    /// The failure of a read that left `len` wrong. The next flush returns it, because the changes may depend on `len`.
     failure: Option<Failure>,
 }
 

@@ -12,7 +12,7 @@ use super::pool::ObjectPool;
 /// The last message to or from another actor: the sequence number and the id.
 pub(super) type LastMessage = (u64, ObjectId);
 
-/// A mailbox of the newest step.
+/// One of the two mailboxes in the newest step: the last message from each sender, or the last one to each receiver.
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     pub(super) root: Option<ObjectId>,
@@ -65,8 +65,8 @@ impl Mailbox {
         Ok(last)
     }
 
-    /// Caches the last messages to or from some actors. The mailbox contains them too, so the cache may drop
-    /// any of them.
+    /// Caches the last messages to or from some actors. The mailbox's tree contains them too, so the cache may drop any
+    /// of them.
     pub(super) fn keep_all(&mut self, lasts: Vec<(Vec<u8>, LastMessage)>, limits: &HistoryLimits) {
         lasts.into_iter().for_each(|(peer, last)| self.keep(peer, Some(last), limits));
     }

@@ -31,7 +31,7 @@ pub(super) struct ObjectPool {
 
 #[derive(Default)]
 struct InMemory {
-    /// Objects that may not be on disk yet, with the number of steps in `steps` that contain them.
+    /// The objects that may not be on disk yet. Each has a reference count: how many entries of `steps` contain it.
     unpersisted: BTreeMap<ObjectId, (usize, Arc<[u8]>)>,
     /// The id and the objects of each step that may not be on disk yet, oldest first. A step without objects is added
     /// only if the queue is not empty.
@@ -130,7 +130,7 @@ impl ObjectPool {
         })
     }
 
-    /// The sequence number of the actor's first message to a receiver.
+    /// The sequence number of the actor's first message to a receiver. It is above all numbers that purged actors used.
     pub(super) fn first_sequence(&self) -> Result<u64, Failure> {
         Ok(self.purges()?.map_or(0, |purges| purges.sequence()) + 1)
     }

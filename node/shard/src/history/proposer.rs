@@ -17,8 +17,8 @@ pub trait Proposer: Send + Sync {
     /// shard's lease.
     fn observe(&self, token: Token, actor: &ActorKey, on_commit: OnCommit);
 
-    /// Returns a failure if the sender's outbox has no room for messages to these receivers. Messages of
-    /// steps that are not committed yet need not count.
+    /// Returns a failure if the sender's outbox has no room for messages to these receivers. The check may ignore the
+    /// messages of steps that are not committed yet.
     fn why_full(&self, _token: Token, _sender: &ActorAddress, _to: &[&ActorAddress]) -> Option<Failure> {
         None
     }
@@ -79,7 +79,8 @@ pub struct Proposal {
     pub caused_by: Option<ActorKey>,
     /// Messages to volatile actors. They are sent once when the step is committed, and dropped if it is refused.
     pub volatile: Vec<Outgoing>,
-    /// Whether the step leads to the deletion of other data. It may then use the reserve of a full disk.
+    /// Whether the step leads to the deletion of other data. If so, it may use the space that a full disk keeps in
+    /// reserve.
     pub frees_space: bool,
     /// Called when the step is committed or refused.
     pub on_commit: OnCommit,

@@ -46,7 +46,8 @@ pub(super) fn infos(reminders: &ReminderRows) -> Vec<ReminderInfo> {
     reminders.iter().map(info).collect()
 }
 
-/// Whether the reminder is still set as it was when it fired. A `set_by` of zeros matches any step.
+/// Whether a firing is still valid: the reminder has the same due time, and the same step (`set_by`) has set it. A
+/// `set_by` of zeros matches any step.
 pub(super) fn is_due(reminders: &ReminderRows, name: &str, due_unix_ms: u64, set_by: &[u8; 32]) -> bool {
     reminders.get(name).is_some_and(|row| {
         let is_set_so = *set_by == [0; 32] || set_by == row.set_by.as_bytes();

@@ -20,8 +20,8 @@ use crate::objects::located;
 use crate::replay::{LetterDeletion, split_key};
 use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow};
 
-/// Size limit of a step in a log entry. It covers the pack and the rows, which repeat the step's messages. A dead
-/// letter does not count, because its message has already fitted into a step.
+/// Size limit of a step in a log entry. It counts the pack and the table rows, which contain the step's messages again.
+/// A dead letter is not counted, because its message has already fitted into a step.
 const STEP_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A step under construction.
@@ -34,7 +34,7 @@ struct StepBuilder {
 }
 
 impl ActorHistory {
-    /// Builds the next step from a draft. The new step becomes the newest one at once, before it is
+    /// Builds the next step from a draft. The new step becomes the history's newest step immediately, before it is
     /// committed.
     pub(super) fn build_step(&mut self, draft: Draft) -> Result<(StepCommand, Vec<Outgoing>), Failure> {
         let proposer = &self.pool.proposer;
@@ -165,7 +165,7 @@ impl ActorHistory {
             let detail = format!("a step sends at most {SENDS_PER_STEP_MAX} messages");
             return Err(Failure::new(FailureCode::BadArguments, detail));
         }
-        // Replicas cannot decode an empty or overlong method name, and would consider their records damaged.
+        // An empty or overlong method name is refused here. Replicas could not decode it, and would report damage.
         if sends.iter().any(|sent| !(1..=NAME_BYTES_MAX).contains(&sent.method.len())) {
             let detail = format!("a message's method has 1 to {NAME_BYTES_MAX} bytes");
             return Err(Failure::new(FailureCode::BadArguments, detail));
@@ -330,8 +330,8 @@ impl ActorHistory {
         }
     }
 
-    /// The dead letter of the message or reminder that the step processes. The shard itself makes the letters of
-    /// messages from outside.
+    /// Builds the dead letter of the message or reminder that the step processes. A message from outside gets no letter
+    /// here, because the shard makes that letter itself.
     fn dead_letter(
         &mut self,
         origin: &InvocationSource,
@@ -379,7 +379,7 @@ fn lasts(changes: &Changes) -> Vec<(Vec<u8>, LastMessage)> {
     changes.iter().filter_map(last).collect()
 }
 
-/// A method name of valid length. The name in a dead letter comes from its sender and can be any text.
+/// Truncates a method name to the maximum length, or returns `?` if it is empty. A sender can give any name.
 fn method_name(method: &str) -> &str {
     match &method[..method.floor_char_boundary(NAME_BYTES_MAX)] {
         "" => "?",

@@ -35,7 +35,7 @@ use crate::keys::{self, ActorKey};
 use crate::reminders::reminder::PendingReminder;
 use crate::rows::{DeadLetterRow, IdempotencyRow, ReminderRow};
 
-/// The due time of a dead letter.
+/// The due time in the row of a dead letter. It is never reached, so the row never fires.
 const NEVER: u64 = u64::MAX;
 
 /// Number of rows in one read. Each may have arguments of some megabytes.
@@ -61,10 +61,10 @@ impl OutsideLetter {
         Ok(Self { letter, arguments: content.rest(), name })
     }
 
-    /// The client's key, under which a replay must run. The client may send the message again, and an earlier
-    /// attempt may have taken effect. With the same key, only one of all these attempts takes effect.
-    /// Returns `None` if a refusal or another message is recorded under the key, because the replay would
-    /// then not run.
+    /// The client's idempotency key, which a replay of this letter must use. The client may send the message
+    /// again, and an earlier attempt may have taken effect. With the same key, only one of all these attempts
+    /// takes effect. Returns `None` if a refusal or another message is recorded under the key, because the
+    /// replay would then not run.
     ///
     /// # Errors
     /// If the disk cannot be read.
@@ -110,8 +110,8 @@ pub fn letters_full(actor: &ActorAddress) -> Failure {
     Failure::new(FailureCode::Overloaded, detail)
 }
 
-/// An actor's dead letter from outside with this number. If messages of one microsecond share the number, the
-/// first letter is returned.
+/// Finds an actor's dead letter from outside by its number, which is the message's arrival time in
+/// microseconds. If several letters have this number, the first one is returned.
 ///
 /// # Errors
 /// [`ShardStateError::NotFound`] if there is none, or an error of the disk.
@@ -167,7 +167,7 @@ fn read<T>(
     Ok(found)
 }
 
-/// The row that replaces the row of a refused message.
+/// The row of the dead letter for a refused message. It replaces the message's own row.
 pub(super) fn row_of(message: &PendingReminder, failure: &Failure, now_unix_ms: u64) -> ReminderRow {
     let ReminderRow { method, arguments, .. } = &message.row;
     let request = request_hash(None, method, arguments);

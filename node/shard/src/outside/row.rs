@@ -1,4 +1,4 @@
-//! The row of a message from outside in the table Reminder: the parts of its name, and its marks.
+//! The row of a message from outside in the table Reminder: the parts of its name, and the values that mark its kind.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ const PRINCIPAL: char = '\u{1}';
 /// enough for programs that read numbers as 64-bit floats.
 pub(super) const NS_PER_NUMBER: u64 = 1_000;
 
-/// The value of `set_by` in the row of a waiting message from outside, because no step has set that row.
+/// The value of `set_by` in the row of a waiting message from outside. It is all zeros, because no step set the row.
 pub(super) const NO_STEP: ObjectId = ObjectId::from_bytes([0; 32]);
 
-/// The misfire policy that marks the row of a message from outside without a delay.
+/// In the row of a message from outside, this misfire policy means that the message has no delay.
 pub(super) const AT_ONCE: MisfirePolicy = MisfirePolicy::Once;
 
 impl ReminderRow {

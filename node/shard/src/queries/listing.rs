@@ -17,8 +17,8 @@ pub type RowPage<T> = (Vec<T>, Option<Vec<u8>>);
 /// The maximum number of rows on a page. They are read in about a millisecond.
 const PAGE_ROWS: usize = 500;
 
-/// Lists the durable actors of a range of tokens that have a state, in key order, with their numbers of steps.
-/// Starts after the actor `after` and returns at most `limit`.
+/// Lists the durable actors that have a stored state in a range of tokens, in key order. Each comes with its
+/// number of steps. Starts after the actor `after` and returns at most `limit` actors.
 ///
 /// # Errors
 /// If the disk cannot be read, or a row is damaged.

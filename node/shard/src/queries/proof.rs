@@ -1,5 +1,5 @@
-//! A proof of an actor's history: checks every pack from its head back to its first step, or to the oldest one that was
-//! not cut.
+//! Verifies an actor's history: checks every pack from the head back to the first step, or back to the oldest
+//! step that was not cut.
 
 use gritmesh_runtime::{ActorAddress, Reads};
 use gritmesh_store::{ObjectId, SortedMap, Value};
@@ -68,7 +68,7 @@ impl Verification {
         Ok(self.next.is_some())
     }
 
-    /// The steps that the verification has checked until now, all of them intact.
+    /// The result so far. All steps that it counts are checked and intact.
     pub const fn proof(&self) -> HistoryProof {
         self.proof
     }

@@ -25,7 +25,7 @@ impl WallClock {
         self.unix_ms.saturating_add(passed)
     }
 
-    /// The first instant, not before the report, at which the wall clock shows at least `unix_ms`.
+    /// The instant at which the wall clock reaches `unix_ms`. It is never earlier than the instant of the clock report.
     pub(super) fn instant_of(&self, unix_ms: u64) -> Instant {
         self.at + Duration::from_millis(unix_ms.saturating_sub(self.unix_ms))
     }

@@ -9,9 +9,10 @@ use crate::rows::ReminderRow;
 /// period. A change of leadership takes a second or two and should not cause a skip.
 pub const SKIP_AFTER_MS: u64 = 60_000;
 
-/// The next due time after the reminder fired, or was skipped, for `fired_due`; `None` if there is none.
+/// The reminder's next due time, after its firing at the due time `fired_due` ran or was skipped. `None` if
+/// the reminder has no further due time.
 ///
-/// All times are `fired_due` plus a multiple of the period, no matter how late the firing was.
+/// Every later due time is `fired_due` plus a multiple of the period, no matter how late the firing was.
 /// [`MisfirePolicy::CatchUp`] includes each of them; the other policies leave out times up to `now_unix_ms`.
 /// A period of zero, which no caller should be able to set, counts as one millisecond.
 pub fn next_due(row: &ReminderRow, fired_due: u64, now_unix_ms: u64) -> Option<u64> {

@@ -39,7 +39,8 @@ pub(super) struct ReminderIndex {
     limits: ReminderLimits,
     backoff: BackoffLimits,
     entries: BTreeMap<ReminderName, Entry>,
-    /// The number of entries that are dead letters from outside. They always wait, and are not in `due`.
+    /// The number of entries that are dead letters from outside. They stay in the waiting state, but never
+    /// fire, so they are not in `due`.
     letters: usize,
     /// Waiting reminders, by due time.
     due: BTreeSet<(u64, ReminderName)>,
@@ -220,8 +221,8 @@ impl ReminderIndex {
         };
         let mut first = self.due.first()?;
         while is_busy(&first.1) {
-            // An actor may have a thousand messages from outside. They are adjacent in `due`, so one lookup
-            // skips them all.
+            // The busy actor may have a thousand messages from outside. They are adjacent in `due`, so one
+            // lookup skips them all.
             let (due, name) = first;
             let end = ReminderName { actor: name.actor.clone(), name: "\u{1}".into() };
             let next = match *name < end {
@@ -292,7 +293,8 @@ impl ReminderIndex {
         self.entry(name).state = EntryState::BackingOff { timer };
     }
 
-    /// Removes the entry from its list. The caller must then set a new state or remove the entry.
+    /// Removes the entry from the list that belongs to its state. The caller must then set a new state or
+    /// remove the entry.
     fn leave_list(&mut self, name: &ReminderName) {
         let entry = self.entries.get(name).expect("an entry on a list exists");
         match entry.state {

@@ -7,15 +7,16 @@ use gritmesh_runtime::limits;
 limits! {
     /// Limits of reminders.
     pub struct ReminderLimits in "reminders" {
-        /// Firings in flight for one shard. Each firing is a call and a step. After an outage, all missed reminders
-        /// are due at once, and more firings would displace the calls of users. Further reminders wait.
+        /// Maximum number of firings in flight for one shard. Further reminders wait. Each firing costs a
+        /// call and a step. After an outage, all missed reminders are due together, and without a limit they
+        /// would displace the calls of users.
         firings_per_shard: usize = 64, small ["1", "2"];
         /// With this many firings in flight for one actor, no further reminder of the actor fires, except for
-        /// retries. An actor runs one message at a time, so a slow one would otherwise occupy all firings of
-        /// its shard.
+        /// retries. An actor runs one message at a time, so without this limit a slow actor could use up
+        /// `firings_per_shard`.
         firings_per_actor: usize = 16, small ["1"];
-        /// Maximum number of firings in flight for one shard that are retries, so that failing reminders
-        /// leave room for others.
+        /// Maximum number of retried firings in flight for one shard. The limit keeps failing reminders from
+        /// blocking the other reminders.
         retries_per_shard: usize = 32, small ["1"];
         /// Maximum number of dead letters from outside in one shard. A leader reads them all, and keeps up to five
         /// kilobytes of each in memory until an operator handles the letter.

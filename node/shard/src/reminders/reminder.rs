@@ -49,8 +49,8 @@ impl PendingReminder {
         self.name.starts_with(MARK)
     }
 
-    /// The origin by which the actor detects duplicates. It also says whether the firing is too late to run, and
-    /// how many times the handler has refused it.
+    /// The origin of the call that fires this reminder. The actor uses it to detect duplicates. It also says
+    /// whether the firing is too late to run, and how many times the handler has refused the firing.
     pub fn origin(&self, skip: bool, refusals: u32) -> InvocationSource {
         if let Some(origin) = outside_origin(Arc::clone(&self.name), refusals) {
             return origin;
@@ -71,7 +71,7 @@ impl PendingReminder {
     }
 }
 
-/// An action that reminders request.
+/// An action that the index of reminders asks its driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReminderEffect {
     /// Call the actor with [`PendingReminder::origin`], then call `handle_fired` or `handle_refused`. The

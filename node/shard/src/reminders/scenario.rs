@@ -65,7 +65,7 @@ pub(super) struct World {
     offset: u64,
     rows: BTreeMap<ReminderName, PendingReminder>,
     steps: u64,
-    /// The last due time that has fired, separately for each `set` of each reminder.
+    /// The due time of each reminder's last firing. A reminder that is set again gets a new entry.
     fired: BTreeMap<(ReminderName, u64), u64>,
     /// How often each reminder was set.
     settings: BTreeMap<ReminderName, u64>,
@@ -132,7 +132,7 @@ impl World {
             self.timeline.demand(reminder.row.due_unix_ms <= unix_ms, || {
                 format!("{reminder:?} fires early, at {unix_ms}")
             });
-            // The machine learns of each step at once, so it has no reason to fire an older row.
+            // The machine learns of each step immediately, so it must never fire an outdated row.
             let stored = self.rows.get(&reminder.key());
             self.timeline
                 .demand(stored == Some(&*reminder), || format!("{reminder:?} fires instead of {stored:?}"));
@@ -166,7 +166,7 @@ impl World {
     fn lead(&mut self) {
         let skipped = usize::from(self.defect == Defect::LosesRow);
         let mut rows: Vec<_> = self.rows.values().skip(skipped).cloned().collect();
-        // Some rows are added at once. The rest are copied now and added later, when they may be outdated.
+        // Some rows are added immediately. The rest are copied now and added later, when they may be outdated.
         let later = rows.split_off(self.rng.below(rows.len() as u64 + 1) as usize);
         let (limits, backoff) = (ReminderLimits::PRODUCTION, BackoffLimits::PRODUCTION);
         self.machine = Some(Reminders::new(SHARD, limits, backoff, self.clock));

@@ -62,13 +62,13 @@ pub enum Outcome {
         /// The sequence number of the message.
         sequence: u64,
     },
-    /// The shard has this format level or a higher one. The caller stores the level, because its row belongs to the
-    /// shard, not to an actor.
+    /// The shard's format level is now at least `level`. The caller stores the level, because its row belongs
+    /// to the shard, not to an actor.
     LevelSet {
         /// The level in the command.
         level: u8,
     },
-    /// The oldest steps of an actor were deleted, or objects that earlier cuts have left.
+    /// The command deleted the oldest steps of an actor, or unneeded objects that earlier cuts have left behind.
     HistoryCut {
         /// The actor whose history was cut.
         actor: ActorKey,

@@ -35,21 +35,22 @@ pub struct SnapshotAssembly {
     heads: Vec<Change>,
     heads_bytes: usize,
     rows: RowReplacement,
-    /// Whether the transfer has begun with an earlier snapshot.
+    /// Whether the transfer began with an earlier snapshot and was then restarted.
     is_restarted: bool,
     /// The table and key of the last row. Rows must arrive in order and without duplicates.
     last: Option<(usize, Bytes)>,
     /// The newest [`IdempotencyRow::time_unix_ms`] among the received answers.
     newest_answer_ms: Option<u64>,
-    /// Heads of an earlier snapshot, for actors whose packs have all been received. Only newer steps are
-    /// requested.
+    /// The heads of actors whose packs were all received before a restart of the transfer. For these actors,
+    /// the replica requests only newer steps.
     complete_heads: BTreeMap<Vec<u8>, KnownHistory>,
-    /// The end of the window of heads in the last request; the outer `None` if there was no request yet.
+    /// The key before which the heads in the last request end. `Some(None)` if that request listed all
+    /// remaining heads, `None` if there was no request yet.
     window_end: Option<Option<Vec<u8>>>,
     /// The shard's format level, and the highest one that this release supports.
     level: u8,
     supported_level: u8,
-    /// `None` if the shard has purged no actor.
+    /// The search for objects of purged actors. `None` if the shard has purged no actor.
     leftovers: Option<Leftovers>,
 }
 
@@ -106,7 +107,8 @@ impl SnapshotAssembly {
         Self { complete_heads, is_restarted: true, ..new }
     }
 
-    /// Whether the leader needs a new request to continue.
+    /// Whether the replica must send a request before the leader can send more chunks: it has sent none yet,
+    /// or the transfer has passed the actors that the last request covered.
     pub fn needs_request(&self) -> bool {
         match (&self.cursor, &self.window_end) {
             (None, _) => false,
@@ -272,8 +274,8 @@ impl SnapshotAssembly {
         if let Some(leftovers) = &mut self.leftovers {
             leftovers.handle_head(actor.token(), reads)?;
         }
-        // If the replica has no history of the actor and the leader's history is not cut, the local rows come
-        // from an interrupted transfer. They are still part of the history, unless the actor was purged since.
+        // If the replica has no head for the actor, any local rows of the actor come from an interrupted
+        // transfer. These rows are not stale, unless the leader's history is cut or the actor was purged since.
         let may_be_purged = self.leftovers.as_ref().is_some_and(Leftovers::may_exist);
         let may_have_stale = known.is_some() || head.horizon.is_some() || may_be_purged;
         let usable = known.filter(|known| !is_new && known.oldest == head.oldest());
@@ -312,7 +314,8 @@ impl SnapshotAssembly {
         Ok(())
     }
 
-    /// Checks that a key belongs to the shard and follows the last one. `order` is the position of its table.
+    /// Checks that a key belongs to the shard and follows the previous key. `order` is the position of the
+    /// key's table in the transfer.
     fn check_order(&mut self, order: usize, key: Bytes) -> Result<(), ShardStateError> {
         let range = keys::token_range(self.tokens.0, self.tokens.1);
         let is_in_range = *range.start <= *key && *key < *range.end;

@@ -9,7 +9,8 @@ use crate::disk_tables;
 use crate::keys::ActorKey;
 use crate::level::FIRST_LEVEL;
 
-/// The tables whose rows follow the heads, in this order. No command may read them: see the [module](super).
+/// The tables that a transfer sends after the heads, in this order. No log command may read them: see the
+/// [module](super).
 pub(super) const ROW_TABLES: [Table; 5] = [
     disk_tables::OUTBOX,
     disk_tables::REMINDER,

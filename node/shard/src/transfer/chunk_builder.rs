@@ -25,7 +25,7 @@ const OBJECTS_MIN: usize = 2;
 const FIRST: ObjectId = ObjectId::from_bytes([0; ID_BYTES]);
 
 /// Reads the chunk that follows a cursor from a snapshot of the leader's disk. With `verify`, the leader
-/// compares all objects with their ids. The replica checks them anyway, so `verify` is only needed after a
+/// checks the hashes of all objects. The replica checks them anyway, so `verify` is only needed after a
 /// replica has rejected a chunk.
 ///
 /// # Errors
@@ -72,9 +72,9 @@ pub fn next_chunk(
 
 /// Where the transfer continues.
 enum Continue {
-    /// In the same chunk; `None` at the end of the transfer.
+    /// The transfer continues in the same chunk, at this cursor. The cursor is `None` if nothing is left to send.
     InChunk(Option<Cursor>),
-    /// In the next chunk.
+    /// The transfer continues in the next chunk, at this cursor.
     InNextChunk(Cursor),
 }
 
@@ -85,7 +85,7 @@ struct ChunkBuilder<'a> {
     items: Vec<Item>,
     bytes: usize,
     limits: &'a TransferLimits,
-    /// Whether packs are compared with their ids.
+    /// Whether the hashes of packs are checked before the packs are sent.
     verify: bool,
     /// Whether the shard has purged actors. If so, a history on the replica may belong to a purged actor whose
     /// address is in use again.
@@ -101,7 +101,7 @@ struct ChunkBuilder<'a> {
 #[derive(Default)]
 struct ReadAhead {
     rows: VecDeque<KeyValue>,
-    /// The range that `rows` covers completely.
+    /// The key range `from..to`. All rows of the table in this range have been read.
     from: Vec<u8>,
     to: Vec<u8>,
     /// The total number of rows that were read, and their bytes.
@@ -198,7 +198,7 @@ impl ChunkBuilder<'_> {
         Some(heads[at].1).filter(|known| known.oldest == head.oldest())
     }
 
-    /// The position of an actor's first pack, if the replica lacks any.
+    /// The first pack to send for an actor; `None` if the replica lacks none of the actor's packs.
     fn first_pack(&self, known: Option<KnownHistory>, head: &HeadRow) -> Option<NextPack> {
         match known {
             Some(known) if known.head == head.id => None,
@@ -301,7 +301,8 @@ impl ChunkBuilder<'_> {
     /// The next row of the table Object.
     fn next_object(&mut self, from: &[u8], end: &[u8]) -> Result<Option<KeyValue>, ShardStateError> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
-        // A replica without any heads lacks the objects of the next actors too, so the read may include them.
+        // If the request lists no heads, the replica needs the objects of the next actors too. So the read
+        // may go beyond this actor's rows.
         let last = if self.request.heads.is_empty() { end.max(&range.end) } else { end };
         let room = self.limits.chunk_bytes.saturating_sub(self.bytes);
         let limit = |ahead: &ReadAhead| match ahead.read_bytes.checked_div(ahead.read) {

@@ -21,7 +21,7 @@ use crate::step_index::{IndexedStep, indexed_steps, is_alone};
 /// The error for a pack or a loose object that the replica does not need.
 pub(super) const UNREQUESTED: ShardStateError =
     ShardStateError::Malformed { what: "a pack that was not requested" };
-/// Number of rows of the index in one read.
+/// Number of rows of the step index in one read.
 const STEPS_PER_READ: usize = 1_000;
 
 /// An actor whose head was received.
@@ -32,10 +32,10 @@ pub(super) struct IncomingActor {
     expected: ExpectedPacks,
     /// Whether the replica gets the whole history, because it has no history or one with a different horizon.
     is_whole: bool,
-    /// The keys of the local rows that the leader has not sent yet. At the end, the rows that are left are
-    /// deleted.
+    /// The keys of the actor's rows on this replica. A key leaves the set when the leader sends that row. The
+    /// rows that are left at the end are stale, and are deleted.
     stale: BTreeSet<Vec<u8>>,
-    /// The steps in the local index by number, if the replica gets the whole history.
+    /// The steps in this replica's step index, by step number, if the replica gets the whole history.
     local_steps: BTreeMap<u64, ObjectId>,
     /// Further changes for the end of the transfer, such as the occurrence counts of loose objects, which change
     /// with each cut.
@@ -45,11 +45,12 @@ pub(super) struct IncomingActor {
 /// The packs that the leader still has to send for an actor.
 #[derive(Debug)]
 enum ExpectedPacks {
-    /// No packs, because the head is known.
+    /// No packs, because the replica already has this head.
     Nothing,
-    /// The chain back to a step that is known or was cut, with the id and number of the next step.
+    /// The packs from the head backwards, until `end`: a step that the replica has, or one that was cut.
+    /// `next` and `number` identify the step that must arrive next.
     Chain { end: Option<ObjectId>, next: Option<ObjectId>, number: u64 },
-    /// All packs in any order: the received steps, each with its predecessor.
+    /// All packs of the actor, in any order. `steps` has the steps received so far, each with its predecessor.
     All { steps: BTreeMap<ObjectId, (Option<ObjectId>, IndexedStep)> },
 }
 
@@ -107,7 +108,7 @@ impl IncomingActor {
                 if *next != Some(id) || *next == *end || step.number() != *number {
                     return Err(ShardStateError::Broken { id, what: "it is not the expected step" });
                 }
-                // Only the first step, number 1, has no predecessor. So the number does not become negative.
+                // The chain ends at step 1, which has no predecessor. So the subtraction cannot underflow.
                 (*next, *number) = (step.previous(), *number - 1);
                 self.index(&indexed, written);
             }
@@ -156,8 +157,9 @@ impl IncomingActor {
         self.actor == *actor && self.head.id == *head && is_expected
     }
 
-    /// Checks that all packs have been received, and adds the rows that need all of them. Returns the changes that
-    /// belong to the end of the transfer. Among them is the deletion of local rows that the leader does not have.
+    /// Checks that all packs have been received, and adds the step index rows that had to wait for them.
+    /// Returns the changes that belong to the end of the transfer. Among them is the deletion of local rows
+    /// that the leader does not have.
     pub(super) fn end(mut self, written: &mut Vec<Change>) -> Result<Vec<Change>, ShardStateError> {
         let is_complete = match std::mem::replace(&mut self.expected, ExpectedPacks::Nothing) {
             ExpectedPacks::Nothing => true,
@@ -171,8 +173,8 @@ impl IncomingActor {
         Ok(stale.chain(self.last_changes).collect())
     }
 
-    /// Adds all steps to the index, walking from the head back to the oldest step. Returns false if a step is missing.
-    /// The walk ends, because hashes cannot form a cycle.
+    /// Adds all steps to the step index, walking from the head back to the oldest step. Returns false if a
+    /// step is missing. The walk ends, because hashes cannot form a cycle.
     fn index_chain(
         &mut self,
         steps: &BTreeMap<ObjectId, (Option<ObjectId>, IndexedStep)>,
@@ -188,8 +190,8 @@ impl IncomingActor {
         true
     }
 
-    /// Adds a step to the index. If the local index has a purged actor's step under the same number, the new row waits
-    /// for the end of the transfer. Otherwise a retry of the transfer could not find the old pack to delete it.
+    /// Adds a step to the step index. If that index has a purged actor's step under the same number, the new row
+    /// waits for the end of the transfer. Otherwise a retry of the transfer could not find the old pack to delete it.
     fn index(&mut self, step: &IndexedStep, written: &mut Vec<Change>) {
         let token = self.actor.token();
         if self.local_steps.get(&step.number).is_some_and(|local| *local != step.id) {
@@ -219,10 +221,10 @@ fn on_this_disk(error: ShardStateError) -> ShardStateError {
     }
 }
 
-/// What this replica's disk has of an actor.
+/// The rows of one actor that are on this replica's disk.
 #[derive(Default)]
 struct LocalRows {
-    /// The keys of the objects and of the index.
+    /// The keys of the actor's object rows and of the rows of its step index.
     keys: BTreeSet<Vec<u8>>,
     steps: BTreeMap<u64, ObjectId>,
 }
@@ -233,7 +235,7 @@ fn local_rows(
     limits: &TransferLimits,
 ) -> Result<LocalRows, ShardStateError> {
     let mut rows = LocalRows::default();
-    // The rows of two actors with the same token cannot be distinguished. Then all of them stay.
+    // If two actors have the same token, their rows are indistinguishable. Then no row is listed or deleted.
     if !is_alone(reads, token)? {
         return Ok(rows);
     }

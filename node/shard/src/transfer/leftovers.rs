@@ -10,7 +10,7 @@ use crate::error::ShardStateError;
 use crate::keys::token_range;
 use crate::purge_record::PurgeRecord;
 
-/// The search for objects without a head, in a shard that has purged actors.
+/// Searches a replica for objects whose actor has no head any more. Only a shard that has purged actors needs this.
 #[derive(Debug)]
 pub(super) struct Leftovers {
     record: PurgeRecord,
@@ -39,7 +39,7 @@ impl Leftovers {
         self.may_exist
     }
 
-    /// Searches the tokens before that of a received head.
+    /// Searches for leftover objects between the previous head and a newly received head, which has this token.
     pub(super) fn handle_head(&mut self, token: Token, reads: &dyn Reads) -> Result<(), ShardStateError> {
         if let Some(before) = token.0.checked_sub(1) {
             self.search_up_to(Token(before), reads)?;
@@ -48,7 +48,7 @@ impl Leftovers {
         Ok(())
     }
 
-    /// Searches the tokens after the last head.
+    /// Searches for leftover objects between the last received head and the end of the shard.
     pub(super) fn handle_end(&mut self, reads: &dyn Reads) -> Result<(), ShardStateError> {
         self.search_up_to(self.record.tokens().1, reads)
     }
@@ -67,7 +67,7 @@ impl Leftovers {
         Ok(())
     }
 
-    /// The changes for the end of the transfer: the deletions, and the shard's record.
+    /// The changes for the end of the transfer: the deletions, and the shard's record of its purged actors.
     pub(super) fn finish(mut self) -> Vec<Change> {
         self.deletions.push(self.record.row());
         self.deletions

@@ -16,15 +16,15 @@ limits! {
         /// Maximum number of rows in one read. Even with rows of the largest size, a read returns less than
         /// 256 MiB.
         scan_rows: usize = 64, small ["1", "2"];
-        /// Number of object rows in the first read.
+        /// Number of object rows in the first read for a chunk, when the size of the rows is not known yet.
         first_objects: usize = 4, small ["1"];
         /// Maximum number of object rows in one read. A read requests no more rows than the chunk can hold,
         /// estimated from the size of earlier rows. Rows that do not fit are read again for the next chunk.
         objects: usize = 128, small ["2", "3"];
-        /// Maximum number of steps of a history whose packs the leader sends in key order, if the replica needs all of
-        /// them. The replica then needs up to 30 MB to detect missing steps. The leader sends a longer history from the
-        /// head backwards, which is slower but needs no such memory. Both sides must use the same value, so only
-        /// simulated clusters may change it.
+        /// If a replica needs a whole history of at most this many steps, the leader sends the packs in key
+        /// order. The replica then needs up to 30 MB to detect missing steps. The leader sends a longer
+        /// history from the head backwards, which is slower but needs no such memory. Both sides must use the
+        /// same value, so only simulated clusters may change it.
         scanned_steps: u64 = 100_000, small ["30"];
     }
 }
@@ -33,6 +33,7 @@ limits! {
 pub const CHUNK_BYTES_LIMIT: usize = COMMANDS_BYTES_MAX + 64 * 1024;
 /// Maximum number of heads in a request. Together they take about 100 KiB.
 pub const WINDOW_HEADS_MAX: usize = 1024;
-/// Maximum size of the heads that a replica keeps in memory until the end of a transfer. It suffices for several
-/// million actors. With more, the transfer fails. Nothing keeps a shard below this limit, so `docs/actors.md` names it.
+/// Maximum size of the heads that a replica keeps in memory until the end of a transfer. It suffices for
+/// several million actors. With more, the transfer fails. Nothing stops a shard from growing beyond this
+/// limit, so `docs/actors.md` tells users about it.
 pub const HEADS_BYTES_MAX: usize = 1024 * 1024 * 1024;

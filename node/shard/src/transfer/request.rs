@@ -73,9 +73,9 @@ pub struct KnownHistory {
 }
 
 impl KnownHistory {
-    /// The history that a replica with this head has. `oldest` is zero while an earlier cut still has
-    /// unneeded objects to delete. Later commands delete these objects without changing the oldest step, so
-    /// its number does not show which objects the replica still has.
+    /// Describes a replica's history from its head. `oldest` is zero while an earlier cut still has unneeded
+    /// objects to delete. Later commands delete these objects without changing the oldest step, so that
+    /// step's number would not show which objects the replica still has.
     pub(super) fn of(head: &HeadRow) -> Self {
         Self { head: head.id, oldest: if head.remainder.is_some() { 0 } else { head.oldest() } }
     }
@@ -90,7 +90,7 @@ pub struct TransferRequest {
     pub cursor: Cursor,
     /// The replica's own histories, starting at the cursor, in key order.
     pub heads: Vec<(ActorKey, KnownHistory)>,
-    /// The end of the window of heads, exclusive; `None` if `heads` contains all remaining ones.
+    /// `heads` lists the replica's heads up to this key, exclusive. `None` if `heads` lists all remaining heads.
     pub end: Option<Vec<u8>>,
 }
 
@@ -101,7 +101,7 @@ impl TransferRequest {
     }
 }
 
-/// Whether a cursor is within the window of heads.
+/// Whether a request whose list of heads ends before the key `end` still covers the cursor.
 pub(super) fn is_within(cursor: &Cursor, end: Option<&[u8]>) -> bool {
     match (cursor, end) {
         (Cursor::Heads { from }, Some(end)) => from.as_slice() < end,

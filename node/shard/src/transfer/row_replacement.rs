@@ -1,4 +1,4 @@
-//! The received rows of the tables that no command reads. They replace the replica's own rows range by range.
+//! Replaces a replica's rows by the received ones, range by range, in the tables that no log command reads.
 
 use gritmesh_runtime::{Change, Table, Token};
 

@@ -13,8 +13,8 @@ use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::level::{FORMAT_LEVEL, check_level};
 
 const VERSION: u8 = 1;
-/// Maximum length of a row's key. A message from outside has the longest one: an actor key, and an idempotency
-/// key with what the node adds to it.
+/// Maximum length of a row's key. A message from outside has the longest one: an actor key, an idempotency
+/// key, and the parts that the node adds to the idempotency key.
 const KEY_BYTES_MAX: usize = ACTOR_KEY_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX;
 const HEAD: u8 = 1;
 const PACK: u8 = 2;

@@ -7,8 +7,8 @@ use super::tables;
 use crate::disk::{Batch, Change, Table};
 use crate::seed::{Rng, Seed};
 
-/// Number of batches in flight: enough that the disk can combine some of them into one write, and fewer than
-/// it accepts at once.
+/// Number of batches in flight. It is high enough that the disk can combine some batches into one write, and
+/// below the disk's limit of pending batches.
 const MANY: u64 = 500;
 
 /// The tables whose contents a test compares with a sorted map.

@@ -55,7 +55,7 @@ impl Consensus {
         self.step(message, false);
     }
 
-    /// Decides elections and commits entries, as far as that is possible without the quarantined voters.
+    /// Votes and acknowledges on behalf of the quarantined voters, if enough intact voters have done so.
     pub(crate) fn act_for_quarantined(&mut self) {
         if self.members.quarantined().is_empty() {
             return;

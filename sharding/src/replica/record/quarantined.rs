@@ -1,5 +1,5 @@
-//! The records of a quarantined replica: the readable ones among the damaged records, and the promise that
-//! the replica will never vote or acknowledge again.
+//! The records of a quarantined replica: those that are still readable, and the replica's promise that it
+//! will never vote or acknowledge again.
 
 use gritmesh_runtime::{Change, Reads, ShardId};
 
@@ -22,8 +22,8 @@ pub(crate) struct ReadableRecords {
     pub(crate) identity: Option<ReplicaId>,
     pub(crate) config: Option<Config>,
     pub(crate) quarantine: QuarantineRecord,
-    /// Whether the disk has no record of an id, not even a damaged one. Then no replica has started since the
-    /// tombstone was written.
+    /// Whether the disk has no record of a replica id, not even a damaged record. Then no replica has started
+    /// since the tombstone was written.
     pub(crate) never_started: bool,
 }
 

@@ -118,8 +118,9 @@ impl World {
         });
     }
 
-    /// Checks that a replica, which has just handled a message, has not voted while a leader may rely on its promise.
-    /// The check derives the promises from the messages alone, so it still knows them after the replica restarts.
+    /// Checks a replica that has just handled a message: it must not have voted while a leader may rely on
+    /// its promise not to vote. The check derives the promises only from the messages, so it still knows them
+    /// after the replica restarts.
     pub(super) fn check_vote(&mut self, at: usize, bytes: &[u8]) {
         let (Some(replica), Ok(message)) = (&self.nodes[at].replica, Message::decode(bytes)) else { return };
         let (raft, sender, now) = (replica.consensus.raft(), message.header.from.0, self.now(at));
@@ -192,8 +193,8 @@ impl World {
         }
     }
 
-    /// Checks a leader that has just proposed a change: the disks of the new voters must have nearly all of its log.
-    /// Otherwise the shard would stall if another voter failed.
+    /// Checks a leader that has just proposed a configuration change: the disks of the new voters must have
+    /// nearly all of its log. Otherwise the shard would stall if another voter failed.
     pub(super) fn check_promotion(&mut self, at: usize) {
         let Some(leader) = self.replica(at) else { return };
         let (status, proposed) =

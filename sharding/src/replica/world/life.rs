@@ -37,8 +37,8 @@ pub fn play(seed: u64) -> Result<(), String> {
         },
         limits,
         latency,
-        // During a fetch of one second, the follower falls many entries behind. So only runs whose log keeps
-        // many entries have such slow fetches.
+        // While a follower fetches a snapshot for one second, it falls many entries behind. So only runs
+        // whose log keeps many entries have such slow fetches.
         fetch: match is_narrow && kept_entries >= 1000 {
             true => Duration::from_secs(1),
             false => Plan::default().fetch,
@@ -120,7 +120,7 @@ fn check_transfer(world: &mut World) {
     // earlier. A leader may be silent until then.
     let is_followed = |world: &World| {
         let leader = world.leader().map(super::node);
-        // A voter in quarantine has no replica.
+        // A voter in quarantine has no running replica, so it is skipped.
         world.target.iter().filter_map(|at| world.replica(*at)).all(|it| it.status().leader == leader)
     };
     world.run_until(Duration::from_secs(3), is_followed);

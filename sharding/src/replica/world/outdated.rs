@@ -24,7 +24,7 @@ pub(in crate::replica) fn simulate_outdated_voter(seed: u64) -> World {
     world.flush();
     let older = world.image(outdated);
 
-    // With only two voters, no voter can miss a change, because the change needs both acknowledgements.
+    // With only two voters, the voter is not isolated, because a configuration change needs both acknowledgements.
     world.isolate(outdated, voters > 2);
     world.target = vec![first, outdated, added];
     wait_for(&mut world, "the voters did not change", World::has_target_members);

@@ -16,7 +16,7 @@ pub(in crate::replica) struct Plan {
     /// Whether there are periods without proposals. Only in such a period does a cut-off or stalled replica keep a
     /// complete log, so that it can win an election at the worst moment. Such runs also have fewer faults.
     pub(in crate::replica) idles: bool,
-    /// Maximum number of commands that are proposed at once.
+    /// Maximum number of commands that are proposed in one burst.
     pub(in crate::replica) burst: u64,
     /// Maximum difference in speed between clocks, in millionths.
     pub(in crate::replica) drift_ppm: i64,

@@ -50,7 +50,8 @@ impl World {
 
     pub(super) fn deliver_to_quarantined(&mut self, to: usize, from: usize, header: &MessageHeader) {
         let Some(quarantined) = self.nodes[to].quarantined.as_mut() else { return };
-        // This world has no routing table, and never damages a tombstone.
+        // The epoch from the routing table matters only if a tombstone is damaged. This world has no routing
+        // table and never damages a tombstone, so it passes 0.
         match quarantined.handle_message(node(from), header, Epoch(0)) {
             QuarantineAction::Ignore => self.promise(to),
             QuarantineAction::Answer(answer) => self.send(to, from, answer),

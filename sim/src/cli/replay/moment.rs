@@ -1,4 +1,4 @@
-//! Shows the state of the nodes at one moment of a run, or the changes between two.
+//! Shows the state of the nodes at one moment of a run, or the changes between two moments.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn parse_time(text: &str) -> Result<Instant, String> {
 }
 
 impl Moments {
-    /// Whether the user wants to see the state of nodes.
+    /// Whether the user has given any argument that asks for the state of nodes.
     pub(super) const fn is_any(&self) -> bool {
         self.until.is_some() || self.text.is_some() || !self.between.is_empty() || self.node.is_some()
     }

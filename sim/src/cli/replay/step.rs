@@ -159,7 +159,7 @@ impl<'a> Steps<'a> {
         Ok(format!("{}{finding}\n", self.current()))
     }
 
-    /// Goes to the next or the previous event that is wanted.
+    /// Goes to the next event that `is_wanted` accepts, or to the previous one if `back` is set.
     fn find(&mut self, back: bool, is_wanted: impl Fn(&Line) -> bool) -> Result<String, String> {
         let found = match back {
             true => self.lines[..self.at].iter().rposition(is_wanted),

@@ -36,7 +36,7 @@ pub(super) fn compared(runs: [RunOptions; 2]) -> (Report, Option<Difference>) {
             (scope.spawn(move || run(options)), receiver)
         });
         let difference = first_difference(&ones, &others);
-        // Dropping the receivers ends only the traces. The runs continue.
+        // Dropping the receivers stops the sending of the traces. The two runs themselves continue.
         drop((ones, others));
         let [one, other] = [one, other].map(|run| run.join().expect("a run turns panics into findings"));
         let difference = difference.or_else(|| {

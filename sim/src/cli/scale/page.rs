@@ -23,7 +23,7 @@ pub(super) fn periods(scale: &Scale, time: Duration) -> f64 {
     time.as_secs_f64() / scale.probe_period.as_secs_f64()
 }
 
-/// Describes every missed goal.
+/// Describes every measurement that misses its goal.
 pub(super) fn missed(measured: &[Scale]) -> Vec<String> {
     let mut missed = Vec::new();
     let Some(smallest) = measured.first() else { return missed };

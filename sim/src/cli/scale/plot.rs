@@ -14,7 +14,7 @@ pub(super) fn svg(measured: &[Scale]) -> String {
         times.push(Series { name, values: of(&|scale| periods(scale, spread(scale).until(100))) });
         traffic.push(Series { name, values: of(&|scale| spread(scale).bytes) });
     }
-    // The index of a series determines its colour, and each kind of change must have the same colour in both panels.
+    // A series gets its colour from its index. The rotation gives each kind of change one colour in both panels.
     traffic.rotate_left(1);
     let allowed = measured.first().map_or(0.0, |scale| scale.bytes_at_rest * GROWTH_MAX);
     let panels = [

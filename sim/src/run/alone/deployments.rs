@@ -23,10 +23,10 @@ struct Model {
     loaded: BTreeSet<String>,
 }
 
-/// Simulates one table.
+/// Simulates one table of builds.
 ///
 /// # Errors
-/// Describes the change of an actor's build that nobody has requested.
+/// If an actor changes its build although no request explains the change.
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = Seed::from_number(seed).rng();
     let (mut table, mut model) = (BuildTable::default(), Model::default());
@@ -96,9 +96,8 @@ impl Model {
         }
     }
 
-    /// Returns the reason why an event must not move an actor from one build to another, if there is a reason.
-    /// `subject` is the build that `BuildTable::handle` returned for the event, or `None` if the table has refused the
-    /// event.
+    /// Returns an objection if the event does not justify moving an actor from one build to another. `subject` is the
+    /// build that `BuildTable::handle` returned for the event, or `None` if the table has refused the event.
     fn objection(
         &self,
         event: &DeploymentEvent,

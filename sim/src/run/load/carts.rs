@@ -29,7 +29,8 @@ const CORRUPT: u64 = 0;
 /// Number of attempts of one order, all under the same idempotency key.
 const ATTEMPTS: u32 = 3;
 
-/// Timeout of each attempt. A node loads a build in less time, and keeps the answer for longer than all attempts take.
+/// Timeout of each attempt to order. It is longer than a node needs to load a build. All attempts together end before
+/// the node deletes the answer of their idempotency key.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Time between two attempts to order from a cart or to resume the carts. It is longer than a node's delay between
@@ -61,7 +62,7 @@ fn operate(caller: &CallerNode<'_>, rng: &mut Rng) {
     let builds = if rng.chance(0.5) { 2 } else { 1 };
     let action = match rng.below(12) {
         0 | 1 => {
-            // If two builds are activated at once, the nodes may load the later one sooner.
+            // Sometimes two builds are activated together, so that the nodes may load the later one first.
             for build in (deployed + 1..LAST_BUILDS[0]).take(builds) {
                 activate(caller, build, share);
             }

@@ -30,11 +30,11 @@ use crate::history::{Action, Operation};
 /// Share of the calls that reuse an earlier idempotency key.
 const REPEATS: f64 = 0.2;
 
-/// Share of the calls with an idempotency key that are made `BURST` times at once.
+/// Share of the calls with an idempotency key that a client sends `BURST` times concurrently.
 const BURSTS: f64 = 0.1;
 const BURST: u32 = 3;
 
-/// Number of recent keyed operations that may be retried.
+/// Clients choose the operation to retry among this many of the most recent operations with an idempotency key.
 const REPEATED_LAST: usize = 12;
 
 /// How long after the first call an operation may be retried. Nodes keep answers for at least 20 s, so the answer still

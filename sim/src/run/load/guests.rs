@@ -14,7 +14,7 @@ use crate::workload::GUEST;
 /// Number of actors: enough that most nodes lead some, and few enough that their calls overlap.
 const ACTORS: u64 = 6;
 
-/// Timeout of a call. A node loads a build in less time.
+/// Timeout of a call. It is longer than a node needs to load a build.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Makes one call, and records how it ends.

@@ -31,13 +31,13 @@ pub(crate) const GALLERY: &str = "g";
 /// The tenants that store objects.
 const TENANTS: [&str; 2] = ["default", "twin"];
 
-/// How long a client waits. The pieces of an upload expire much later.
+/// How long a client waits before it gives up a request. It is much shorter than the retention of an upload's pieces.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Share of the reads that are made as a tenant that does not own the object.
 const FOREIGN: f64 = 0.2;
 
-/// Number of objects that count as the newest. These are read most often, because their shards may still move.
+/// Clients read this many of the newest objects more often than the others, because their shards may still move.
 const NEWEST: u64 = 3;
 
 /// Whether clients store large objects in a run. They do not if clocks jump by days, because nodes may then
@@ -46,7 +46,7 @@ pub(crate) fn has_large_objects(seed: &Seed, classes: Classes) -> bool {
     !classes.great_clock_jumps && seed.child("large objects").rng().chance(SHARE)
 }
 
-/// The tenant of an object, and the other tenant.
+/// The tenant that owns an object, followed by the tenant that does not.
 pub(crate) const fn tenants_of(number: usize) -> [&'static str; 2] {
     [TENANTS[number % 2], TENANTS[(number + 1) % 2]]
 }

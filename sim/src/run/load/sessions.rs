@@ -21,7 +21,7 @@ const BRIEF_SESSIONS: u64 = 16;
 /// Number of attempts of one visit, all under the same idempotency key.
 const ATTEMPTS: u32 = 3;
 
-/// Timeout of each attempt. Nodes keep the answer for longer than all attempts take.
+/// Timeout of each attempt of a visit. All attempts end before the nodes delete the answer of their idempotency key.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Visits or deletes a session.

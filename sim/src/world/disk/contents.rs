@@ -33,7 +33,7 @@ impl World {
 }
 
 impl State {
-    /// The number of disks that have completed the write of a record.
+    /// The number of disks that have an intact record with this key. Pending writes do not count.
     pub(crate) fn copies(&self, table: Table, key: &[u8]) -> usize {
         let records = self.hosts.iter().map(|host| Reads::get(&**host.disk.tables.now(), table, key));
         records.filter(|record| matches!(record, Ok(Some(_)))).count()

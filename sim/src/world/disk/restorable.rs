@@ -1,7 +1,7 @@
 //! Checks that a crash after any write leaves records from which each replica can start.
 //!
-//! A run has only a few crashes, and a wrong state of the disk may last for a millisecond. So this check looks at the
-//! disk after every write, as a restart would. The other checkers read the run's `History` only after the run.
+//! A run has only a few crashes, so they would miss an inconsistent disk state that lasts a millisecond. Therefore this
+//! check reads the disk after every write, as a restart would. The other checkers work only after the run.
 
 use std::collections::BTreeSet;
 

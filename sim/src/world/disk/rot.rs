@@ -56,8 +56,8 @@ impl World {
         let (before, after) = all.split_at(usize::from(node.0));
         let others = [before, &after[1..]].concat();
         let chosen = choose(&after[0], &others, pick);
-        // The references are dropped first. If a table changes while another reference to it exists, the whole table is
-        // copied.
+        // A change copies the whole table if another reference to the table exists. So these references are dropped
+        // before the bit flips.
         drop((all, others));
         if let Some((table, key, bit)) = chosen {
             drop(state);

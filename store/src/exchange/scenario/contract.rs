@@ -85,7 +85,7 @@ impl Contract {
                     }
                     Event::Lost(node) => promise.handle_lost(*node, owed),
                     Event::Tick => promise.handle_tick(owed),
-                    // Operations do not affect each other.
+                    // The event belongs to another operation, so it must not affect this one.
                     Event::Answered { .. } | Event::Begin { .. } => {}
                 }
                 !promise.has_ended()

@@ -54,7 +54,7 @@ impl Holders {
         self.pieces[self.rng.below(PIECES.into()) as usize].clone()
     }
 
-    /// An operation with any number of nodes, including none and too few.
+    /// A random operation. It may name no nodes, or too few for its quorum.
     pub(super) fn any_operation(&mut self) -> PieceOperation {
         let mut to: Vec<NodeId> = (0..NODES).map(|byte| NodeId([byte; 32])).collect();
         self.rng.shuffle(&mut to);

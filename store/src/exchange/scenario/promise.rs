@@ -26,7 +26,7 @@ impl Owed {
     }
 }
 
-/// Records the events of one operation, and says which effects they must have.
+/// A model of one operation. It gets the operation's events, and computes the effects that they must have.
 pub(super) trait Promise {
     fn begin(&mut self, owed: &mut Owed);
     fn handle_answered(&mut self, from: NodeId, answer: &Answer, owed: &mut Owed);

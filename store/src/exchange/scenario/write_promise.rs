@@ -1,4 +1,4 @@
-//! What a write promises its caller and its holders.
+//! The model of a write: which requests it must send to the holders, and which outcome it must report.
 
 use std::collections::{BTreeMap, BTreeSet};
 

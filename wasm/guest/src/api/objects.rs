@@ -96,7 +96,7 @@ impl Attachments {
         })
     }
 
-    /// Adds an object that is already stored, such as one that a client has uploaded. `id` is its whole id.
+    /// Adds an object that is already stored, such as one that a client has uploaded. `id` is its complete hash.
     /// An object with the same name is replaced.
     ///
     /// # Errors
@@ -200,7 +200,7 @@ pub struct AttachmentWriter {
     name: String,
     /// The bytes of the next part.
     unsent: Vec<u8>,
-    /// Whether the node has got a part.
+    /// Whether the first part was already passed to the node.
     has_begun: bool,
     /// Whether a write has failed or was cancelled, so that bytes may be missing.
     is_broken: bool,
@@ -255,7 +255,8 @@ impl AttachmentWriter {
 pub struct AttachmentReader {
     objects: Attachments,
     name: String,
-    /// The object that the name had at first. The node looks up the name again for each part.
+    /// The id of the object when the reader was opened. The node looks up the name again for each part, so the reader
+    /// compares the ids to detect a replaced object.
     id: String,
     rest: Range<u64>,
 }

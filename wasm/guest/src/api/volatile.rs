@@ -4,8 +4,8 @@
 //! the node keeps the encoded state in its own memory. An actor without fields needs no state, so it need not
 //! implement serde's traits.
 //!
-//! The macro [`export!`](crate::export) detects these traits by autoref specialization. Method resolution
-//! prefers the method of [`WithState`], because its receiver needs one reference less.
+//! The macro [`export!`](crate::export) uses autoref specialization to detect whether an actor implements them. If it
+//! does, method resolution picks the method of [`WithState`], whose receiver needs one reference less.
 
 use std::fmt;
 
@@ -57,7 +57,7 @@ pub trait WithoutState {
     /// The type of the actor.
     type Actor;
 
-    /// Returns `None`. A type with fields does not compile.
+    /// Returns `None`, because there is no state. If the actor has fields, the call fails to compile.
     fn volatile_codec(&self) -> Option<VolatileCodec<Self::Actor>>;
 }
 

@@ -79,7 +79,7 @@ impl Contents {
     pub(crate) fn len(&self) -> u64 {
         match &self.backing {
             Backing::Memory(entries) => entries.len() as u64,
-            // If the store fails, the node ends the invocation, even if the handler goes on.
+            // The error can be ignored: if the store fails, the node fails the invocation whatever the handler does.
             Backing::Stored(name) => node::length(name).unwrap_or_default(),
         }
     }

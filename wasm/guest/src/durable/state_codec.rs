@@ -81,8 +81,8 @@ impl<A> StateCodec<A> {
         Self { structs, ..self }
     }
 
-    /// Drops these fields. `collection.field` names a field of the values in a collection, and `venue.city`
-    /// names a field of a struct inside the state.
+    /// Drops the fields `removed` from stored states. `collection.field` names a field of the values in a collection,
+    /// and `venue.city` names a field of a struct inside the state.
     #[must_use]
     pub const fn removing(self, removed: &'static [&'static str]) -> Self {
         Self { removed, ..self }
@@ -197,8 +197,8 @@ impl<A> StateCodec<A> {
         (self.encode)(&state).map(Some).map_err(|reason| mismatch(&reason.to_string()))
     }
 
-    /// Stores collections that a handler has replaced, and encodes the plain fields. `stored` are the fields
-    /// before the handler; unknown fields of the structs inside them are preserved.
+    /// Stores collections that a handler has replaced, and encodes the plain fields. `stored` holds the plain fields
+    /// from before the handler ran. Unknown fields of the structs nested in them are preserved.
     pub(crate) fn save(&self, state: &mut A, stored: Option<&[u8]>) -> Result<Vec<u8>, Failure> {
         let mut moved = Vec::new();
         self.visit(state, &mut |collection, contents| {
@@ -211,7 +211,7 @@ impl<A> StateCodec<A> {
         })?;
         let encoded = (self.encode)(state).map_err(|reason| mismatch(&reason.to_string()))?;
         let structs = Structs::listed_by(self.structs);
-        // The node preserves the unknown fields of the state itself.
+        // The node preserves unknown top-level fields, so this code handles only those of nested structs.
         Ok(match stored.filter(|stored| !structs.is_empty() && **stored != encoded[..]) {
             Some(stored) => (self.unknown)(stored, &structs, self.removed).add_to(encoded),
             None => encoded,

@@ -199,7 +199,7 @@ pub(super) fn asset(path: &str, from: usize) -> u64 {
     })
 }
 
-/// Numbers that are easy to recognise in a test.
+/// Returns a constant instead of a random number, so that a test can recognise it.
 pub(super) fn random() -> u64 {
     4
 }

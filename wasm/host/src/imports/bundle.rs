@@ -1,4 +1,4 @@
-//! The functions that version 1.1 adds: they read the variables and assets of the module's bundle.
+//! The functions that ABI version 1.1 adds: they read the variables and assets of the module's bundle.
 
 use super::passing::{Env, Status, finish, text, with_access};
 use crate::frames::FRAME_BYTES_MAX;

@@ -85,12 +85,12 @@ pub(super) type Env<'a> = FunctionEnvMut<'a, ImportData>;
 /// lower 32 bits are the length of the result or failure, or the number of a started operation.
 pub(super) type Status = Result<u64, Stop>;
 
-/// Uses up the points for an import that copies bytes.
+/// Charges the guest for one call of an import that copies this many bytes.
 pub(super) fn charge(env: &mut Env<'_>, bytes: usize) -> Result<(), Stop> {
     pay(env, IMPORT_POINTS + bytes as u64 / BYTES_PER_POINT)
 }
 
-/// Uses up points. Ends the guest if it has too few.
+/// Subtracts `price` from the guest's points. Stops the guest if it has too few.
 pub(super) fn pay(env: &mut Env<'_>, price: u64) -> Result<(), Stop> {
     let (data, mut store) = env.data_and_store_mut();
     let exports = data.exports.as_ref().ok_or_else(too_early)?;

@@ -11,11 +11,11 @@ use serde_bytes::ByteBuf;
 
 use crate::frames;
 
-/// Maximum number of entries that a guest reads from a collection at once.
+/// Maximum number of entries that a guest reads from a collection in one call.
 const ENTRIES_MAX: usize = 10_000;
 /// The node returns no further entries of a range once the result has reached this many bytes.
 const RANGE_BYTES: usize = 1 << 20;
-/// Number of entries that the node reads at once. Each may have some megabytes.
+/// Number of entries that the node reads from the store in one batch. It is small, because an entry may have megabytes.
 const PAGE: usize = 16;
 
 #[derive(Debug, Deserialize)]

@@ -1,4 +1,4 @@
-//! The function that version 1.2 adds: it writes a large object part by part.
+//! The function that ABI version 1.2 adds: it writes a large object part by part.
 
 use gritmesh_actor::{GuestOperation, ObjectPart};
 use serde::Deserialize;

@@ -171,8 +171,8 @@ fn check_method(method: &str) -> Result<(), Failure> {
     Err(Failure::new(FailureCode::UnknownMethod, detail))
 }
 
-/// Reads a range of an object. A range that is too long is refused as soon as that is known, because the node must not
-/// hold a whole large object in memory.
+/// Reads a range of a large object. Fails as soon as it has read more than `READ_BYTES_MAX` bytes, because the node
+/// must not hold a whole large object in memory.
 async fn read(objects: &Attachments, name: &str, range: Range<u64>) -> Result<Vec<u8>, Failure> {
     let mut reader = objects.open(name, range).await.map_err(unavailable)?;
     let mut bytes = Vec::new();

@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Impact {
-    /// Data is lost, states do not load, or messages and calls do not run, until another build is deployed.
+    /// Data is lost, states do not load, or messages and calls do not run. This lasts until another build is deployed.
     Breaks,
     /// Messages wait or calls are refused, but only while both builds run.
     Waits,
@@ -21,7 +21,7 @@ pub enum Impact {
 pub struct Finding {
     /// The effect of the difference.
     pub impact: Impact,
-    /// The type, with its field or method.
+    /// Where the builds differ: the actor type, with the field or method.
     pub place: String,
     /// What happens, and how to avoid it.
     pub detail: String,

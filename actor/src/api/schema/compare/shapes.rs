@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::call::codec::Shape;
 
-/// Why a type of the shape `is` may fail to read data of the shape `was`.
+/// Returns why a type with the shape `is` may fail to read data with the shape `was`. `None` if no reason is found.
 pub(super) fn incompatibility(was: &Shape, is: &Shape) -> Option<String> {
     let (was, is) = (was.value(), is.value());
     match (was, is) {
@@ -71,10 +71,10 @@ fn are_same_parts(old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>) 
     old.iter().all(|(name, was)| new.get(name).is_some_and(|is| are_same_keys(was, is)))
 }
 
-/// Finds a field of the shape `was` that the shape `is` lacks. A build with the shape `is` loses this field when it
-/// writes the data again.
+/// Finds a field that exists in the old shape `was` but not in the new shape `is`. A build with the new shape loses
+/// this field when it writes the data again.
 pub(super) fn lost_field(was: &Shape, is: &Shape) -> Option<String> {
-    // A field with aliases is not reported, because `is` may know it under another of its names.
+    // A field with aliases is not reported, because the new shape may have the field under another of its names.
     missing_field(was, is, |field| !matches!(field, Shape::Aliased(_)))
 }
 

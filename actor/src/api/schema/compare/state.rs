@@ -23,7 +23,8 @@ impl Builds<'_> {
         !self.is_version_newer() || (1..=self.old.version).contains(&self.new.readable_from)
     }
 
-    /// Whether the old build reads `part` of the state in the new build's own form, and not from `migrate_back`.
+    /// Whether the old build reads `part` of the state as the new build stores it for itself, and not in the older form
+    /// that `migrate_back` writes.
     fn share_form(self, part: &str) -> bool {
         let has_older_form = self.is_version_newer() && self.new.older_form.is_some();
         self.share_states() && (!has_older_form || collection_of(part, &self.old.state).is_some())
@@ -65,7 +66,8 @@ impl Findings<'_> {
         }
         for (name, was) in old.state.iter().filter(|(name, _)| !builds.migrates(name)) {
             if parent_of(name, &old.state).is_some_and(|parent| !lists_fields_of(parent, &new.state)) {
-                // The new schema lacks this field's parent, or does not list its fields. Only the parent is reported.
+                // The new schema lacks the struct or collection that contains this field, or does not list its fields.
+                // So the finding is about that parent, and not about each of its fields.
                 continue;
             }
             match new.state.get(name) {
@@ -160,7 +162,8 @@ impl Findings<'_> {
                           form as its own: copy the entries to a new collection, or remove `readable_from`";
             self.add(Impact::Breaks, name, detail);
         }
-        // An old build that is newer than `readable_from` migrates the older form first, so its fields may differ.
+        // If the old build's version is newer than `readable_from`, the old build migrates the older form when it loads
+        // it. Its fields may then differ from that form, so they are not compared.
         if old.version > new.readable_from && old.migrates {
             return;
         }
@@ -189,7 +192,7 @@ impl Findings<'_> {
         let old_keeps_fields = lists_fields_of(name, &builds.old.state);
         let new_keeps_fields = lists_fields_of(name, &builds.new.state);
         let (was, is) = match old_keeps_fields && new_keeps_fields {
-            // Both schemas list the inner fields, which are compared separately.
+            // Both schemas list the inner fields as entries of their own, so this comparison leaves them out.
             true => (was.without_fields(), is.without_fields()),
             false => (was.clone(), is.clone()),
         };

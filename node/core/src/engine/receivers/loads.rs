@@ -35,8 +35,8 @@ pub(super) enum Part {
 }
 
 impl SnapshotWrite {
-    /// Starts the write, but pauses a batch of rows if the disk is full. The batch would use up the
-    /// disk's reserve, which the node's other shards need. Objects need no check, because a full disk refuses them.
+    /// Starts the write. If the disk is full, a batch of rows waits instead, because it would use up the disk's
+    /// reserve, which the node's other shards need. Objects need no such check, because a full disk refuses them.
     fn attempt(&mut self, number: u64, context: &mut Context<'_>) {
         let engine = context.shared.options.index;
         let write = match &self.part {

@@ -38,7 +38,7 @@ pub(super) struct SnapshotReceiver {
     assembly: Option<SnapshotAssembly>,
     stream: Stream,
     held: Held,
-    /// The number of writes in flight.
+    /// The number of disk writes of this transfer that are in flight.
     loading: u32,
     /// A later snapshot that the leader has offered since this transfer started.
     newer: Option<(NodeId, SnapshotMeta)>,
@@ -48,8 +48,8 @@ pub(super) struct SnapshotReceiver {
     ask_at: Instant,
     /// The number of unanswered requests.
     asked: u32,
-    /// The highest value that `asked` had when a chunk arrived. Each unanswered request doubles the timeout. Later
-    /// chunks start with this longer timeout, so that a busy leader does not cause the same retries for every chunk.
+    /// The minimum number of doublings of the chunk timeout: the highest value that `asked` had when a chunk arrived.
+    /// So later chunks keep the longer timeout, and a busy leader does not cause the same retries for every chunk.
     patience: u32,
     /// The number of accepted chunks, in all streams.
     chunks: u64,
@@ -146,7 +146,7 @@ impl SnapshotReceiver {
         true
     }
 
-    /// Starts to check a chunk outside of the engine. Without a chunk, the check only determines the next request.
+    /// Starts a task that checks a chunk. Without a chunk, the task only prepares the next request to the leader.
     pub(super) fn check(&mut self, chunk: Option<Vec<u8>>, context: &mut Context<'_>) {
         let Some(assembly) = self.assembly.take() else { return };
         let (shard, pull, assembly) = (self.shard, self.pull, Box::new(assembly));
@@ -166,7 +166,8 @@ impl SnapshotReceiver {
         let stream = &mut self.stream;
         let is_asked =
             self.from == from && self.meta.index == stream_id.index && stream.number == stream_id.stream;
-        // A chunk after a gap is useless. A new stream is requested after the timeout.
+        // Only the next chunk in order is usable. If a chunk was lost, this node requests a new stream
+        // after the timeout.
         if !is_asked || number != stream.arrived || number >= stream.up_to {
             return false;
         }
@@ -252,8 +253,7 @@ impl SnapshotReceiver {
             return true;
         }
         let limits = &context.shared.options.limits.pulls;
-        // The transfer waits for the leader only if this node is neither checking a chunk nor writing
-        // objects.
+        // The timeout counts against the leader only if this node is neither checking a chunk nor writing objects.
         let waits_for_leader = self.assembly.is_some() && self.loading == 0;
         if !waits_for_leader {
             self.ask_at = context.now + limits.again;
@@ -292,7 +292,8 @@ impl SnapshotReceiver {
     }
 
     /// Takes the checked rows other than objects, if there are any, in order to write them. The last rows of a snapshot
-    /// stay for the batch that installs it. If the leader has offered a later snapshot, no more rows are written.
+    /// are not taken, because the batch that installs the snapshot writes them. If the leader has offered a later
+    /// snapshot, no more rows are written.
     pub(super) fn take_rows(&mut self) -> Option<(Part, usize)> {
         let is_needed = self.held.row_bytes > 0 && self.newer.is_none();
         let assembly = self.assembly.as_mut().filter(|assembly| is_needed && !assembly.is_complete())?;

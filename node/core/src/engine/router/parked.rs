@@ -38,7 +38,7 @@ impl fmt::Display for Reason {
 #[derive(Debug)]
 pub(super) struct Parked {
     waiting: Vec<Waiting>,
-    /// A lower bound of all retry times and deadlines.
+    /// No parked call has a retry time or a deadline before this time.
     earliest: Instant,
     /// The total size of the arguments of the parked calls.
     bytes: usize,

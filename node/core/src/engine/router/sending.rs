@@ -23,9 +23,9 @@ impl Router {
         context: &mut Context<'_>,
     ) {
         if matches!(call.envelope.header.origin, InvocationSource::Reminder { .. }) {
-            // A reminder is never sent to another node, which could not distinguish it from an ordinary call.
-            // The shard's current leader has the reminder too, and fires it. If this node is the leader but does
-            // not host the actor's type, `other_builds` moves the shard.
+            // A reminder is never sent to another node, because that node could not distinguish it from an ordinary
+            // call. Refusing it loses nothing: the shard's current leader has the reminder too, and fires it. If this
+            // node is the leader but does not host the actor's type, `other_builds` moves the shard.
             let detail = "a reminder is only delivered by the node that leads its actor's shard";
             return refuse(call, FailureCode::NotDelivered, detail, context.out);
         }
@@ -123,8 +123,8 @@ fn size_hint(call: &Call<'_>) -> usize {
     call.key.len() + call.method.len() + call.arguments.len() + links + origin
 }
 
-/// The relay for a call whose destination this node cannot reach. A call that was already relayed is not
-/// relayed again. A one-way message may be relayed again, because its number of hops is limited.
+/// The relay for a call whose destination this node cannot reach. A call with an answer is relayed at most once. A
+/// one-way message may be relayed more often, because its number of hops is limited.
 fn relay(call: &RoutedCall, to: NodeId, shared: &Shared) -> Option<NodeId> {
     let second = call.relayed && !call.envelope.header.one_way;
     if second || shared.options.sabotage.never_relays() {

@@ -1,9 +1,9 @@
 //! Measures once a second how busy the node is, and how fast it copies.
 
-/// The divisor of the moving average. The average covers the last few seconds.
+/// Each second's count of sent bytes enters the moving average with a weight of one divided by this number.
 const AVERAGED: u64 = 4;
 
-/// The totals at the last measurement, and the results of that measurement.
+/// The totals of calls and sent bytes at the last measurement, and the load and the rate that followed from them.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     calls: u64,

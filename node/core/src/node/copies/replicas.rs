@@ -13,8 +13,8 @@ use crate::node::Node;
 use crate::shard::Follower;
 use crate::status::ReplicaCopy;
 
-/// The replicas that other nodes lack, for the shards that this node leads. Some of the transfers wait until other
-/// transfers are complete.
+/// The replicas that other nodes lack, for the shards that this node leads. The result includes planned transfers that
+/// still wait for other transfers.
 pub(in crate::node) fn missing_replicas(node: &Node) -> BTreeMap<ShardId, Vec<ReplicaCopy>> {
     let me = node.info.node_id;
     let moves: BTreeMap<ShardId, Move> = node.machines.peek_control(|control| {

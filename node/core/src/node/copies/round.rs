@@ -63,7 +63,7 @@ impl RoundProgress {
 pub(in crate::node) struct Confirmation {
     /// The hash of the holders in the last round. `None` if that round was incomplete.
     holders: Option<blake3::Hash>,
-    /// Whether the last call of `ask` returned false. Its caller then waits for another round.
+    /// Whether the last call of `ask` returned false. Then its caller waits for another round, which should begin soon.
     is_awaited: bool,
 }
 
@@ -72,7 +72,8 @@ impl Confirmation {
         *self = Self { holders, is_awaited: false };
     }
 
-    /// Whether the holders with this hash have confirmed all pieces.
+    /// Whether the last round has confirmed that the holders have all pieces. `holders` is the hash of
+    /// the current holders.
     pub(in crate::node) fn ask(&mut self, holders: blake3::Hash) -> bool {
         self.is_awaited = self.holders != Some(holders);
         !self.is_awaited

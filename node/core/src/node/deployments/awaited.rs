@@ -5,9 +5,9 @@ use gritmesh_actor::Actor;
 use crate::deployments::DeploymentActor;
 use crate::node::Node;
 
-/// Describes the decision or the builds that this node still lacks. Once the node has caught up, the result stays
-/// `None`. Later builds need no check here, because the cluster runs a build only after most nodes have loaded it. The
-/// node must know the other members before it first calls this function.
+/// Describes the deployment decision or the builds that this node still lacks. Once the node has caught up, the result
+/// stays `None`. Later builds need no check here, because the cluster runs a build only after most nodes have loaded
+/// it. The node must know the other members before it first calls this function.
 ///
 /// Ignores a build that this node cannot load, and a decision that no member sends in time.
 pub(in crate::node) fn describe(node: &Node) -> Option<String> {
@@ -29,7 +29,7 @@ pub(in crate::node) fn describe(node: &Node) -> Option<String> {
     Some(format!("the code of {count} deployed builds, which it is loading; the first is `{first}`"))
 }
 
-/// Whether another member knows a later decision, or has not announced yet which one it knows.
+/// Whether another member knows a later deployment decision than this node, or has not announced its own yet.
 pub(super) fn is_behind(node: &Node) -> bool {
     let (known, view) = (node.hosting.builds.decision(), node.view());
     let mut others = view.active().filter(|(other, _)| **other != node.info.node_id);

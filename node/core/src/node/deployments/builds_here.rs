@@ -19,9 +19,9 @@ pub(in crate::node) struct BuildsHere {
     state: Mutex<State>,
     /// The number of the last decision that this node knows.
     known: AtomicU64,
-    /// The highest decision number in the steps that this node has read.
+    /// The highest number of a deployment decision that this node has found in the steps of actors.
     met: AtomicU64,
-    /// The node ignores decision numbers in steps up to this one, because the deployment actor does not know them.
+    /// Decision numbers in steps are ignored up to this number, because the deployment actor does not know them.
     ignored: AtomicU64,
     /// Whether this node is asking others for the newest table.
     asks: AtomicBool,
@@ -86,17 +86,17 @@ impl BuildsHere {
         true
     }
 
-    /// Records the number of a decision that a step contains.
+    /// Records that this node has read a step that names the deployment decision with this number.
     pub(in crate::node) fn meet(&self, decision: u64) {
         self.met.fetch_max(decision, Ordering::AcqRel);
     }
 
-    /// Whether this node has read a step that names a decision that the node does not know yet.
+    /// Whether a step that this node has read names a deployment decision that is still unknown here.
     pub(in crate::node) fn is_behind(&self) -> bool {
         self.met.load(Ordering::Acquire) > self.decision().max(self.ignored.load(Ordering::Acquire))
     }
 
-    /// Begins to ask for the newest table. Returns false if this node is doing so already.
+    /// Records that this node is asking for the newest build table. Returns false if it was asking already.
     pub(super) fn begin_to_ask(&self) -> bool {
         !self.asks.swap(true, Ordering::AcqRel)
     }
@@ -111,7 +111,7 @@ impl BuildsHere {
         self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
     }
 
-    /// Counts a second in which this node was behind other members, or starts again at 0 if it was not.
+    /// Adds one to `seconds_behind` if another member knows a newer decision. Otherwise resets the count to 0.
     pub(super) fn count_second(&self, is_behind: bool) {
         let seconds = if is_behind { self.seconds_behind().saturating_add(1) } else { 0 };
         self.seconds_behind.store(seconds, Ordering::Relaxed);
@@ -193,8 +193,8 @@ impl BuildsHere {
         self.state.lock().bundles.get(object).cloned()
     }
 
-    /// Begins to complete the activation of builds. Returns false if no build is being activated, or if this work is
-    /// in progress.
+    /// Records that the task that completes the activation of builds starts. Returns false if no build is being
+    /// activated, or if the task is running already.
     pub(super) fn begin_to_complete(&self) -> bool {
         let state = &mut *self.state.lock();
         let begins = !state.completes && state.table.builds().any(is_loading);
@@ -206,7 +206,7 @@ impl BuildsHere {
         self.state.lock().completes = false;
     }
 
-    /// Begins to look for unneeded builds. Returns false if it is too early, or if this work is in progress.
+    /// Records that a search for unneeded builds starts. Returns false if none is due yet, or if one is running.
     pub(super) fn begin_to_prune(&self, now: Instant, every: Duration) -> bool {
         let state = &mut *self.state.lock();
         if state.prunes || now < state.next_pruning {

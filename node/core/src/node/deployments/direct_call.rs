@@ -90,7 +90,7 @@ struct DirectHost {
     /// The same node as `node`, but as a trait object, so that methods can return a reference to it.
     host: Arc<dyn Host>,
     actor: ActorAddress,
-    /// Stays empty. The node's own directory contains the activation that other calls reach.
+    /// An empty directory. The actor's regular activation, which other calls reach, is in the node's directory.
     directory: Directory,
 }
 
@@ -115,8 +115,8 @@ impl Host for DirectHost {
     }
 
     fn submit(self: Arc<Self>, envelope: Envelope) {
-        // An activation that closes too early submits its call again. That call fails, because it must not run on
-        // another build.
+        // An activation that closes before its call has run submits the call again. The call must fail then, because
+        // the node might run it on another build.
         if envelope.header.address == self.actor && !envelope.header.one_way {
             let detail = "the actor left memory before the call ran";
             return envelope.payload.answer(Err(Failure::new(FailureCode::NotDelivered, detail)));

@@ -98,7 +98,8 @@ async fn load(node: &Arc<Node>, object: &str) -> Result<LoadedBuild, Failure> {
 async fn fetch(node: &Arc<Node>, object: &str) -> Result<Vec<u8>, Failure> {
     let invalid = |detail: String| Failure::new(FailureCode::BadArguments, detail);
     let id: ObjectId = object.parse().map_err(|_| invalid(format!("`{object}` is no id of an object")))?;
-    // Calls and the node's readiness wait for a deployed bundle, so its download must not depend on the catalog's shard.
+    // Calls and the node's readiness wait for a deployed bundle. So its download skips the catalog, whose shard may be
+    // unavailable.
     let is_deployed = node.hosting.builds.table().objects().any(|deployed| deployed == object);
     let objects = bundles::objects(node);
     let mut download = if is_deployed { objects.open_existing(id).await? } else { objects.open(id).await? };
@@ -113,7 +114,7 @@ async fn fetch(node: &Arc<Node>, object: &str) -> Result<Vec<u8>, Failure> {
     Ok(bundle)
 }
 
-/// Lets the chosen code run: new invocations use it, and this node announces its types.
+/// Chooses the build for each actor type. New invocations use that build, and this node announces its types.
 fn apply(node: &Node) {
     let types = node.hosting.types();
     node.hosting.builds.select(types, node.options.limits.deployments.fetches);
@@ -125,7 +126,7 @@ fn apply(node: &Node) {
             build: selection.registry.build(),
             decision: node.hosting.builds.decision(),
         });
-        // If the selection has changed meanwhile, this announcement may have overwritten a newer one, and is repeated.
+        // If the selection has changed meanwhile, this announcement may have overwritten a newer one. So repeat it.
         if Arc::ptr_eq(&selection, &types.current()) {
             return;
         }

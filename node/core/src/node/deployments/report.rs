@@ -28,7 +28,7 @@ pub(super) struct DeploymentReport {
     pub(super) failed: BTreeMap<String, String>,
     /// The number of actors in memory that run the code of each build. The keys are the ids of the bundles.
     pub(super) actors: BTreeMap<String, u64>,
-    /// The table, if it is newer than that of the node that asks.
+    /// The node's build table, if it is newer than the table of the node that asks.
     pub(super) table: Option<BuildTable>,
 }
 

@@ -38,7 +38,7 @@ pub(in crate::node) fn look(node: &Node) {
     begin(node);
 }
 
-/// Begins the work on builds, if this node leads the deployment actor's shard and there is something to do.
+/// Starts the tasks that activate and prune builds, if they are due and this node leads the deployment actor's shard.
 pub(super) fn begin(node: &Node) {
     let leads = || {
         let shard = node.cluster.shard_of(decider().token());
@@ -59,7 +59,7 @@ pub(super) fn begin(node: &Node) {
         let working = node.machines.node();
         environment.spawn.spawn(Box::pin(async move {
             if has_decided(&working) {
-                // The node that has requested the last decision may have stopped before it told the others.
+                // The node that requested the last decision may have stopped before it told the others, so fetch it.
                 catch_up(&working).await;
                 prune(&working).await;
                 if let Err(error) = bundles::keep(&working).await {
@@ -98,7 +98,7 @@ async fn complete(node: &Arc<Node>) {
     loop {
         let table = node.hosting.builds.table();
         let loading: Vec<&DeployedBuild> = table.builds().filter(|build| is_loading(build)).collect();
-        // A wait for stragglers continues after `until`, because the next round would restart the wait.
+        // A wait for nodes that still load a build continues after `until`. Otherwise the next round would restart it.
         let is_over = node.environment.clock.now() >= until && waits_until.is_empty();
         if loading.is_empty() || is_over || node.lifecycle.is_leaving() {
             return;
@@ -131,7 +131,7 @@ async fn complete(node: &Arc<Node>) {
     }
 }
 
-/// The event for a new build that follows from the reports of the nodes, if any. `silent` is the number of
+/// Derives the next event for a loading build from the reports of the nodes, if there is one. `silent` is the number of
 /// live nodes that have not answered.
 fn progress(build: &DeployedBuild, reports: &[DeploymentReport], silent: usize) -> Option<DeploymentEvent> {
     let Build { build_id, object, state, .. } = &build.build;

@@ -3,8 +3,8 @@
 //! No node has attempted this work, so it is not listed as stuck. The schemas of the two builds show what to look for.
 //! If the schemas are compatible, no actor is read.
 //!
-//! **Deliberately absent.** A search for states that have the newer code's version, but that this code cannot read.
-//! Such a state looks like any other until the newer code loads it.
+//! **Deliberately absent.** A search for states that the newer code cannot read although their version matches. Such a
+//! state looks like any other until the newer code loads it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -67,7 +67,7 @@ fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeIn
         return (!(1..=newer.version).contains(&old.readable_from))
             .then_some(newer.version + 1..=old.version);
     }
-    // It does not matter whether the old code can read the states of the newer one.
+    // Compare only the forms of the state. It does not matter whether the old code can read the newer code's states.
     let of_state = |schema: &TypeSchema| {
         let state =
             TypeSchema { methods: Default::default(), readable_from: 0, older_form: None, ..schema.clone() };

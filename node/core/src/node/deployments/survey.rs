@@ -93,7 +93,7 @@ async fn stuck_work(node: &Node, old: &LoadedBuild) -> Result<Vec<String>, NodeR
     Ok(reasons)
 }
 
-/// The number of actors whose state the `earlier` build cannot read, because the `newer` build has written it. If
+/// Counts the actors whose state the `newer` build has written in a version that the `earlier` build cannot read. If
 /// `earlier` is `None`, checks the code that ran the actors before the newer build took them over.
 pub(super) async fn unreadable(
     node: &Arc<Node>,

@@ -13,7 +13,8 @@ use crate::status::OwnerUsage;
 /// The maximum number of tenants with a metric.
 const TENANTS_MAX: usize = 20;
 
-/// Begins to measure the tenants, unless that was done recently. The next reader of the metrics gets the result.
+/// Starts to measure the disk usage of the tenants, unless that was done recently. The next read of the metrics shows
+/// the result.
 pub(in crate::node) fn measure_tenants(node: &Node) {
     if !node.metrics.storage.is_measurement_due(node.ticker.elapsed_seconds()) {
         return;

@@ -156,7 +156,7 @@ async fn review(node: &Node, tenant: &str) -> Option<()> {
             let answers = join_all(group.iter().map(|(actor, _)| keys_of(node, actor.clone()))).await;
             let Compared { confirmed, gone } = compare(group, answers);
             if !confirmed.is_empty() {
-                // A failure is ignored: a full disk refuses `confirm`, but accepts `detach` below, which frees space.
+                // Ignore a failure and go on: a full disk refuses `confirm`, but accepts `detach`, which frees space.
                 drop(catalog.confirm(confirmed).await);
             }
             if !gone.is_empty() {

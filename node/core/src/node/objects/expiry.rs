@@ -1,7 +1,7 @@
 //! Finds the claims whose uploads have expired.
 //!
-//! **Problem.** Only a tenant's catalog knows whether an old upload is still needed. A round meets the claims in the
-//! order of their hashes, so each upload occurs on many pages.
+//! **Problem.** Only a tenant's catalog knows whether an old upload is still needed. A round through a node's pieces
+//! reads their claims page by page, in the order of the pieces' hashes. So each upload occurs on many pages.
 //!
 //! **Design.** A round asks about each old upload once, and caches the answer. A full cache keeps its answers and
 //! accepts no further ones. The uploads occur in random order, so a newer answer would not be more useful.
@@ -15,12 +15,12 @@ use super::attachments;
 use crate::node::Node;
 use crate::objects::{CATALOG_ID, Catalog, CatalogRef};
 
-/// The answers that one round has got from the catalogs.
+/// Caches what the catalogs have answered about the expiry of uploads, for one round through a node's pieces.
 #[derive(Default)]
 pub(super) struct UploadExpiry {
     /// Whether old uploads have expired, by tenant and upload.
     answers: BTreeMap<Arc<str>, BTreeMap<UploadId, bool>>,
-    /// The number of all answers.
+    /// The number of entries in `answers`, over all tenants.
     cached: usize,
     /// The tenants whose catalogs did not answer. The round does not ask these catalogs again, because it
     /// would copy no pieces while it waits for the timeout.

@@ -21,7 +21,7 @@ use crate::objects::{CATALOG_ID, Catalog, CatalogEntry, CatalogError, CatalogRef
 pub struct LargeObjects {
     pub(super) node: Arc<Node>,
     pub(super) tenant: Arc<str>,
-    /// The actors that wait for the handler that uses the objects.
+    /// The call chain of the handler that uses these objects: the actors that wait for that handler.
     pub(super) chain: Chain,
 }
 
@@ -96,8 +96,8 @@ impl LargeObjects {
         upload: UploadId,
         object: StoredObject,
     ) -> Result<StoredObject, LargeObjectError> {
-        // The clock of this node may be wrong. So the age of the upload is checked again with the catalog's
-        // time: other nodes delete the pieces of an upload that is too old.
+        // Other nodes delete the pieces of an upload that is too old, and this node's clock may be wrong. So the age of
+        // the upload is checked again with the catalog's time.
         let now = self.catalog_time().await?;
         self.check_age(upload, now)?;
         let (id, upload) = (object.id.to_string(), upload.to_string());
@@ -123,7 +123,7 @@ impl LargeObjects {
         &self.node.options.limits.objects
     }
 
-    /// Refuses an upload whose first pieces may expire before its end.
+    /// Refuses an upload that began too long ago, because its first pieces could expire before it is complete.
     pub(super) fn check_time(&self, upload: UploadId) -> Result<(), LargeObjectError> {
         self.check_age(upload, self.now())
     }

@@ -27,7 +27,7 @@ enum Reading {
 pub(super) struct NotHeld {
     node: Arc<Node>,
     piece: Piece,
-    /// Whether so many holders lack the piece that only two causes remain: it was never stored, or its shard has moved.
+    /// Whether so many holders lack the piece that it was either never stored, or its shard has moved.
     is_missing: bool,
 }
 

@@ -16,7 +16,7 @@ use super::of_tenant::LargeObjects;
 use super::upload::claim_all;
 use crate::objects::LargeObjectError;
 
-/// The id of an upload that has already expired. The next round deletes its claims.
+/// The id of an upload that has already expired. Its claims keep no piece, because the next round deletes them.
 fn expired_upload() -> UploadId {
     UploadId::new(UnixTime(0), 0)
 }

@@ -37,7 +37,7 @@ use crate::watcher::ObjectMark;
 #[derive(Default)]
 struct Garbage {
     expiry: UploadExpiry,
-    /// Expired claims. Many are deleted at once, because each deletion waits for the disk.
+    /// Expired claims. They are deleted in large batches, because each deletion waits for the disk.
     claims: Vec<Claim>,
 }
 
@@ -165,8 +165,8 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             }
         }
         let (now, pause) = (node.environment.clock.now(), node.options.limits.objects.round_pause);
-        // Most pages take less than a millisecond, and no timer is that short. So the round does not pause after each
-        // page.
+        // Most pages take less than a millisecond, and no timer is that short. So the round pauses only after it has
+        // worked for as long as a pause lasts.
         if now - begun < pause {
             drop(node);
             yield_once().await;
@@ -261,8 +261,8 @@ async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: 
     let are_reached = places.all > 0 && places.holders.len() == places.all;
     let is_everywhere = |at: usize| copies[at] == others.len();
     if may_delete && are_reached && !places.holders.contains(&me) {
-        // If the shard has returned to this node in the meantime, other nodes may have deleted their copies,
-        // because they rely on the pieces here. So the pieces stay.
+        // If the shard has returned to this node meanwhile, keep its pieces. Other nodes may have deleted their copies,
+        // because they rely on the copies here.
         let gone =
             (0..claims.len()).filter(|at| is_everywhere(*at) && is_still_at(node, places, &claims[*at]));
         release(node, gone.map(|at| claims[at].clone()).collect()).await;

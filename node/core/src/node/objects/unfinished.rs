@@ -17,10 +17,11 @@ use gritmesh_runtime::Instant;
 
 use crate::objects::LargeObjectError;
 
-/// A tenant may send this multiple of its limit, so that it can repeat even the largest upload once.
+/// A tenant's unfinished uploads may total this many times its size limit, so that even the largest upload can be
+/// repeated once.
 const ATTEMPTS: u64 = 2;
 
-/// The bytes of each tenant that have not become objects in the present period.
+/// For each tenant, the bytes uploaded in the current counting period that belong to no complete object yet.
 #[derive(Debug, Default)]
 pub(super) struct UnfinishedUploads {
     /// `None` before the first piece.
@@ -29,7 +30,8 @@ pub(super) struct UnfinishedUploads {
 }
 
 impl UnfinishedUploads {
-    /// Counts a piece, unless the tenant has sent too much for its limit `limit_bytes`. A period lasts for `kept`.
+    /// Adds a piece to the tenant's count. Fails if the count already exceeds `ATTEMPTS` times `limit_bytes`. All
+    /// counts restart after the period `kept`.
     pub(super) fn add(
         &mut self,
         (now, kept): (Instant, Duration),

@@ -95,7 +95,7 @@ pub struct PieceUpload {
     counted_bytes: u64,
     /// Whether a piece may be lost, so that the upload must not succeed.
     is_broken: bool,
-    /// `None` only while the upload is dropped.
+    /// The permit for this upload. It is `None` only during `drop`.
     transfer: Option<Transfer>,
 }
 
@@ -172,8 +172,8 @@ impl PieceUpload {
             Ok(PieceOutcome::Written) => Ok(()),
             Ok(PieceOutcome::Failed(error)) => {
                 let error = LargeObjectError::of_piece(error, id);
-                // Attempts on full disks do not count. Otherwise they would lock the tenant out after there
-                // is room again.
+                // An upload that fails on a full disk does not count as unfinished. Otherwise such attempts would lock
+                // the tenant out even after there is room again.
                 if error == LargeObjectError::Full {
                     self.uncount();
                 }

@@ -31,7 +31,8 @@ pub(super) async fn verify(objects: &LargeObjects, id: ObjectId) -> Result<Verif
     let _transfer = objects.node.transfers.begin(objects.limits().transfers)?;
     let found = objects.list(id.to_string(), None, 1).await?;
     let (_, entry) = found.first().ok_or_else(|| LargeObjectError::Missing { id: id.to_string() })?;
-    // If the id of the upload cannot be read, the copies belong to a new upload, and expire after a day.
+    // Repaired copies are claimed for the object's upload. If its id is malformed, they are claimed for a new upload,
+    // and expire after a day.
     let upload = entry.upload.parse().unwrap_or_else(|_| objects.new_upload());
     let mut verified = VerifiedObject { bytes: entry.bytes, ..VerifiedObject::default() };
     let (mut next, mut seen) = (VecDeque::from([BlobRange::new(id, 0, u64::MAX)]), BTreeSet::new());

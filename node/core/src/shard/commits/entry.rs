@@ -14,13 +14,13 @@ use gritmesh_actor::{OnCommit, Outgoing};
 use gritmesh_shard::{ActorKey, Command};
 use gritmesh_store::ObjectId;
 
-/// A command to commit to a shard's log, and what follows the commit.
+/// A command to commit to a shard's log, with the messages to send and the callback to call after the commit.
 pub(crate) struct Commit {
     pub(crate) command: Command,
     /// The durable actor whose message caused the step. `None` if the step has another cause or sends no
     /// messages.
     pub(crate) caused_by: Option<ActorKey>,
-    /// Messages sent once after the commit. They are dropped if the commit fails.
+    /// Messages that bypass the outbox: they are sent once after the commit, and dropped if the commit fails.
     pub(crate) volatile: Vec<Outgoing>,
     /// Whether the command leads to the deletion of other data. It may then use the reserve of a full disk.
     pub(crate) frees_space: bool,

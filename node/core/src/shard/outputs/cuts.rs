@@ -22,7 +22,7 @@ use crate::engine::effect::{Effects, Run};
 /// The steps that were proposed since the plan of a cut began, for each actor with such a plan.
 pub(in crate::shard) struct PlannedCuts {
     limits: CutLimits,
-    /// The number of each plan, and its steps.
+    /// For each actor, the number that identifies its plan, and the steps proposed since the plan began.
     actors: BTreeMap<ActorKey, (u64, Vec<NewerStep>)>,
     /// The keys of `actors` whose histories are long.
     long: BTreeSet<ActorKey>,
@@ -35,7 +35,7 @@ pub(in crate::shard) struct PlannedCuts {
 struct NewerStep {
     number: u64,
     id: ObjectId,
-    /// The objects of its pack that later steps may refer to.
+    /// The objects in the step's pack that later steps may refer to.
     located: Vec<ObjectId>,
     is_committed: bool,
 }

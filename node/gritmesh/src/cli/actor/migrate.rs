@@ -35,8 +35,8 @@ struct Summary {
     version: u32,
     /// The number of states with an older version.
     outdated: u64,
-    /// The number of actors without plain fields on the disk. They have no stored version, so only a migration
-    /// request shows whether their collections have older values.
+    /// The number of actors that have stored no plain fields, and therefore no version. Only a migration request shows
+    /// whether their collections contain values of older versions.
     unversioned: u64,
     /// The number of states with a version that no node's build has.
     newer: u64,

@@ -17,14 +17,15 @@ use crate::cli::output::{CommandError, Output};
 use crate::cli::requests::typed;
 use crate::cli::upload::{JSON, REQUEST_TIME_MAX, WHOLE_TIME_MAX, store};
 
-/// Timeout for the request that activates a bundle. A node answers after a minute, even if other nodes still load it.
+/// Timeout for the request that activates a bundle. The node answers after a minute at most, even if other nodes are
+/// still loading the bundle.
 const ACTIVATION_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The pause between two reads of a bundle that is watched. A compiler may still be writing the file, so a changed
 /// bundle is sent only after two reads have found the same content.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
-/// Number of digits of the bundle's hash in a derived version.
+/// A bundle without a version gets this many digits of its hash as its version.
 const VERSION_DIGITS: usize = 12;
 
 pub(super) fn run(arguments: &PushArguments, output: &Output) -> Result<(), CommandError> {

@@ -79,7 +79,7 @@ fn list(arguments: &ListRefsArguments, output: &Output) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Prints the id alone, so that a script can use it.
+/// Prints only the id of the ref's object, so that a script can use the output.
 fn get(arguments: &RefArguments, output: &Output) -> Result<(), CommandError> {
     let client = arguments.access.client(REQUEST_TIME_MAX)?;
     let value = client.get(&path_of(&arguments.name))?;

@@ -34,7 +34,7 @@ impl Pruning {
         }
     }
 
-    /// Returns `acknowledged` if the rows up to this sequence number should be removed now.
+    /// Returns `Some(acknowledged)` if the outbox rows up to that sequence number should be removed now.
     pub(super) fn prune(&mut self, now: Instant, acknowledged: u64, limits: &DeliveryLimits) -> Option<u64> {
         let due = self.at.is_some_and(|at| at <= now);
         if !due && self.unpruned < limits.prune_at {

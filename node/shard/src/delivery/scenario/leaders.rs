@@ -54,7 +54,7 @@ impl World {
         let mut pairs: Vec<PairName> =
             self.outbox.keys().filter(|key| key.0 == shard).map(|key| key.1.clone()).collect();
         pairs.dedup();
-        // Some backlogs are reported at once, others later.
+        // The new leader learns of some pairs' backlogs immediately, and of the others after a random delay.
         let later = pairs.split_off(self.rng.below(pairs.len() as u64 + 1) as usize);
         self.find(node, shard, pairs);
         for pair in later {

@@ -10,7 +10,7 @@ use super::perform::{CallStyle, perform};
 use crate::history::{History, Operation};
 use crate::run::load::caller::{CallerNode, NewCall};
 
-/// Stands for the shard of an actor if the node does not know its shards yet.
+/// The placeholder for an actor's shard if the client's node does not know the shards yet.
 pub(super) const NO_SHARD: u32 = u32::MAX;
 
 /// Registers an operation and returns its number.
@@ -42,7 +42,7 @@ pub(super) fn begin(
     call
 }
 
-/// The key of an operation. The n-th key of each actor has the same text, to test that nodes keep the keys of
+/// The idempotency key of an operation. All actors get the same sequence of keys, to test that nodes keep the keys of
 /// different actors apart.
 fn key(history: &History, number: u64, actor: &str) -> String {
     let before = history.operations.iter().take(number as usize);

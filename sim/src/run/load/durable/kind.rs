@@ -7,7 +7,7 @@ use gritmesh_runtime::ActorAddress;
 use crate::history::{Action, Behaviour};
 use crate::workload::Register;
 
-/// Number of elements in the set of a tally: few, so that each is added and removed many times.
+/// Number of different elements that the set of a tally can hold: few, so that each is added and removed many times.
 pub(super) const ELEMENTS: u64 = 3;
 
 /// The tenant of the registers of kind [`Kind::Twin`].

@@ -45,8 +45,8 @@ pub(crate) fn call_notebook(caller: &CallerNode<'_>, rng: &mut Rng) {
     begin(caller, number, operation, style, timeout);
 }
 
-/// Makes two different calls under one key, as a client with a bug does. The second must not get the answer of the
-/// first.
+/// Makes two different calls under one idempotency key, like a buggy client. The second call must not get the answer of
+/// the first.
 fn share_key(caller: &CallerNode<'_>, actor: &str, timeout: Duration, rng: &mut Rng) {
     let key = format!("shared {:x}", rng.next_u64());
     for _ in 0..2 {
@@ -104,7 +104,7 @@ pub(crate) async fn drop_letters(node: &Node, notebook: &ActorAddress) -> Result
     let text = |failure: Failure| failure.to_string();
     let mut dropped = Vec::new();
     for letter in letters_of(node, notebook).await.map_err(text)?.iter().step_by(2) {
-        // Only actors send messages to notebooks, so the sender is the address of an actor.
+        // Only messages between notebooks become dead letters here, so the sender is the address of an actor.
         let sender = letter.sender.parse().ok();
         let deletion = ActorCommand::DropLetter { sender, sequence: letter.sequence };
         node.administer(notebook, deletion).await.map_err(text)?;
