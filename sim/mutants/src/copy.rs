@@ -144,6 +144,8 @@ impl SourceCopy {
     pub(crate) fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(self.source()).env("CARGO_TARGET_DIR", self.target());
+        // The copied script is not executable, and the copy's tests must be fully optimised anyway.
+        command.env("RUSTC_WORKSPACE_WRAPPER", "");
         command.env("RUSTFLAGS", "-A warnings");
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", OPT_LEVEL).env("CARGO_PROFILE_DEV_DEBUG", "0");
         // The workspace's profile sets `lto = "off"`. Unlike `off`, `false` inlines across the codegen units of a
