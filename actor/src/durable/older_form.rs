@@ -21,7 +21,7 @@ use crate::call::codec::{self, CodecError, Shape, known_shapes};
 /// The name of the field with the older form, as MessagePack encodes it. No Rust field can have this name.
 const NAME: &[u8] = b"\xab#older_form";
 
-/// A function that converts a state to its older form. Without a state, it only describes the form.
+/// Converts a state to the form that an older build reads. Given `None`, it returns only the shapes of that form's fields.
 pub type MigrateBack<A> = fn(Option<&A>) -> OlderForm;
 
 /// The result of a type's `migrate_back`. `#[handlers]` generates the code that creates it.

@@ -40,7 +40,7 @@ pub enum Action {
         /// The amount.
         amount: u64,
     },
-    /// A vault calls another vault for money and deposits it, or refuses.
+    /// A vault withdraws money from another vault by a call, and adds it to its own balance. It may also refuse.
     Pull {
         /// The id of the vault that pays the money.
         from: String,

@@ -15,7 +15,7 @@ pub(super) struct Holder {
     has_postponed: AtomicBool,
 }
 
-/// Clears the holder, even after a panic.
+/// When dropped, records that no thread holds the machine. This also happens after a panic.
 struct Held<'a>(&'a Holder);
 
 impl Holder {

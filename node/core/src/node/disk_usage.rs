@@ -119,7 +119,7 @@ pub(super) fn by_kind(disk: &dyn Disk) -> BTreeMap<&'static str, u64> {
     kinds
 }
 
-/// The kind of data in a table, in the words of the documentation.
+/// The name under which operators see a table's data.
 fn kind_of(table: Table) -> &'static str {
     match table {
         disk_tables::HEAD | disk_tables::OBJECT => "history",

@@ -46,10 +46,11 @@ const WORTH: u64 = 8;
 /// number, but at most `look_every` times this number.
 const AGE_READS: u32 = 64;
 
-/// Speeds up a round while deleted actors pile up. If more than one in `BEHIND` of the actors checked between two
-/// pauses is deleted, the next pause is `SPEEDUP` times shorter. The removal of a deleted actor needs two checks, so
-/// the usual pace would remove only 500 actors in a second.
+/// Deleted actors pile up if they are more than one in this many of the actors that are checked between two pauses.
 const BEHIND: usize = 4;
+
+/// While deleted actors pile up, the pause is divided by this number. The removal of a deleted actor needs two checks,
+/// so the usual pace would remove only 500 actors in a second.
 const SPEEDUP: u32 = 20;
 
 /// Starts the task that checks all histories again and again. It ends with the node.

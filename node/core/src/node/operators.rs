@@ -37,8 +37,8 @@ impl Node {
         report::cluster(self)
     }
 
-    /// Returns the cluster as this node sees it, with the progress of drains. Asks every node that accepts no shards
-    /// for that progress, because such a node is either draining or only configured to accept no shards.
+    /// Returns the cluster as this node sees it, with the progress of drains. In the view, a draining node looks like
+    /// one that is configured to take no shards. So nodes of both kinds are asked for their progress.
     pub async fn cluster_status_asked(&self, timeout: Duration) -> ClusterStatus {
         all_nodes::cluster_status(self, timeout).await
     }

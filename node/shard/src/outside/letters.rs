@@ -100,8 +100,8 @@ impl OutsideLetter {
     }
 }
 
-/// The failure for an actor at its limit of dead letters. It explains why a permanently refused message still
-/// waits, or why the actor gets no further messages.
+/// The failure for an actor that has no room for another dead letter. Until there is room, a refused message keeps
+/// waiting instead of becoming a dead letter, or the actor gets no further messages.
 pub fn letters_full(actor: &ActorAddress) -> Failure {
     let detail = format!(
         "{actor} has no room for another dead letter: replay or drop some of those that \

@@ -1,4 +1,5 @@
-//! Replaces a replica's rows by the received ones, range by range, in the tables that no log command reads.
+//! Replaces a replica's rows by those of an incoming snapshot, one range of keys at a time. It covers only
+//! `ROW_TABLES`, such as outboxes and reminders. A replica does not read these tables when it applies its log.
 
 use gritmesh_runtime::{Change, Table, Token};
 
