@@ -8,6 +8,16 @@ use gritmesh_sim::{
     ChosenLimit, Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions,
     Verdict, parse_seed, run,
 };
+// Replaces `malloc` as in the stock binary, because runs allocate much.
+use mimalloc as _;
+
+/// Seeds that have found the bugs which take longest to find. They are tried first, which only saves time: if such a
+/// seed no longer finds its bug, the search continues with all seeds.
+const LIKELY_SEEDS: [(Sabotage, &str, u64); 3] = [
+    (Sabotage::AcknowledgeBeforeSync, "acknowledged_kept", 43),
+    (Sabotage::ReleaseBeforeCommit, "minority_refuses", 14),
+    (Sabotage::RunRepeated, "not_delivered_not_run", 20),
+];
 
 /// Checks that the runs of these seeds have no findings. Every test run covers 100 seeds, in two parts so
 /// that two cores share them. `./run verify` covers a thousand.
@@ -42,12 +52,12 @@ fn late_answers_split_writes_and_takeovers_occur() {
     panic!("{missing:?} did not occur");
 }
 
-/// The first seed whose run finds the injected bug.
+/// A seed whose run finds the injected bug.
 fn caught_by(sabotage: Sabotage, code: &str) -> u64 {
     caught_in(sabotage, code, |options| options)
 }
 
-/// The first seed whose run finds the injected bug, if `prepare` changes the options of each run.
+/// A seed whose run finds the injected bug, if `prepare` changes the options of each run.
 fn caught_in(sabotage: Sabotage, code: &str, prepare: fn(RunOptions) -> RunOptions) -> u64 {
     const LIMIT: u64 = 200;
     let finds = |seed: &u64| {
@@ -56,7 +66,8 @@ fn caught_in(sabotage: Sabotage, code: &str, prepare: fn(RunOptions) -> RunOptio
         let options = RunOptions { sabotage, engines: 1, ..RunOptions::of_seed(seed.to_string()) };
         run(prepare(options)).findings.iter().any(|finding| finding.code == code)
     };
-    let seed = (1..=LIMIT).find(finds);
+    let likely = LIKELY_SEEDS.iter().filter(|likely| (likely.0, likely.1) == (sabotage, code));
+    let seed = likely.map(|likely| likely.2).chain(1..=LIMIT).find(finds);
     let seed = seed.unwrap_or_else(|| panic!("{sabotage:?} was not caught as {code} within {LIMIT} seeds"));
     eprintln!("{sabotage:?} is caught as {code} by seed {seed}");
     seed

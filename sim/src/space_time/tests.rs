@@ -1,8 +1,10 @@
 use std::time::Duration;
 
 use gritmesh_core::Sabotage;
+use gritmesh_runtime::Seed;
 
 use super::*;
+use crate::faults::{Classes, Plan};
 use crate::options::TraceOptions;
 use crate::run::{RunOptions, run};
 
@@ -21,11 +23,11 @@ fn failing(lines_kept: usize) -> Report {
     let trace = TraceOptions { lines_kept, ..TraceOptions::default() };
     let sabotage = Sabotage::RunRepeated;
     (1..50)
-        .map(|seed| RunOptions {
-            sabotage,
-            duration: Duration::from_secs(5),
-            nodes: 3,
-            ..RunOptions::of_seed(seed.to_string())
+        .map(|seed| {
+            let (nodes, duration) = (3, Duration::from_secs(5));
+            let classes = Classes { duplicate: true, stalls: true, ..Classes::NONE };
+            let plan = Some(Plan::of_classes(&Seed::from_number(seed), classes, nodes, duration));
+            RunOptions { sabotage, duration, nodes, plan, ..RunOptions::of_seed(seed.to_string()) }
         })
         .find(|options| !run(options.again(TraceOptions::default())).findings.is_empty())
         .map(|options| run(RunOptions { trace, ..options }))
