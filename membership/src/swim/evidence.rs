@@ -12,7 +12,7 @@
 //!
 //! Reports about other members are believed, but these members are *unverified*: this node dials them, and
 //! suspects those that do not answer. The number of unverified members is limited, and they are forgotten
-//! soon after their death.
+//! soon after their death. A report that suspects an unknown member does not add that member.
 //!
 //! A node never believes reports about itself. If a report contains a newer identity than its own, the node takes an
 //! even newer one. Each new identity of a process is a *renewal*, and an identity contains the number of renewals so
@@ -105,7 +105,10 @@ impl SharedState {
         }
         let gone = !is_active(member.state()) || member.id().is_leaving();
         let Some(known) = self.known.get(&node) else {
-            return if gone || !self.is_acceptable(&member) { None } else { Some(member) };
+            // Otherwise an invented member would pass from node to node while each of them waits for its refutation.
+            // A real member refutes the suspicion, and this node then learns of it.
+            let is_doubtful = member.state() == State::Suspect && !self.evidence.contacts.contains_key(&node);
+            return if gone || is_doubtful || !self.is_acceptable(&member) { None } else { Some(member) };
         };
         let (is, was) = (member.id(), known.id());
         let alive = self.evidence.contacts.get(&node).filter(|_| known.state() == State::Alive);

@@ -117,6 +117,18 @@ fn an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected() {
 }
 
 #[test]
+fn an_unknown_suspect_is_added_only_after_its_refutation() {
+    let stranger = |incarnation, state| SwimMember::new(Identity::new(info(9)), incarnation, state);
+    for message in in_both_messages(&stranger(0, State::Suspect)) {
+        let mut bench = Bench::member(3);
+        bench.receive(2, &message);
+        assert_eq!(bench.state(9), None);
+        bench.receive(2, &observation(stranger(1, State::Alive)));
+        assert_eq!(bench.state(9), Some(MemberState::Alive));
+    }
+}
+
+#[test]
 fn unknown_dead_members_are_ignored() {
     let mut bench = Bench::member(2);
     for message in in_both_messages(&SwimMember::down(Identity::new(info(50)))) {
