@@ -222,7 +222,7 @@ pub(super) fn cell(value: &Value) -> String {
 fn hint_of(code: &str) -> Option<&'static str> {
     Some(match code {
         "unreachable" => {
-            "start a node with `up` or `dev`, or give the HTTP address of a node with `--node`; the default port is 8080"
+            "start a node with `up` or `dev`, or give the HTTP address of a node, with its port, as `--node HOST:PORT`"
         }
         "not_a_node" => {
             "`--node` takes the HTTP address of a node (default port 8080), not its address for peers"
