@@ -93,12 +93,26 @@ impl Phases<'_> {
 
     /// Cancels recurring reminders.
     pub(super) fn cancel_reminders(&mut self) {
+        // Firings can fill a small mailbox. Then the call is rightly refused, and is repeated as in `all_answer`.
+        let attempts = if self.history.lock().limits_are_small { REPAIRS_MAX } else { 1 };
         for (_, id) in load::members().filter(|(kind, _)| *kind == Kind::Alarm) {
             let Some(alarm) = self.sim.node(0).map(|node| node.actor::<Alarm>(&id)) else { return };
-            let rest = async move {
-                alarm.rest().deadline(LIVENESS_TIMEOUT).await.map_err(|error| error.to_string())
+            let rest = |sim: &mut Sim| sim.block_on(async { alarm.rest().deadline(LIVENESS_TIMEOUT).await });
+            let mut ended = rest(self.sim);
+            for _ in 1..attempts {
+                if !matches!(&ended, Ok(Err(error)) if error.code() == FailureCode::Overloaded) {
+                    break;
+                }
+                self.sim.advance(QUIESCE_POLL);
+                ended = rest(self.sim);
+            }
+            let error = match ended {
+                Ok(Ok(())) => continue,
+                Ok(Err(error)) => error.to_string(),
+                Err(error) => error.to_string(),
             };
-            self.must(&format!("{id} does not cancel its reminders"), rest);
+            let wrong = format!("{id} does not cancel its reminders: {error}");
+            self.history.lock().not_served.push((self.sim.now(), wrong));
         }
     }
 
