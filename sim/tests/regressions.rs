@@ -4,8 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gritmesh_sim::{Aim, ChosenLimit, Classes, LimitChoice, Plan, RunOptions, Verdict, plan, run};
-// Replaces `malloc` as in the stock binary, because runs allocate much.
-use mimalloc as _;
 use serde::Deserialize;
 
 /// A file of the folder `regressions`: a run that once found a bug.

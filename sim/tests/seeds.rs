@@ -8,8 +8,6 @@ use gritmesh_sim::{
     ChosenLimit, Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions,
     Verdict, parse_seed, run,
 };
-// Replaces `malloc` as in the stock binary, because runs allocate much.
-use mimalloc as _;
 
 /// Seeds that have found the bugs which take longest to find. They are tried first, which only saves time: if such a
 /// seed no longer finds its bug, the search continues with all seeds.
