@@ -33,6 +33,9 @@ pub(super) const QUIESCE_LIMIT: Duration =
 /// object: a step, its state or one of two mailboxes. The fifth must succeed.
 const REPAIRS_MAX: u32 = 5;
 
+/// Maximum number of calls to an alarm whose small mailbox is full of firings.
+const FULL_MAILBOX_ATTEMPTS_MAX: u32 = 5;
+
 /// Time between two attempts of a request that must succeed.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -93,26 +96,23 @@ impl Phases<'_> {
 
     /// Cancels recurring reminders.
     pub(super) fn cancel_reminders(&mut self) {
-        // Firings can fill a small mailbox. Then the call is rightly refused, and is repeated as in `all_answer`.
-        let attempts = if self.history.lock().limits_are_small { REPAIRS_MAX } else { 1 };
+        // Firings can fill a small mailbox. Then the call is rightly refused, and is repeated.
+        let attempts = if self.history.lock().limits_are_small { FULL_MAILBOX_ATTEMPTS_MAX } else { 1 };
         for (_, id) in load::members().filter(|(kind, _)| *kind == Kind::Alarm) {
             let Some(alarm) = self.sim.node(0).map(|node| node.actor::<Alarm>(&id)) else { return };
-            let rest = |sim: &mut Sim| sim.block_on(async { alarm.rest().deadline(LIVENESS_TIMEOUT).await });
-            let mut ended = rest(self.sim);
-            for _ in 1..attempts {
-                if !matches!(&ended, Ok(Err(error)) if error.code() == FailureCode::Overloaded) {
+            let wrong = format!("{id} does not cancel its reminders");
+            for left in (0..attempts).rev() {
+                let rest = async {
+                    match alarm.rest().deadline(LIVENESS_TIMEOUT).await {
+                        Err(error) if left > 0 && error.code() == FailureCode::Overloaded => Ok(false),
+                        ended => ended.map(|()| true).map_err(|error| error.to_string()),
+                    }
+                };
+                if self.must(&wrong, rest) != Some(false) {
                     break;
                 }
                 self.sim.advance(QUIESCE_POLL);
-                ended = rest(self.sim);
             }
-            let error = match ended {
-                Ok(Ok(())) => continue,
-                Ok(Err(error)) => error.to_string(),
-                Err(error) => error.to_string(),
-            };
-            let wrong = format!("{id} does not cancel its reminders: {error}");
-            self.history.lock().not_served.push((self.sim.now(), wrong));
         }
     }
 
