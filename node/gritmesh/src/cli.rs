@@ -43,6 +43,11 @@ use output::{Format, Output};
 
 const STOCK_NAME: &str = "gritmesh";
 
+/// The call in the examples of the help, and its form in an application, which has other actor types. Both have the
+/// same length, so that the explanations next to the examples stay aligned.
+const STOCK_CALL: &str = "counter/alice add 5";
+const ANY_CALL: &str = "TYPE/ID METHOD ARGS";
+
 /// The command line of an application: `up`, `dev`, `call` and all other commands, with the application's own
 /// actors.
 ///
@@ -178,7 +183,8 @@ fn command(name: &str, extras: &[Extra]) -> clap::Command {
 fn renamed(mut command: clap::Command, name: &str) -> clap::Command {
     if let Some(help) = command.get_after_help().map(ToString::to_string) {
         let typed = |line: &str| match line.trim_start().strip_prefix(STOCK_NAME) {
-            Some(rest) => format!("  {name}{rest}"),
+            Some(rest) if name == STOCK_NAME => format!("  {name}{rest}"),
+            Some(rest) => format!("  {name}{}", rest.replace(STOCK_CALL, ANY_CALL)),
             None => line.to_owned(),
         };
         command = command.after_help(help.lines().map(typed).collect::<Vec<_>>().join("\n"));
@@ -229,7 +235,9 @@ fn run(
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => output.failed(&failed),
+        // Programs get the error as the node has sent it.
+        Err(failed) if output.is_json() => output.failed(&failed),
+        Err(failed) => output.failed(&failed.renamed(STOCK_NAME, name)),
     }
 }
 

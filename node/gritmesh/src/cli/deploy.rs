@@ -87,7 +87,7 @@ fn decide(
     let mut progress = LoadProgress::new(output);
     let decided = client.post(path, order).and_then(|value| until_loaded(&client, value, &mut progress));
     drop(progress);
-    let hint = "the cluster may have done it; look at `gritmesh deploy ls` before you retry";
+    let hint = "the cluster may have done it; look at `deploy ls` before you retry";
     let value = decided.map_err(|api_error| hint_if_unknown(api_error.into(), hint))?;
     show(&value, &[typed(&value)?], output);
     Ok(())

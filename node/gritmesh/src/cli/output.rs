@@ -50,6 +50,17 @@ impl CommandError {
         }
     }
 
+    /// Puts the name of this program into the commands that a node suggests. The node does not know which program
+    /// has called it, so it names the stock binary.
+    pub(super) fn renamed(mut self, stock_name: &str, name: &str) -> Self {
+        if let Self::Refused(ApiError(document), _) = &mut self
+            && let Some(Value::String(detail)) = document.get_mut("detail")
+        {
+            *detail = detail.replace(&format!("`{stock_name} "), &format!("`{name} "));
+        }
+        self
+    }
+
     /// Returns the error as one JSON document: the one that the node sent, or one with the same fields. Adds
     /// the exit code, and a hint if there is one.
     fn document(&self) -> Value {
@@ -262,6 +273,13 @@ mod tests {
     fn a_local_failure_does_not_blame_the_node() {
         let document = CommandError::Broken("cannot write no/x".to_owned()).document();
         assert_eq!(document["title"], "The command failed");
+    }
+
+    #[test]
+    fn a_suggested_command_has_the_name_of_the_program() {
+        let refused = ApiError::new("failed", "`gritmesh.toml`: see `gritmesh deploy ls`");
+        let document = CommandError::from(refused).renamed("gritmesh", "cart").document();
+        assert_eq!(document["detail"], "`gritmesh.toml`: see `cart deploy ls`");
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), C
     if !is_known {
         let detail = format!(
             "no node has the name `{target}` or an id that begins with it; if the node was removed already, \
-             `gritmesh cluster redundancy` shows whether all copies exist"
+             `cluster redundancy` shows whether all copies exist"
         );
         return Err(ApiError::new("unknown_node", detail).into());
     }

@@ -42,6 +42,14 @@ fn every_command_has_an_example_under_the_programs_name() {
 }
 
 #[test]
+fn only_the_stock_binary_suggests_a_call_to_a_counter() {
+    let help = |name: &str| command(name, &[]).get_after_help().unwrap().to_string();
+    assert!(help("gritmesh").contains("gritmesh call counter/alice add 5"));
+    let help = help("cart");
+    assert!(help.contains("cart call TYPE/ID METHOD ARGS") && !help.contains("counter"), "{help}");
+}
+
+#[test]
 fn arguments_are_json_or_strings() {
     let values = |line| call::body(&message(line)).unwrap().to_string();
     assert_eq!(values("gritmesh call counter/a add 5"), "[5]");

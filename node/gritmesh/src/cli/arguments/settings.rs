@@ -19,7 +19,7 @@ pub(in crate::cli) enum ConfigVerb {
 pub(in crate::cli) enum SecretVerb {
     /// Print a new secret of 256 random bits
     #[command(
-        after_help = "Examples:\n  gritmesh secret new > cluster.secret\n  gritmesh secret new -o json\n\nA file of your own alone (chmod 600) is the place for it: gritmesh up --secret @cluster.secret"
+        after_help = "Examples:\n  gritmesh secret new > cluster.secret\n  gritmesh secret new -o json\n\nA file of your own alone (chmod 600) is the place for it: `up --secret @cluster.secret`"
     )]
     New(SecretArguments),
 }

@@ -77,7 +77,7 @@ fn push(arguments: &PushArguments, bundle: &Bundle, output: &Output) -> Result<(
     let mut progress = LoadProgress::new(output);
     let activated = activate(arguments, bundle, &mut progress);
     drop(progress);
-    let hint = "`gritmesh deploy ls` shows whether the build is current; you can also push again, because the same \
+    let hint = "`deploy ls` shows whether the build is current; you can also push again, because the same \
                 content is the same build";
     let value = activated.map_err(|error| hint_if_unknown(error, hint))?;
     show(&value, &[typed(&value)?], output);
