@@ -80,7 +80,7 @@ mod tests {
     fn errors_about_short_or_too_many_secrets_do_not_show_them() {
         let said = read_secrets(&with(secret_lines("hunter2"))).unwrap_err().to_string();
         assert!(
-            said.contains("7 letters") && said.contains("16 letters") && !said.contains("hunter2"),
+            said.contains("7 characters") && said.contains("16 characters") && !said.contains("hunter2"),
             "{said}"
         );
         let many = with(vec![SecretString::new(NEW); SECRETS_MAX + 1]);

@@ -387,6 +387,6 @@ fn printable(text: &str) -> Result<String, String> {
         (1..=KEY_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
     match fits {
         true => Ok(text.to_owned()),
-        false => Err(format!("a key has 1 to {KEY_BYTES_MAX} printable ASCII letters")),
+        false => Err(format!("a key has 1 to {KEY_BYTES_MAX} printable ASCII characters")),
     }
 }

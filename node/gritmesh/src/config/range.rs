@@ -162,9 +162,10 @@ fn check_name(key: &'static str, name: &str, bytes_max: usize) -> Result<(), Ran
 pub(crate) fn check_secrets<'a>(secrets: impl Iterator<Item = &'a str>) -> Result<(), RangeError> {
     let mut count = 0;
     for secret in secrets {
-        let letters = |number| Counted(number, "letters");
-        let length = letters(secret.chars().count());
-        within("secret", length, letters(SECRET_CHARS_MIN), letters(SECRET_CHARS_MAX))?;
+        let characters =
+            |number: usize| Counted(number, if number == 1 { "character" } else { "characters" });
+        let length = characters(secret.chars().count());
+        within("secret", length, characters(SECRET_CHARS_MIN), characters(SECRET_CHARS_MAX))?;
         count += 1;
     }
     let secrets = |number| Counted(number, "secrets");
@@ -187,7 +188,7 @@ fn within<T: PartialOrd + fmt::Display>(
 }
 
 /// A number with its unit. An error message about a secret contains the secret's length in this form, such as
-/// `12 letters`, and never the secret.
+/// `12 characters`, and never the secret.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 struct Counted(usize, &'static str);
 

@@ -122,7 +122,7 @@ fn a_setting_that_does_not_exist_or_does_not_fit_is_named_with_its_place() {
         ("--weight", "heavy", "flag --weight"),
         ("--log", "a=b=c", "log level"),
         ("--log", "warning", LEVELS),
-        ("--secret", "hunter2", "16 letters"),
+        ("--secret", "hunter2", "16 characters"),
         ("--secret", "@/dev/zero", "not a regular file"),
         ("--token", "two words", "`--token`"),
     ] {

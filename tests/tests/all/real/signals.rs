@@ -104,6 +104,6 @@ fn a_cluster_changes_its_secret_node_by_node() {
 
     write("secret-1", &["too short"]);
     first.process().signal("HUP");
-    assert!(first.process().logs("cannot be reloaded").contains("16 letters"));
+    assert!(first.process().logs("cannot be reloaded").contains("16 characters"));
     assert!(first.process().is_running());
 }
