@@ -50,8 +50,13 @@ const IDEMPOTENCY_REPLAYED: &str = "idempotent-replayed";
 )]
 pub(super) async fn call(State(state): State<SharedState>, request: Request) -> Result<Response, Problem> {
     let Invocation { call, .. } = Invocation::read(&state, request, Verb::Call).await?;
+    let (actor, method) = (call.address.clone(), call.method.clone());
+    let given = codec::argument_count(&call.arguments);
     let DynamicAnswer { result, is_replayed } = state.core.call_keyed(call).await;
-    let answer = result.and_then(|answer| json(&answer));
+    let answer = match result {
+        Ok(answer) => json(&answer),
+        Err(failure) => Err(named_arguments::explain(&state.core, &actor, &method, given, failure).await),
+    };
     // A handler's error can be a recorded answer, too. So an error response also gets `Idempotent-Replayed`.
     Ok(marked(answer.map(Json).map_err(Problem::from), is_replayed))
 }
@@ -84,7 +89,12 @@ pub(super) fn json(answer: &[u8]) -> Result<serde_json::Value, Failure> {
 pub(super) async fn send(State(state): State<SharedState>, request: Request) -> Result<Response, Problem> {
     let Invocation { call, delay, .. } = Invocation::read(&state, request, Verb::Send).await?;
     refuse_unknown_type(&state.core, call.address.actor_type())?;
-    state.core.check_dynamic(&call).await?;
+    if let Err(failure) = state.core.check_dynamic(&call).await {
+        let given = codec::argument_count(&call.arguments);
+        let failure =
+            named_arguments::explain(&state.core, &call.address, &call.method, given, failure).await;
+        return Err(failure.into());
+    }
     let stored = state.send_durably(&call, delay).await?;
     let is_durable = stored != Stored::Never;
     match delay {

@@ -1,4 +1,5 @@
 //! Named arguments: with `?args=named`, the body of a call or message is an object with the arguments by name.
+//! The names of the parameters also explain a wrong number of arguments.
 
 use gritmesh_actor::codec;
 use gritmesh_core::{Node, ParameterName};
@@ -23,6 +24,36 @@ pub(super) async fn read(
     codec::encode(&arguments).map_err(|error| refusal(error.to_string()).into())
 }
 
+/// Adds the method's parameters to the failure of a call that has too many or too few arguments. `given` is their
+/// number. The names are added here because the decoders of arguments do not know them.
+pub(super) async fn explain(
+    core: &Node,
+    actor: &ActorAddress,
+    method: &str,
+    given: Option<usize>,
+    mut failure: Failure,
+) -> Failure {
+    let any = |_: &[ParameterName]| true;
+    if failure.code == FailureCode::BadArguments
+        && let Some(given) = given
+        && let Ok(parameters) = core.parameters(actor.actor_type(), method, any).await
+        && is_wrong_count(&parameters, given)
+    {
+        failure.detail = format!("{}; its parameters: {}", failure.detail, listed(&parameters));
+    }
+    failure
+}
+
+fn is_wrong_count(parameters: &[ParameterName], given: usize) -> bool {
+    let required = parameters.iter().filter(|parameter| !parameter.is_optional).count();
+    !(required..=parameters.len()).contains(&given)
+}
+
+fn listed(parameters: &[ParameterName]) -> String {
+    let names: Vec<String> = parameters.iter().map(|parameter| format!("`{}`", parameter.name)).collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
+
 fn refusal(detail: String) -> Failure {
     Failure::new(FailureCode::BadArguments, detail)
 }
@@ -44,8 +75,7 @@ fn named(body: &[u8]) -> Result<Map<String, Value>, String> {
 /// Puts the arguments in the order of the parameters. Optional arguments at the end may be absent.
 fn in_order(parameters: &[ParameterName], mut named: Map<String, Value>) -> Result<Vec<Value>, String> {
     if let Some(unknown) = named.keys().find(|name| parameters.iter().all(|known| known.name != **name)) {
-        let known: Vec<String> = parameters.iter().map(|known| format!("`{}`", known.name)).collect();
-        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        let known = listed(parameters);
         return Err(format!("the method has no parameter `{unknown}`; its parameters: {known}"));
     }
     let mut arguments: Vec<(&ParameterName, Option<Value>)> =
@@ -90,6 +120,12 @@ mod tests {
         assert_eq!(ordered(&transfer, &body), Ok(json!([{ "a": 1 }, 5, null])), "null is a value");
         assert_eq!(ordered(&[], &json!({})), Ok(json!([])));
         assert_eq!(named(b" "), Ok(Map::new()));
+    }
+
+    #[test]
+    fn optional_arguments_may_be_absent_from_the_count() {
+        let transfer = parameters(&["to", "amount", "note?"]);
+        assert_eq!([1, 2, 3, 4].map(|given| is_wrong_count(&transfer, given)), [true, false, false, true]);
     }
 
     #[test]

@@ -73,6 +73,10 @@ async fn a_message_that_would_fail_is_not_accepted() {
         let answer = node.post(&format!("/v1/send/{path}"), body);
         assert_eq!(answer.problem(), (status, code), "{path} {body}: {answer:?}");
     }
+    for path in ["/v1/call/counter/a/add", "/v1/send/counter/a/add"] {
+        let detail = node.post(path, "[1, 2]").value["detail"].clone();
+        assert!(detail.as_str().unwrap().ends_with("its parameters: `n`"), "{detail}");
+    }
     let detail = node.post("/v1/send/counter/a/sub", "1").value["detail"].clone();
     assert!(detail.as_str().unwrap().contains("it has: add, get"), "{detail}");
     assert_eq!(node.get("/v1/node/dead-letters").value, json!([]), "none of the messages was accepted");
