@@ -144,7 +144,8 @@ pub enum ListenError {
 }
 
 impl ListenError {
-    pub(crate) fn from_io(address: SocketAddr, source: io::Error) -> Self {
+    /// Classifies the error with which the operating system has refused to listen on `address`.
+    pub fn from_io(address: SocketAddr, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::AddrInUse => Self::PortTaken { address },
             io::ErrorKind::AddrNotAvailable => Self::NotLocal { address },

@@ -26,7 +26,7 @@ use gritmesh_runtime::{
     WIRE_VERSION,
 };
 use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
-use gritmesh_transport::{self as transport, Identity, Peers};
+use gritmesh_transport::{self as transport, Identity, ListenError, Peers};
 use tokio::net::TcpListener;
 
 use crate::address::{NO_HTTP, advertised, check_addresses, own_addresses};
@@ -56,6 +56,9 @@ pub(crate) async fn start(
         NO_HTTP => None,
         text => Some(resolve("http", text).await?),
     };
+    if !settings.data.exists() {
+        try_addresses(listen, http).await?;
+    }
 
     let disk = open(settings.data.clone(), files).await?;
     let identity = Identity::load_or_create(&settings.data)?;
@@ -200,6 +203,16 @@ async fn resolve(setting: &'static str, text: &str) -> Result<SocketAddr, StartE
     let failed = |source| StartError::Address { setting, text: text.to_owned(), source };
     let mut found = tokio::net::lookup_host(text).await.map_err(failed)?;
     found.next().ok_or_else(|| failed(io::Error::other("the host has no address")))
+}
+
+/// Listens on both addresses for a moment, so that a start which is refused for one of them creates no data directory.
+/// An existing directory is opened first instead, because a node that uses it explains best why the ports are taken.
+async fn try_addresses(listen: SocketAddr, http: Option<SocketAddr>) -> Result<(), StartError> {
+    if let Some(address) = http {
+        drop(TcpListener::bind(address).await.map_err(|source| StartError::Http { address, source })?);
+    }
+    drop(TcpListener::bind(listen).await.map_err(|source| ListenError::from_io(listen, source))?);
+    Ok(())
 }
 
 async fn bind_http(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {

@@ -43,6 +43,7 @@ fn a_taken_port_is_named_with_the_flag_that_changes_it() {
     assert_says(&line, &[&address, "--listen"]);
     let line = refusal(folder.path(), ["--data", "a", "--listen", "127.0.0.1:0", "--http", &address]);
     assert_says(&line, &[&address, "--http"]);
+    assert!(!folder.path().join("a").exists(), "a refused start creates no data directory");
 }
 
 #[test]
