@@ -181,8 +181,11 @@ fn verify(arguments: &VerifyArguments, output: &Output) -> Result<(), CommandErr
     let kept = proof.number.saturating_sub(proof.cut.as_ref().map_or(0, |cut| cut.steps));
     let part = if proof.whole { String::new() } else { format!(" of {}", grouped(kept)) };
     let cut = proof.cut.as_ref().map(|cut| format!(", {}", cut_text(cut))).unwrap_or_default();
+    // The noun follows the number before it: `1 step`, but `1 of 5 steps`.
+    let counted = if proof.whole { proof.steps } else { kept };
+    let steps = if counted == 1 { "step" } else { "steps" };
     output.line(&format!(
-        "ok: {}{part} steps{cut}, head {}, {}",
+        "ok: {}{part} {steps}{cut}, head {}, {}",
         grouped(proof.steps),
         short(&proof.head),
         size(proof.bytes),
