@@ -92,16 +92,12 @@ pub(super) enum Field {
 }
 
 fn field_key(shard: ShardId, field: Field) -> Vec<u8> {
-    let mut key = shard.0.to_be_bytes().to_vec();
-    key.push(field as u8);
-    key
+    [&shard.0.to_be_bytes()[..], &[field as u8]].concat()
 }
 
 /// The key of a log entry.
 fn log_key(shard: ShardId, index: u64) -> Vec<u8> {
-    let mut key = shard.0.to_be_bytes().to_vec();
-    key.extend_from_slice(&index.to_be_bytes());
-    key
+    [&shard.0.to_be_bytes()[..], &index.to_be_bytes()].concat()
 }
 
 fn checksum(table: Table, key: &[u8], sealed: &[u8]) -> [u8; CHECKSUM_BYTES] {
@@ -111,13 +107,13 @@ fn checksum(table: Table, key: &[u8], sealed: &[u8]) -> [u8; CHECKSUM_BYTES] {
     hasher.finalize().as_bytes()[..CHECKSUM_BYTES].try_into().expect("a hash is longer")
 }
 
-fn seal(table: Table, key: Vec<u8>, content: &Writer) -> Change {
-    let mut value = Vec::with_capacity(1 + content.0.len() + CHECKSUM_BYTES);
-    value.push(VERSION);
-    value.extend_from_slice(&content.0);
-    let sum = checksum(table, &key, &value);
-    value.extend_from_slice(&sum);
-    Change::put(table, key, value)
+/// The change that writes a record. `bytes` is the expected size of the content that `write` adds.
+fn seal(table: Table, key: Vec<u8>, bytes: usize, write: impl FnOnce(&mut Writer) -> &mut Writer) -> Change {
+    let mut value = Writer::with_capacity(1 + bytes + CHECKSUM_BYTES);
+    write(value.u8(VERSION));
+    let sum = checksum(table, &key, &value.0);
+    value.bytes(&sum);
+    Change::put(table, key, value.0)
 }
 
 fn open<'a>(table: Table, key: &[u8], value: &'a [u8]) -> Result<Reader<'a>, FormatError> {
@@ -138,9 +134,8 @@ pub(super) fn put_field(
     field: Field,
     write: impl FnOnce(&mut Writer) -> &mut Writer,
 ) -> Change {
-    let mut content = Writer::default();
-    write(&mut content);
-    seal(disk_tables::REPLICA, field_key(shard, field), &content)
+    // The fields that change often hold two numbers.
+    seal(disk_tables::REPLICA, field_key(shard, field), 16, write)
 }
 
 /// Adds the changes that write an entry. There are several if the codec stores parts in other tables.
@@ -148,10 +143,10 @@ pub(super) fn put_entry(shard: ShardId, codec: &dyn LogCodec, entry: &Entry, cha
     let (is_change, bytes) = LogEntry::content(entry);
     let (stub, others) =
         if is_change || bytes.is_empty() { (bytes.to_vec(), Vec::new()) } else { codec.encode(shard, bytes) };
-    let mut content = Writer::with_capacity(9 + stub.len());
-    content.u64(entry.term).u8(u8::from(is_change)).bytes(&stub);
     changes.extend(others);
-    changes.push(seal(disk_tables::LOG, log_key(shard, entry.index), &content));
+    changes.push(seal(disk_tables::LOG, log_key(shard, entry.index), 9 + stub.len(), |writer| {
+        writer.u64(entry.term).u8(u8::from(is_change)).bytes(&stub)
+    }));
 }
 
 /// Deletes the log records from index `from` to index `to`, both included.
