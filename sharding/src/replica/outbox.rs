@@ -94,7 +94,9 @@ impl Outbox {
     /// that waited for them.
     pub(super) fn handle_persisted(&mut self, number: u64) {
         self.persisted = self.persisted.max(number);
-        for (needs, to, bytes) in std::mem::take(&mut self.parked) {
+        // The queue keeps its buffer, because a follower parks an answer for every write.
+        for _ in 0..self.parked.len() {
+            let (needs, to, bytes) = self.parked.pop_front().expect("the queue has a front");
             if needs <= self.persisted {
                 self.messages.push((to, bytes));
             } else {
