@@ -288,9 +288,9 @@ impl Replica {
             let (to, term) = (ReplicaId(message.to), message.term);
             let Some(node) = consensus.members().node_of(to) else { continue };
             let needs = self.outbox.needs(leads, message.get_msg_type());
-            for body in outgoing.bodies(message) {
+            outgoing.convert(message, |body| {
                 self.outbox.dispatch(needs, node, consensus.message(to, term, body).encode(), progress);
-            }
+            });
         }
     }
 

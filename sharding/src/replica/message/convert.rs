@@ -57,10 +57,10 @@ pub(crate) struct Outgoing<'a> {
 }
 
 impl Outgoing<'_> {
-    /// Converts a message of the `raft` library into one or more of ours.
-    pub(crate) fn bodies(&self, message: RaftMessage) -> Vec<Body> {
+    /// Converts a message of the `raft` library into one or more of ours, and passes each to `send`.
+    pub(crate) fn convert(&self, message: RaftMessage, mut send: impl FnMut(Body)) {
         let body = match message.get_msg_type() {
-            MessageType::MsgAppend => return self.appends(message),
+            MessageType::MsgAppend => return self.appends(message, send),
             MessageType::MsgAppendResponse => Body::AppendAnswer {
                 index: message.index,
                 commit: message.commit,
@@ -97,21 +97,20 @@ impl Outgoing<'_> {
             MessageType::MsgSnapshot => {
                 let Some((config, metadata)) = self.config.zip(message.snapshot.and_then(|it| it.metadata))
                 else {
-                    return Vec::new();
+                    return;
                 };
                 Body::Snapshot { index: metadata.index, log_term: metadata.term, config: config.clone() }
             }
             MessageType::MsgTimeoutNow => Body::TimeoutNow { round: self.round },
             // Proposals and reads are not forwarded, and the `raft` library never sends the other kinds.
-            _ => return Vec::new(),
+            _ => return,
         };
-        vec![body]
+        send(body);
     }
 
     /// Splits a long append message into several messages.
-    fn appends(&self, message: RaftMessage) -> Vec<Body> {
+    fn appends(&self, message: RaftMessage, mut send: impl FnMut(Body)) {
         let (mut index, mut log_term, commit) = (message.index, message.log_term, message.commit);
-        let mut bodies = Vec::new();
         let mut entries: Vec<LogEntry> = Vec::new();
         let mut bytes = 0;
         for entry in message.entries {
@@ -119,14 +118,13 @@ impl Outgoing<'_> {
             let size = ENTRY_BYTES + entry.bytes.len();
             if !entries.is_empty() && bytes + size > self.bytes_max {
                 let (count, last) = (entries.len() as u64, entries.last().map_or(log_term, |last| last.term));
-                bodies.push(Body::Append { index, log_term, commit, entries: std::mem::take(&mut entries) });
+                send(Body::Append { index, log_term, commit, entries: std::mem::take(&mut entries) });
                 (index, log_term, bytes) = (index + count, last, 0);
             }
             bytes += size;
             entries.push(entry);
         }
-        bodies.push(Body::Append { index, log_term, commit, entries });
-        bodies
+        send(Body::Append { index, log_term, commit, entries });
     }
 }
 
