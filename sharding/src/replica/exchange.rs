@@ -174,8 +174,8 @@ impl Replica {
     /// `None`.
     pub fn advance(&mut self, now: Instant) -> Option<Progress> {
         self.observe_time(now);
-        let mut progress = Progress { applied_to: self.consensus.applied().0, ..Progress::default() };
         if self.removal.is_removed() {
+            let progress = Progress { applied_to: self.consensus.applied().0, ..Progress::default() };
             return self.removal.take_unreported().then(|| Progress { removed: true, ..progress });
         }
         self.flush();
@@ -188,6 +188,7 @@ impl Replica {
             return None;
         }
         self.dirty = false;
+        let mut progress = Progress::default();
         self.outbox.drain(&mut progress);
         if ready {
             self.take_ready(&mut progress);
