@@ -22,11 +22,13 @@ impl LogMessages {
     /// Packs messages into envelopes, in order. Drops a message that is too large for any envelope; Raft keeps its
     /// messages far below that size.
     pub(crate) fn frames(messages: Vec<Vec<u8>>, full: bool) -> impl Iterator<Item = Vec<u8>> {
-        let mut messages = messages.into_iter().peekable();
+        let mut messages = messages.into_iter();
         let begin: &[u8] = if full { &[0; LENGTH_BYTES] } else { &[] };
         std::iter::from_fn(move || {
-            let mut body = begin.to_vec();
-            while let Some(message) = messages.peek() {
+            let left: usize = messages.as_slice().iter().map(|message| LENGTH_BYTES + message.len()).sum();
+            let mut body = Vec::with_capacity(begin.len() + left.min(SHARED_BYTES));
+            body.extend_from_slice(begin);
+            while let Some(message) = messages.as_slice().first() {
                 let grown = body.len() + LENGTH_BYTES + message.len();
                 if grown > FRAME_BYTES_MAX && body.len() == begin.len() {
                     messages.next();
