@@ -67,12 +67,6 @@ impl ActorAddress {
     /// # Errors
     /// If a part is empty, longer than [`NAME_BYTES_MAX`], or has a forbidden character.
     pub fn in_tenant(tenant: &str, actor_type: &str, id: &str) -> Result<Self, AddressError> {
-        let address = Self::without_token(tenant, actor_type, id)?;
-        let token = address.token();
-        Ok(address.with_token(token))
-    }
-
-    fn without_token(tenant: &str, actor_type: &str, id: &str) -> Result<Self, AddressError> {
         check_names(tenant, actor_type, id)?;
         let mut text = String::with_capacity(tenant.len() + actor_type.len() + id.len() + 2);
         text.push_str(tenant);
@@ -80,12 +74,19 @@ impl ActorAddress {
         text.push_str(actor_type);
         text.push('\0');
         text.push_str(id);
-        Ok(Self {
-            text: text.into(),
+        let address = Self::without_token(&text, tenant, actor_type);
+        let token = address.token();
+        Ok(address.with_token(token))
+    }
+
+    /// The address with a checked key, which begins with this tenant and this type.
+    fn without_token(key: &str, tenant: &str, actor_type: &str) -> Self {
+        Self {
+            text: key.into(),
             type_start: tenant.len() as u16 + 1,
             id_start: (tenant.len() + actor_type.len()) as u16 + 2,
             token: None,
-        })
+        }
     }
 
     /// The tenant, which is the outermost part of the address.
@@ -116,7 +117,10 @@ impl ActorAddress {
     pub fn from_key(key: &str) -> Result<Self, AddressError> {
         let mut parts = key.splitn(3, '\0');
         match (parts.next(), parts.next(), parts.next()) {
-            (Some(tenant), Some(actor_type), Some(id)) => Self::without_token(tenant, actor_type, id),
+            (Some(tenant), Some(actor_type), Some(id)) => {
+                check_names(tenant, actor_type, id)?;
+                Ok(Self::without_token(key, tenant, actor_type))
+            }
             _ => Err(AddressError::Shape),
         }
     }
