@@ -137,7 +137,11 @@ impl ShardStateMachine {
             }
         }
         self.applied = index;
-        let mut applied = Applied::default();
+        // A step changes two rows, and often one or two more.
+        let mut applied = Applied {
+            changes: Vec::with_capacity(4 * commands.len()),
+            outcomes: Vec::with_capacity(commands.len()),
+        };
         for command in commands {
             let outcome = self.command(command, &mut applied.changes);
             applied.outcomes.push(outcome);
@@ -356,7 +360,10 @@ fn outputs(step: &StepCommand, changes: &mut Vec<Change>) {
         located: step.located.clone(),
     };
     changes.push(indexed.row(actor.token()));
-    changes.extend(location_rows(actor.token(), &step.head, indexed.located));
+    // Most steps have no such rows, and then need not allocate the value that the rows share.
+    if !indexed.located.is_empty() {
+        changes.extend(location_rows(actor.token(), &step.head, indexed.located));
+    }
     for sent in &step.outbox {
         let key = keys::outbox(actor, &sent.receiver, sent.sequence);
         changes.push(Change::put(disk_tables::OUTBOX, key, sent.row.as_ref()));

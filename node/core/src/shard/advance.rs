@@ -160,7 +160,10 @@ impl Shard {
             if result.is_ok() {
                 context.out.extend(volatile.into_iter().map(Run::Forward).map(Effect::Run));
             }
-            opened.push((on_commit, result));
+            // A follower has no callbacks, so its list needs no memory.
+            if on_commit.is_some() {
+                opened.push((on_commit, result));
+            }
         }
         self.outputs.iter_mut().for_each(|outputs| outputs.handle_applied(index));
         let committed = applied.outcomes.iter().filter(|outcome| !matches!(outcome, Outcome::Refused { .. }));
