@@ -40,8 +40,8 @@ pub use placement::{
 };
 pub use proposal::propose_replicas;
 pub use replica::{
-    COMMAND_BYTES_MAX, CommandReadError, Committed, Config, FollowerStatus, InstallError, LogCodec,
-    MEMBERS_MAX, MemberRole, MessageError, MessageHeader, Progress, ProposeError, QuarantineAction,
+    AppliedRecord, COMMAND_BYTES_MAX, CommandReadError, Committed, Config, FollowerStatus, InstallError,
+    LogCodec, MEMBERS_MAX, MemberRole, MessageError, MessageHeader, Progress, ProposeError, QuarantineAction,
     QuarantinedReplica, ReconfigureError, Reconfigured, Replica, ReplicaId, ReplicaLimits, ReplicaOptions,
     ReplicaSetup, ReplicaStatus, RestoreError, Role, ShardMember, SnapshotMeta, Stored, Tombstone,
     TransferError, WholeCommands,

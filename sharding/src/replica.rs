@@ -67,7 +67,7 @@ pub use message::{MessageError, MessageHeader};
 use offers::Offers;
 pub use options::{COMMAND_BYTES_MAX, ReplicaOptions, ReplicaSetup};
 use outbox::Outbox;
-pub use progress::{Committed, Progress, Role, SnapshotMeta};
+pub use progress::{AppliedRecord, Committed, Progress, Role, SnapshotMeta};
 use proposals::Proposals;
 pub use quarantine::{QuarantineAction, QuarantinedReplica};
 use reconfigure::{Next, best_transferee, next_epoch, next_step, possible_transferees, wanted_voters};

@@ -15,7 +15,7 @@ use super::member::{Config, Reconfiguration, ReplicaId};
 use super::members::Members;
 use super::message::{Body, Message, MessageError};
 use super::options::ReplicaSetup;
-use super::progress::{Committed, Progress, Role, SnapshotMeta};
+use super::progress::{AppliedRecord, Committed, Progress, Role, SnapshotMeta};
 use super::record::{self, Field, Stored};
 use reduced_quorum::Granted;
 
@@ -393,7 +393,6 @@ impl Consensus {
 
     fn write_applied(&self, progress: &mut Progress) {
         let ((index, term), shard) = (self.applied, self.setup.shard);
-        let record = record::put_field(shard, Field::Applied, |writer| writer.u64(index).u64(term));
-        progress.applied = Some(record);
+        progress.applied = Some(AppliedRecord { shard, index, term });
     }
 }

@@ -1,7 +1,7 @@
 //! The output of a replica: the next actions for its caller.
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, NodeId};
+use gritmesh_runtime::{Change, NodeId, ShardId};
 
 use super::member::Config;
 
@@ -45,6 +45,18 @@ pub struct Committed {
     pub own: bool,
 }
 
+/// The record of a shard's last applied entry. It is not encoded yet, because a newer record replaces most of them
+/// before they are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppliedRecord {
+    /// The shard whose log has the entry.
+    pub shard: ShardId,
+    /// The index of the entry.
+    pub index: u64,
+    /// The term of the entry.
+    pub term: u64,
+}
+
 /// The next actions for the caller, in the order of the fields.
 ///
 /// The caller applies the commands immediately, and writes their effects in the *same* batch as `changes` and
@@ -57,7 +69,7 @@ pub struct Progress {
     pub changes: Vec<Change>,
     /// The record of the applied index. The caller writes it with the changes. If a batch combines several
     /// `Progress` values, only the newest record is needed.
-    pub applied: Option<Change>,
+    pub applied: Option<AppliedRecord>,
     /// Whether the batch must be synced immediately. Otherwise it may wait for the next batch.
     pub sync: bool,
     /// The number of the batch, if it needs a confirmation. The caller passes it to

@@ -21,7 +21,7 @@ use super::codec::{CommandReadError, LogCodec};
 use super::member::{Config, ReplicaId};
 use super::message::LogEntry;
 use super::options::NUMBER_MAX;
-use super::progress::SnapshotMeta;
+use super::progress::{AppliedRecord, SnapshotMeta};
 use super::tombstone::Tombstone;
 use crate::disk_tables;
 pub(super) use quarantined::{QuarantineRecord, ReadableRecords, put_quarantine};
@@ -136,6 +136,13 @@ pub(super) fn put_field(
 ) -> Change {
     // The fields that change often hold two numbers.
     seal(disk_tables::REPLICA, field_key(shard, field), 16, write)
+}
+
+impl AppliedRecord {
+    /// The change that writes the record.
+    pub fn change(self) -> Change {
+        put_field(self.shard, Field::Applied, |writer| writer.u64(self.index).u64(self.term))
+    }
 }
 
 /// Adds the changes that write an entry. There are several if the codec stores parts in other tables.

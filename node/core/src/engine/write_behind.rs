@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_runtime::{Change, Instant, ShardId, Table};
+use gritmesh_sharding::AppliedRecord;
 
 type Rows = BTreeMap<RowKey, Option<Arc<[u8]>>>;
 
@@ -34,8 +35,8 @@ pub(super) struct WriteBehind {
     rows: Rows,
     /// Deleted ranges, in order. They are written before the rows.
     ranges: Vec<Change>,
-    /// For each shard, the change that records its last applied log entry.
-    records: BTreeMap<ShardId, Change>,
+    /// For each shard, the record of its last applied log entry.
+    records: BTreeMap<ShardId, AppliedRecord>,
     /// For each shard, the last log entry whose changes are in memory.
     applied: BTreeMap<ShardId, u64>,
     /// When the oldest change must be written.
@@ -69,8 +70,8 @@ impl WriteBehind {
     }
 
     /// Replaces the record of the last applied entry of a shard's log.
-    pub(super) fn record(&mut self, now: Instant, shard: ShardId, record: Change) {
-        self.records.insert(shard, record);
+    pub(super) fn record(&mut self, now: Instant, record: AppliedRecord) {
+        self.records.insert(record.shard, record);
         self.start_delay(now);
     }
 
@@ -126,7 +127,7 @@ impl WriteBehind {
             std::mem::replace(self, Self::new(self.pause, self.keys_max));
         changes.extend(ranges);
         changes.extend(rows.into_iter().map(|(key, value)| change(key, value)));
-        changes.extend(records.into_values());
+        changes.extend(records.into_values().map(AppliedRecord::change));
         applied
     }
 }
@@ -163,18 +164,21 @@ mod tests {
         Change::put(disk_tables::HEAD, [key], [value].as_slice())
     }
 
+    fn record(shard: u32, index: u64) -> AppliedRecord {
+        AppliedRecord { shard: ShardId(shard), index, term: 1 }
+    }
+
     #[test]
     fn only_the_newest_value_of_each_key_is_written() {
         let mut behind = WriteBehind::new(PAUSE, 100);
         behind.add(vec![put(1, 1), put(2, 1), put(1, 2), Change::delete(disk_tables::HEAD, [2])]);
         for index in [7, 8] {
-            behind.record(NOW, ShardId(3), Change::put(disk_tables::REPLICA, [3], [index].as_slice()));
-            behind.note_applied(ShardId(3), index.into());
+            behind.record(NOW, record(3, index));
+            behind.note_applied(ShardId(3), index);
         }
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(3), 8)]));
-        let record = Change::put(disk_tables::REPLICA, [3], [8].as_slice());
-        assert_eq!(changes, [put(1, 2), Change::delete(disk_tables::HEAD, [2]), record]);
+        assert_eq!(changes, [put(1, 2), Change::delete(disk_tables::HEAD, [2]), record(3, 8).change()]);
         assert!(behind.take(&mut changes).is_empty() && !behind.is_due(NOW + PAUSE));
     }
 
@@ -207,10 +211,9 @@ mod tests {
     fn changes_of_a_replaced_shard_are_dropped() {
         let mut behind = WriteBehind::new(PAUSE, 100);
         behind.add(vec![put(1, 1), put(2, 1)]);
-        let record = |shard: u8| Change::put(disk_tables::REPLICA, [shard], [6].as_slice());
         for shard in [1, 2] {
-            behind.record(NOW, ShardId(shard.into()), record(shard));
-            behind.note_applied(ShardId(shard.into()), 6);
+            behind.record(NOW, record(shard, 6));
+            behind.note_applied(ShardId(shard), 6);
         }
         behind.forget(
             ShardId(1),
@@ -218,7 +221,7 @@ mod tests {
         );
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(2), 6)]));
-        assert_eq!(changes, [put(2, 1), record(2)]);
+        assert_eq!(changes, [put(2, 1), record(2, 6).change()]);
     }
 
     #[test]

@@ -114,7 +114,7 @@ impl Writer {
             self.behind.start_delay(now);
         }
         if let Some(record) = progress.applied.take() {
-            self.behind.record(now, shard, record);
+            self.behind.record(now, record);
         }
         if progress.config.is_some() {
             // The replica's new configuration goes into the next batch. The tables on the disk must not be older than

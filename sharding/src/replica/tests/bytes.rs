@@ -11,8 +11,8 @@ use super::super::message::{Body, HeartbeatRound, LogEntry, Message};
 use super::super::record::{Field, put_field};
 use super::super::world::{SHARD, flip_bit, node};
 use super::super::{
-    Config, MemberRole, MessageError, MessageHeader, Replica, ReplicaId, ReplicaLimits, ReplicaOptions,
-    ReplicaSetup, RestoreError, ShardMember, Stored, Tombstone, WholeCommands,
+    AppliedRecord, Config, MemberRole, MessageError, MessageHeader, Replica, ReplicaId, ReplicaLimits,
+    ReplicaOptions, ReplicaSetup, RestoreError, ShardMember, Stored, Tombstone, WholeCommands,
 };
 use crate::disk_tables;
 
@@ -35,7 +35,7 @@ pub(super) fn at(millis: u64) -> Instant {
 fn pump(replica: &mut Replica, disk: &MemoryDisk, now: Instant) {
     while let Some(progress) = replica.advance(now) {
         disk.apply(&progress.changes);
-        disk.apply(progress.applied.as_slice());
+        disk.apply(progress.applied.map(AppliedRecord::change).as_slice());
         if let Some(number) = progress.number {
             replica.handle_persisted(now, number);
         }
@@ -164,7 +164,7 @@ fn send_all(replica: &mut Replica, false_messages: Vec<(usize, u64, u64, u64, Bo
         replica.handle_tick(at(now));
         while let Some(progress) = replica.advance(at(now)) {
             disk.apply(&progress.changes);
-            disk.apply(progress.applied.as_slice());
+            disk.apply(progress.applied.map(AppliedRecord::change).as_slice());
             if let Some(number) = progress.number {
                 replica.handle_persisted(at(now), number);
             }

@@ -9,8 +9,8 @@ use super::{
     read_state, state_changes,
 };
 use crate::replica::{
-    MessageError, MessageHeader, QuarantineAction, QuarantinedReplica, Replica, Role, SnapshotMeta, Stored,
-    Tombstone, WholeCommands,
+    AppliedRecord, MessageError, MessageHeader, QuarantineAction, QuarantinedReplica, Replica, Role,
+    SnapshotMeta, Stored, Tombstone, WholeCommands,
 };
 
 impl World {
@@ -176,7 +176,7 @@ impl World {
                 self.nodes[at].state.clear();
                 self.nodes[at].tombstone = Some(gone.tombstone());
                 let mut changes = progress.changes;
-                changes.extend(progress.applied);
+                changes.extend(progress.applied.map(AppliedRecord::change));
                 changes.extend(gone.tombstone().destroy_replica(SHARD));
                 changes.extend(state_changes(&State::new()));
                 self.seen.removed += 1;
@@ -197,7 +197,7 @@ impl World {
                 }
             }
             progress.changes.append(&mut extra);
-            progress.changes.extend(progress.applied.take());
+            progress.changes.extend(progress.applied.take().map(AppliedRecord::change));
             for committed in progress.committed {
                 let command = number_in(&committed.command);
                 self.check_order(at, committed.index);
