@@ -157,8 +157,8 @@ impl<S> Activation<S> {
     fn lock_when_idle(&self) -> MutexGuard<'_, Mailbox<S>> {
         let mut spin = SpinWait::new();
         while !spin.is_over() {
-            // The loop reads `on_stack` first. Unlike an attempt to lock the mailbox, this does not slow down
-            // the thread that runs the turn.
+            // Check `on_stack` before trying the lock. A read of `on_stack` does not slow down the thread that runs the
+            // turn, but an attempt to lock the mailbox does.
             if !self.on_stack.is_about_to_end()
                 && let Some(mailbox) = self.mailbox.try_lock()
                 // Check again, because the next turn may have started while this thread took the lock.
@@ -204,8 +204,8 @@ impl<S> Activation<S> {
                     Next::Done
                 }
             },
-            // Only a volatile actor is loaded again at once. Another node may lead the shard of a durable
-            // actor by now, so the queued calls to a durable actor are rerouted.
+            // After a panic, a volatile actor is loaded again at once to run its queued calls. A durable actor is not,
+            // because another node may lead its shard by now. Its queued calls are rerouted instead.
             TurnEnd::Panicked if !self.is_durable() && !mailbox.is_closing() && mailbox.queued() > 0 => {
                 Next::Load(mailbox.load_chain())
             }
@@ -325,9 +325,9 @@ impl<S> Activation<S> {
         Some(Start { chain, here, turns })
     }
 
-    /// Closes the activation after the current turn, if `allowed` permits it. If `rolled_back` is true, the
-    /// state is dropped without `deactivate`. Returns the next action of the caller, or `None` if the
-    /// activation stays in memory.
+    /// Closes the activation after the current turn, if `allowed` permits it. If `rolled_back` is true, the state is
+    /// dropped without `deactivate`. Returns what the caller must do next, or `None` if the activation is already
+    /// closed or `allowed` returns false.
     pub(crate) fn begin_to_close(
         &self,
         guard: Option<Arc<ReleaseGuard>>,

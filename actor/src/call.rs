@@ -33,8 +33,8 @@ pub(crate) mod terminal_error;
 
 pub use gritmesh_codec as codec;
 
-// Some source files are also compiled into the guest library. They import the modules below, so both libraries must
-// provide these modules.
+// This crate shares some source files with the guest library. These files import the modules below, so both crates must
+// define modules with these names.
 
 /// The addresses of actors.
 pub(crate) mod address {

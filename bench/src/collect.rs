@@ -2,8 +2,8 @@
 //! round. The benchmark measures the duration of this round, and the latency of calls during it.
 //!
 //! The benchmark writes the pieces directly to the disk, because uploading them would take hours. A hundred uploads
-//! claim the pieces, and one of these uploads belongs to no object. The pieces can be small, because a round reads
-//! only their claims.
+//! claim the pieces. One of these uploads belongs to no object, so its pieces are the garbage. The pieces can be small,
+//! because a round reads only their claims.
 
 use std::path::Path;
 use std::sync::mpsc::sync_channel;

@@ -309,9 +309,9 @@ fn everything(runs: usize) -> Result<Figures> {
     Ok(all)
 }
 
-/// Measures all parts except `durable` and `local`, and prints how long each of them takes. `report` measures
-/// those two itself, alternately with other systems. `blobs` and `workerd` are the programs of two peers. No part
-/// begins after `ends`.
+/// Measures all parts except `durable` and `local`, and prints how long each of them takes. `report` measures those two
+/// itself, alternately with other systems. `blobs` and `workerd` are the programs of two peers. Parts that have not
+/// begun by the time `ends` are skipped.
 fn everything_else(
     runs: usize,
     [blobs, workerd]: [Option<&Path>; 2],

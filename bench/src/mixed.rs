@@ -18,8 +18,8 @@ use crate::figures::Figures;
 use crate::mixed_load::{self, ALL_PAYEES, MixedLoad};
 use crate::{floors, load};
 
-/// The loads: the number of concurrent callers, and a divisor for the number of calls. A single caller shows
-/// the cost of a step that has its own log entry and its own sync.
+/// Each load has two numbers: how many callers run concurrently, and by what the number of calls is divided. The load
+/// with a single caller shows what a step costs if it shares its log entry and its sync with no other step.
 const LOADS: [(usize, usize); 2] = [(1, 20), (64, 1)];
 /// How often the files of the database are listed. Each file exists for at least some seconds, so none is
 /// missed.
@@ -105,8 +105,9 @@ impl Phase {
         figures.add(format!("{name}_p50"), "us", loaded.p50_us);
         figures.add(format!("{name}_p99"), "us", loaded.p99_us);
         let steps = calls.map(mixed_load::steps).sum::<usize>() as f64;
-        // The byte counts come from the databases of all nodes. The rows and files come only from the node in this
-        // process. The other nodes have the same replicas, so they write the same data.
+        // The totals are summed over the databases of all nodes, so they are divided by `NODES`. The figures by kind of
+        // row and by file are measured only on the node in this process. That suffices: the other nodes have the same
+        // replicas, so they write the same data.
         let mut add = |what: &str, bytes: u64, nodes: usize| {
             figures.add(format!("{name}_bytes_per_step{what}"), "bytes", bytes as f64 / nodes as f64 / steps);
         };

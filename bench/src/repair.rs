@@ -34,8 +34,8 @@ const CALLS: usize = 320 * CALLERS;
 const BEFORE: Duration = Duration::from_secs(10);
 /// Once all pieces are copied, the repair counts as finished when no further piece is copied for this long.
 const QUIET: Duration = Duration::from_secs(2);
-/// While pieces are still missing, the measurement ends when no piece is copied for this long. The time is longer than
-/// the pause of up to 40 s that a node makes after an incomplete round through its pieces.
+/// The measurement gives up if pieces are still missing and none has been copied for this long. A node pauses for up to
+/// 40 s after an incomplete round through its pieces, so this time must be longer than that.
 const STUCK: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -206,8 +206,9 @@ struct Copied {
     /// When the first and the last piece were copied.
     begun: Instant,
     ended: Instant,
-    /// The total of the pauses between `begun` and `ended`. A pause occurs if the new node joins before the others know
-    /// of the lost disk. The node then gets most shards immediately, and the rest only after `timeouts.replace_after`.
+    /// The total time between `begun` and `ended` in which copying paused. It pauses if the new node joins before the
+    /// others know of the lost disk. The new node then gets most shards immediately, and the rest only after
+    /// `timeouts.replace_after`.
     paused: Duration,
 }
 

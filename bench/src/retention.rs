@@ -26,8 +26,9 @@ const KEPT: Duration = Duration::from_secs(60);
 /// The load: the calls per second, and the number of callers that share them. A call makes one step on average.
 const CALLS_PER_SECOND: f64 = 1000.0;
 const CALLERS: usize = 64;
-/// The number of accounts that each account pays. Each pair of sender and receiver keeps a cursor for its messages
-/// forever. If new pairs kept appearing, the state itself would grow for hours.
+/// The number of other accounts to which each account transfers money. The number is small and fixed, because the store
+/// keeps the message sequence numbers of each pair of sender and receiver forever. If new pairs kept appearing, the
+/// state itself would grow for hours.
 const PAYEES: usize = 4;
 const SAMPLED_EVERY: Duration = Duration::from_secs(5);
 /// The number of samples between two progress messages.

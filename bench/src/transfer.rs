@@ -27,7 +27,8 @@ const LOAD_BYTES: usize = 8 << 20;
 const LOADS_WAITING: usize = 2;
 /// A process counts as idle if it uses hardly any processor time for this long.
 const QUIET: Duration = Duration::from_millis(500);
-/// How long a node may still throttle snapshot transfers after its last call. It counts its calls only once a second.
+/// How long a node may still throttle snapshot transfers after it has served its last call. The node notices late that
+/// it is idle, because it counts its calls only once a second.
 const BUSY_AFTER_CALLS: Duration = Duration::from_secs(2);
 
 pub(crate) fn measure(runs: usize) -> Result<Figures> {

@@ -35,8 +35,8 @@ pub struct DeployedBuild {
     requested: u64,
     /// The last decision that made the build the current one; 0 if there is none.
     promoted: u64,
-    /// The numbers of the decisions that made another build current in place of this one, oldest first. A rollback
-    /// undoes the newest of these decisions among all builds of the bundle.
+    /// The numbers of the decisions in which another build replaced this one as the current build, oldest first. A
+    /// rollback returns to the build that was replaced last: the bundle's build with the highest number in this list.
     #[serde(default)]
     replaced: Vec<u64>,
     /// Whether the last request for the build was a rollback.
@@ -109,8 +109,9 @@ impl BuildTable {
         ramping.filter(|build| build.is_in_ramp(id)).or(current)
     }
 
-    /// The two builds of a rollback: the build that gets the actors back, and the build that loses them. The first is
-    /// `None` if the bundle's first build is still ramping up. The result is `None` if no actor changes its build.
+    /// Returns the builds between which a rollback of the bundle would move actors: first the build that gets the
+    /// actors, then the build that loses them. The first is `None` if the bundle has no current build, because its
+    /// first build is still ramping up. The whole result is `None` if the rollback would move no actor.
     ///
     /// # Errors
     /// If there is nothing to undo.
@@ -244,8 +245,9 @@ impl BuildTable {
         })
     }
 
-    /// Refuses a ramp if it would replace another build's larger ramp. Actors that are only in the larger ramp
-    /// would return to the current build, which may not know their state.
+    /// Refuses to give `build` a share of `percent` if another build of the same bundle or types is ramping with a
+    /// larger share. The new ramp would replace that one. The actors outside the smaller share would then return to the
+    /// current build, which may not be able to read their state.
     fn check_share(&self, build: &Build, percent: u8) -> Result<(), DeploymentError> {
         let is_larger = |other: &&Build| {
             let shares_actors =

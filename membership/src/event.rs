@@ -63,8 +63,8 @@ pub enum Event<'a> {
     ClusterPersisted,
     /// Changes this node's weight, which decides how many shards the node gets. Zero drains the node.
     SetWeight(u16),
-    /// Announces that this node is about to stop and keeps its data: see
-    /// [`Member::weight_before_stop`](crate::Member::weight_before_stop). Its weight becomes 0.
+    /// Announces that this node is about to stop, and will keep its data. The node's weight becomes 0. The other
+    /// members find its former weight in [`Member::weight_before_stop`](crate::Member::weight_before_stop).
     AnnounceStop,
     /// Changes the actor types that this node hosts.
     SetTypes {

@@ -60,14 +60,15 @@ impl Identity {
         Some(Self::from_parts(info, self.body.renewals.checked_add(1)?, false))
     }
 
-    /// The last identity of this process. When this identity is declared down, all members know that the node
-    /// left on purpose.
+    /// Returns the identity that this process takes when it leaves the cluster. The identity has a `leaving` flag. So
+    /// when it is declared down, all members know that the node left on purpose and did not fail.
     pub(crate) fn leaving(&self) -> Self {
         Self::from_parts(self.body.info.clone(), self.body.renewals.saturating_add(1), true)
     }
 
-    /// An identity with this node id that equals no real identity. The codec uses it as the receiver of a packet that
-    /// is addressed to a former identity of this node, because the packet contains only a fingerprint.
+    /// Returns a placeholder that has this node id, but equals no real identity. A packet names its receiver only by a
+    /// fingerprint. If that is not the fingerprint of this node's current identity, the codec cannot reconstruct the
+    /// receiver, and uses this placeholder instead.
     pub(crate) fn unmatched(&self) -> Self {
         Self { node_id: self.node_id, fingerprint: !self.fingerprint, body: self.body.clone() }
     }

@@ -38,8 +38,8 @@ limits! {
         /// large enough for a node that joins a cluster of a thousand, because it hears of all members at
         /// once.
         unmet: usize = 1024, small ["1", "3"];
-        /// How long a process counts as just started. In this time, it stops if it finds a process with
-        /// the same identity.
+        /// How long after its start a process gives way to another process with the same identity. If it finds such a
+        /// process within this time, it stops.
         young: Duration = Duration::from_secs(30), small ["2s"];
         /// How long a node ignores older versions of a broadcast after it has received a newer one. An older version is
         /// never in flight for this long. The time is limited, because otherwise a false broadcast with the highest

@@ -81,8 +81,8 @@ impl Spread {
         for (worst, after) in self.known_after.iter_mut().zip(other.known_after) {
             *worst = after.max(*worst);
         }
-        // Rounds may have different numbers of members. Then the last entries come from the larger round only, and
-        // may be smaller than the entries before them. So the list is sorted again.
+        // If one round had more members, the last entries come from that round alone. They can be smaller than the
+        // maxima before them, so the list must be sorted again.
         self.known_after.sort_unstable();
     }
 }

@@ -326,8 +326,8 @@ impl Membership {
         self.handle_answers();
     }
 
-    /// Schedules a timer that foca has requested. A suspicion timer ignores `after`: this machine
-    /// decides when it is due.
+    /// Schedules a timer that foca has requested. For a timer that ends a suspicion, `after` is ignored, because
+    /// `suspicions` computes its own deadline.
     fn schedule(&mut self, after: Duration, timer: SwimTimer) {
         let context = &mut self.context;
         let SwimTimer::ChangeSuspectToDown { member_id, .. } = &timer else {

@@ -25,8 +25,8 @@ pub(crate) const fn is_active(state: State) -> bool {
 pub(crate) enum Message<'a> {
     /// A packet of foca, with probes and news about members.
     Swim(&'a [u8]),
-    /// The sender's identity and cluster. A node sends this message on every new connection, and when it gets
-    /// a cluster. With `asks`, the receiver answers with the same message.
+    /// The sender's identity and cluster. A node sends this message on every new connection, and when it gets a
+    /// cluster. With `asks`, the receiver answers with its own `Introduce`.
     Introduce { cluster: Option<ClusterId>, asks: bool, member: Member },
     /// Asks for the whole member list.
     Pull,

@@ -22,8 +22,8 @@ const AGREES: Duration = Duration::from_secs(8);
 /// Time after which all nodes must know of a crashed one.
 const DETECTED: Duration = Duration::from_secs(4);
 
-/// How long a node may be isolated without declaring others down. The time is short, because before the isolation the
-/// node may not have heard from some members for a whole round of probes.
+/// How long a node can be isolated before it may declare others down. The time is short, because a member's silence
+/// counts from its last message, which may be a whole round of probes older than the isolation.
 const UNNOTICED: Duration = Duration::from_millis(600);
 
 /// Like `UNNOTICED`, but for a cluster of three nodes, which hear from each other more often.
@@ -125,8 +125,8 @@ impl Life {
             }
             7 => self.is_partitioned(),
             8 => self.all_stop(number),
-            // Only in small clusters. In a larger one, a member can be silent for so long that others believe a false
-            // report of its death.
+            // Test false reports only in small clusters. In a larger cluster, a healthy member can be silent for so
+            // long that others believe a false report of its death.
             9 if self.size < 7 => self.is_falsely_reported(number),
             _ => self.pair_is_cut(number),
         }

@@ -164,8 +164,8 @@ pub trait Disk: Reads {
         Ok(rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())
     }
 
-    /// The size of the disk's write-ahead log, which contains the newest changes of all tables until the
-    /// tables are written. 0 if the disk has no such log.
+    /// The size of the disk's write-ahead log, which holds the newest changes until they are flushed to the
+    /// tables' own files. 0 if the disk has no such log.
     fn journal_bytes(&self) -> u64 {
         0
     }

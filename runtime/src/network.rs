@@ -220,8 +220,8 @@ pub enum DialError {
         /// The address at which this process has answered.
         address: SocketAddr,
     },
-    /// Another process at that address uses this node's identity. A connection between two processes with the
-    /// same key closes before the handshake, so the other process does not notice this attempt.
+    /// Another process at that address uses this node's identity. Only the dialling process learns this: a
+    /// connection between two processes with the same key closes before the handshake.
     #[error("the node at {address} has this node's identity: the data directory was copied")]
     DuplicateIdentity {
         /// The address at which the other process listens.

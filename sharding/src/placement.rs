@@ -25,14 +25,14 @@
 //!        └─────────────── OwnReport, LostLeadership ◄─────────────────┘
 //! ```
 //!
-//! **When a node dies**, its shards elect other leaders immediately, but the node stays a voter: it may return
-//! soon, and copying its data is expensive. After [`Options::replace_after`] another node replaces it, if one is
-//! available. Deaths never shrink a set of voters, because fewer voters tolerate fewer failures. Nodes that drain
-//! or have left are removed. While a shard waits for a dead voter, no other node replaces a living one.
+//! **When a node dies**, its shards elect other leaders immediately, but the node stays a voter: it may return soon,
+//! and copying its data is expensive. After [`Options::replace_after`] another node replaces it, if one is available.
+//! Deaths never shrink a set of voters, because fewer voters tolerate fewer failures. Nodes that drain or have left are
+//! removed. While a shard waits for a dead voter to return, its living voters are not replaced.
 //!
-//! **When a node stops on purpose**, it usually restarts. So it hands over only its leaderships, and stays a voter
-//! for as long as a dead node does. If a shard has no majority without its stopping voters, they are removed at
-//! once, as in a drain.
+//! **When a node stops on purpose**, it usually restarts. So it hands over only its leaderships, and stays a
+//! voter for the same grace period as a dead node. But if the remaining voters of a shard would not be a
+//! majority, the stopping voters are removed at once, as in a drain.
 //!
 //! **During a rolling update**, a shard may need a node that the ring does not propose, because only that node's
 //! build can run some of the shard's work. The node becomes an additional voter for a while. It replaces no other
@@ -169,9 +169,9 @@ impl Placement {
         has_targets && self.awaited().all(|awaited| is_impossible(&awaited))
     }
 
-    /// The moves that must be complete before this node counts as settled. The removal of surplus voters is
-    /// left out. So is a transfer of leadership to another node, because the current leader may have a reason
-    /// to stay.
+    /// The moves that must be complete before this node counts as settled. Two kinds do not count: the removal
+    /// of surplus voters, and a transfer of leadership to a node other than this one. The current leader may
+    /// have a reason to keep the leadership.
     pub fn awaited(&self) -> impl Iterator<Item = Move> + '_ {
         self.moves().filter(|it| match it.missing {
             Missing::Leader | Missing::Voters => true,

@@ -244,9 +244,9 @@ impl Routing {
         };
         match host {
             None => Route::Unhosted { actor_type: actor_type.to_owned() },
-            // The shard has no leader. The call does not go to another host, because the next leader may host
-            // the type. That leader would activate the actor too, and the activation on the other host would
-            // have to stop immediately.
+            // The shard has no leader. Another host could run the actor, but the next leader may host the type
+            // too. Calls would then go to that leader, and the activation on the other host would have to stop
+            // again at once.
             Some(_) if !led => Route::NoLeader { shard },
             Some(node) => Route::Node { node, shard, version },
         }

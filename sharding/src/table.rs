@@ -10,9 +10,10 @@
 //! and epoch name the same leader and replicas, unless one of them is false. The comparison includes
 //! the leader and the replicas, so copies converge even after false reports.
 //!
-//! **False reports.** A peer may claim any term. So one report can raise an entry's term and epoch only by a
-//! bounded amount. The placement machine of the shard's real leader can then always correct the entry with a
-//! greater term. As a result, after a false report the term in the table is greater than in the shard's log.
+//! **False reports.** A peer may claim any term, even the greatest possible one. To leave room for a
+//! correction, one report can raise an entry's term and epoch only by a bounded amount. The shard's real leader
+//! can then always override the entry with a greater term. From then on, the term in the table is greater than
+//! the term in the shard's log.
 //!
 //! **Deliberately absent.** Authority: the table says which node to ask, but the shard's quorum decides which
 //! node leads. Any assumption that ranges have equal size, that their count is fixed, or that shard ids are

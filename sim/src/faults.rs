@@ -74,8 +74,8 @@ impl Plan {
         Self::of_classes(seed, Classes::from_seed(seed), nodes, duration)
     }
 
-    /// Draws a plan for given classes of faults. Each class draws the same values, whichever other classes
-    /// are active.
+    /// Draws a plan for given classes of faults. The faults that a class gets do not depend on which other classes are
+    /// active.
     pub fn of_classes(seed: &Seed, classes: Classes, nodes: u16, duration: Duration) -> Self {
         let rng = |label: &str| seed.child(label).rng();
         Self {

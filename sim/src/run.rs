@@ -318,7 +318,8 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
         _ => NodeOptions::default().answers_kept,
     };
     // If wall clocks jump, nodes may also treat the pieces of a new upload as expired. So they keep pieces as long as
-    // in production. They also do so if builds are deployed, because a new bundle has no pin at first.
+    // in production. Runs that deploy builds use that retention, too: a new bundle has no pin at first, and must not
+    // expire.
     if clocks_jump || plan.classes.deployments {
         limits.objects.kept = NodeLimits::default().objects.kept;
     }

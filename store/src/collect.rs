@@ -181,8 +181,8 @@ impl Collector<'_> {
         while let Some(id) = next.filter(|_| expected > known) {
             let bytes = match read_checked(self.objects, ObjectKind::Message, &id) {
                 Ok(bytes) => bytes,
-                // If the previous step is not known, the search goes back to messages of older steps. They
-                // may be missing, because the history may have been cut.
+                // Without an earlier message to stop at, the loop also reaches messages that older steps sent. A
+                // missing one is not an error, because the history may have been cut.
                 Err(GritError::Read(ReadError::Missing(_))) if known == 0 && expected < sequence => break,
                 Err(error) => return Err(error),
             };

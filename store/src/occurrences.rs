@@ -47,14 +47,14 @@ pub struct RemovedPart {
     pub id: ObjectId,
     /// The kind of the object: a blob, or a node of a tree or mailbox.
     pub kind: ObjectKind,
-    /// The sorted positions of the node's entries that are not subtracted with this part. They have not
-    /// disappeared, or they belong to another part.
+    /// If the object is a node: the sorted positions of its entries that do not belong to this removed part. Such an
+    /// entry is still in the state, or belongs to another removed part.
     pub except: Vec<u16>,
 }
 
-/// Compares two states. `is_new` returns whether the state `before` may lack an object. The result omits the
-/// nodes of the core itself, because each step has its own core. Returns `None` if more than `added_max`
-/// objects were added.
+/// Compares two states. `is_new` must return true for each object that may be missing from the state `before`. The
+/// result omits the nodes of the core itself, because each step has its own core. Returns `None` if more than
+/// `added_max` objects were added.
 ///
 /// # Errors
 /// If an object cannot be read.

@@ -20,9 +20,9 @@ pub struct Step {
     pub number: u64,
     /// The actor that made the step.
     pub actor: ActorAddress,
-    /// The mailbox with the last processed message of each sender.
+    /// The root of the map from each sender to its last message that this actor processed.
     pub inbox: Option<ObjectId>,
-    /// The mailbox with the last sent message to each receiver.
+    /// The root of the map from each receiver to the last message that this actor sent to it.
     pub outbox: Option<ObjectId>,
     /// The core: the tree with the actor's whole state.
     pub core: ObjectId,
@@ -137,12 +137,12 @@ impl<'a> StepView<'a> {
         &self.archived.actor
     }
 
-    /// The mailbox with the last processed message of each sender.
+    /// The root of the map from each sender to its last message that this actor processed.
     pub fn inbox(&self) -> Option<ObjectId> {
         self.optional(INBOX)
     }
 
-    /// The mailbox with the last sent message to each receiver.
+    /// The root of the map from each receiver to the last message that this actor sent to it.
     pub fn outbox(&self) -> Option<ObjectId> {
         self.optional(OUTBOX)
     }

@@ -36,8 +36,9 @@ use crate::outbox::LinkCommand;
 use crate::peer::{Peer, SessionCommand, SessionHandle, Slot};
 use crate::shared::Shared;
 
-/// Maximum number of pending commands for the task that manages a connection. Each new connection to the same
-/// peer sends one command, a liveness check, and libp2p allows only a few connections to one peer.
+/// Maximum number of pending commands for the task that manages a connection. A small queue is enough: each new
+/// connection to the same peer sends only one command, a liveness check, and libp2p allows only a few connections to
+/// one peer.
 const SESSION_COMMANDS_MAX: usize = 8;
 
 /// The result of an admission.

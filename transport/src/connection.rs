@@ -1,5 +1,5 @@
-//! The input and output of the driver, the task that owns libp2p's swarm: commands to open and close connections, and
-//! the new connections.
+//! The input and output of the driver, the task that owns libp2p's swarm. The driver takes commands to open and close
+//! connections, and returns the new connections.
 
 use std::net::SocketAddr;
 

@@ -44,8 +44,8 @@ pub(crate) async fn bind(
     let listen = options.listen;
     let failed = |source| ListenError::from_io(listen, source);
     if listen.port() != 0 {
-        // libp2p listens with port reuse, so two processes of one user could share the port by accident. A
-        // bind without port reuse fails if another process has the port.
+        // libp2p listens with port reuse, so two processes of one user could share the port by accident. This trial
+        // bind does not use port reuse, so it fails if another process has the port.
         drop(TcpListener::bind(listen).map_err(failed)?);
     }
     let other = |error: &dyn std::fmt::Display| std::io::Error::other(error.to_string());
@@ -212,8 +212,8 @@ fn answer(origin: DialOrigin, outcome: DialOutcome) {
 fn failure(error: &DialError) -> DialOutcome {
     match error {
         DialError::LocalPeerId { .. } => DialOutcome::OwnIdentity,
-        // Every dial has an address. libp2p discards an address on which this node listens, and then reports
-        // that the dial has no addresses.
+        // This node always dials with an address. So `NoAddresses` means that libp2p has discarded the address, because
+        // this node itself listens on it.
         DialError::NoAddresses => DialOutcome::OwnAddress,
         DialError::WrongPeerId { obtained, .. } => {
             let other =

@@ -74,8 +74,9 @@ pub(crate) struct Streams {
     pub(crate) arrivals: mpsc::Receiver<(StreamKind, Stream)>,
 }
 
-/// libp2p's limit on pending inbound connections, as a multiple of the [permits](crate::permits). An evicted
-/// connection counts until its task has ended, and libp2p must not refuse new connections in the meantime.
+/// libp2p's limit on pending inbound connections, as a multiple of the [permits](crate::permits). It must exceed the
+/// permits, because libp2p counts an evicted connection until its task has ended, and must not refuse new connections
+/// in the meantime.
 const PENDING_INBOUND_SLACK: u32 = 2;
 
 /// Creates the [`Streams`] of every connection, and refuses connections beyond the limits.

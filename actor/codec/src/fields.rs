@@ -67,8 +67,9 @@ pub(crate) fn decode_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Code
     decode(bytes).map_err(|error| mismatch(bytes, |alone| decode::<T>(alone).err()).unwrap_or(error))
 }
 
-/// Returns an error that names the first field whose value the type cannot decode. Each field is tried separately, as a
-/// struct with only this field. `refusal` decodes that struct, and returns the error.
+/// Finds the first field whose value cannot be decoded, and returns an error that names this field. To find it, the
+/// function encodes each field as a struct with only this field. `refusal` tries to decode such a struct as the target
+/// type, and returns the decoding error, if any.
 fn mismatch(bytes: &[u8], refusal: fn(&[u8]) -> Option<CodecError>) -> Option<CodecError> {
     encoded_fields(bytes)?.iter().find_map(|field| {
         let alone = [&start_of(1)?[..], &field.bytes].concat();

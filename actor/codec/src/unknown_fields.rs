@@ -20,9 +20,9 @@ use super::fields::{EncodedField, encode_fields, encoded_fields, header};
 /// Preserves the unknown fields of a struct inside the state of a durable actor, or inside a value of a
 /// collection. If a build does not know a field, its steps leave the field unchanged.
 ///
-/// Without this trait, such a step drops the field: only the fields of the state itself and of the values in
-/// its collections are always preserved. A new value that replaces the whole struct gets the unknown fields
-/// of the old value, so derive the trait only for a struct that changes field by field, such as settings.
+/// Without this trait, a step drops the inner struct's unknown fields. Only the top-level fields of the state and of
+/// collection values are always preserved. Derive the trait only for a struct that changes field by field, such as
+/// settings: if a handler replaces the whole struct, the new value inherits the old value's unknown fields.
 ///
 /// ```text
 /// #[derive(Default, Serialize, Deserialize, Fields)]

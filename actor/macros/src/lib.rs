@@ -115,8 +115,8 @@ pub fn handlers(arguments: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(arguments.into(), item.into()).into()
 }
 
-/// Preserves the unknown fields of a struct inside the state of a durable actor, or inside a value of a
-/// collection. If a build does not know a field, its steps leave the field unchanged.
+/// Preserves the unknown fields of a struct inside the state of a durable actor, or inside a value of a collection. For
+/// example, if a newer build has added a field to the struct, the steps of an older build leave this field unchanged.
 ///
 /// ```text
 /// #[derive(Default, Serialize, Deserialize, Fields)]

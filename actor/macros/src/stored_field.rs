@@ -107,8 +107,8 @@ impl SerdeArguments {
 
     fn add(&mut self, meta: &ParseNestedMeta<'_>) -> Result<()> {
         if meta.input.peek(token::Paren) {
-            // Of `rename(serialize = "a", deserialize = "b")`, only the `deserialize` name is used. A collection is
-            // written and read under this one name, so that a build finds what it has stored.
+            // With `rename(serialize = "a", deserialize = "b")`, a collection is both written and read under the
+            // `deserialize` name. With two different names, a build would not find the entries that it has stored.
             return meta.parse_nested_meta(|direction| {
                 let value: LitStr = direction.value()?.parse()?;
                 if direction.path.is_ident("deserialize") {
@@ -122,8 +122,9 @@ impl SerdeArguments {
                 self.set(&meta.path, value.value());
             }
         } else {
-            // A field with `skip_deserializing` does not count as skipped, because serde still writes it. If the field
-            // is a collection, that write fails unless the collection's entries are in the store.
+            // A field with `skip_deserializing` does not count as skipped, because serde still writes it. Serde can
+            // write a collection only if the collection is attached to the store, so the macro must treat the field as
+            // stored.
             self.is_skipped |= meta.path.is_ident("skip") || meta.path.is_ident("skip_serializing");
             self.is_flattened |= meta.path.is_ident("flatten");
         }

@@ -17,10 +17,11 @@ pub trait AnyActivation: Recipient {
     fn token(&self) -> Token;
     /// The type's name, options and durability.
     fn info(&self) -> &TypeInfo;
-    /// Starts to load a new activation after its first call was delivered. An activation without a queued call leaves
-    /// memory immediately. Loading normally begins on this thread, and moves to a task if it has to wait. But it begins
-    /// in a task if `here` is false, if the first queued job is a message, or if the first queued job is a call at the
-    /// end of a long call chain.
+    /// Starts to load a new activation. The caller has already queued the first call or message. If nothing is queued,
+    /// the activation leaves memory immediately.
+    ///
+    /// Loading normally begins on this thread, and moves to a task if it has to wait. It begins in a task in three
+    /// cases: `here` is false, the first queued job is a message, or the first queued job has a long call chain.
     fn start(self: Arc<Self>, here: bool);
     /// Closes the activation after the current turn. Then drops `guard`, and passes queued calls back to the host. A
     /// durable actor holds `guard` until each of its steps is committed or refused.

@@ -221,8 +221,9 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         self.queue.front().map(|job| job.header())
     }
 
-    /// The chain of the first queued call, which waits for the load. Calls that the actor makes while it
-    /// loads continue this chain, so a call back to the loading actor is detected as a deadlock.
+    /// The call chain under which the actor loads: the chain of the first queued call, because that call waits for the
+    /// load. If the actor calls other actors while it loads, these calls extend the chain. So a call back to the
+    /// loading actor is detected as a deadlock.
     pub(crate) fn load_chain(&self) -> Chain {
         self.first().map_or(Chain::EMPTY, |header| header.chain.clone())
     }

@@ -7,10 +7,10 @@ use std::task::Waker;
 
 use gritmesh_runtime::sync::Mutex;
 
-/// Answers of one activation that wait for a commit.
+/// Counts the answers of one activation that wait for a commit.
 ///
-/// A node that waits for the actor to leave memory also waits for these answers. While an answer waits, the
-/// node does not know whether the actor's newest step is committed.
+/// The activation is reported as having left memory only when none of these commits is pending any more. Until then,
+/// the node does not know whether the actor's newest step is committed.
 #[derive(Default)]
 pub(crate) struct PendingCommits {
     /// Guards whose drop reports that the activation has left memory. They are dropped when the activation is closed
@@ -74,8 +74,8 @@ impl Drop for PendingCommit {
     }
 }
 
-/// Reports that activations have left memory. Each activation that closes holds a clone of this guard until
-/// it has left memory.
+/// Runs a callback when a group of closing activations has left memory. Each activation of the group holds an `Arc` of
+/// the guard, and drops it on leaving memory. The last drop runs the callback.
 pub struct ReleaseGuard(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 impl ReleaseGuard {

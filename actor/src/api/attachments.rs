@@ -286,9 +286,9 @@ impl Attachments {
         Ok(LargeBlobWriter::new(access.upload()?, access, turn))
     }
 
-    /// Checks that the handler may add an object, and then waits until all earlier steps of the actor are committed. A
-    /// new object is visible before the handler's step is committed, so without this wait its content could reveal
-    /// uncommitted steps. `name` is empty for a large blob.
+    /// Checks that the handler may add an object, and then waits until all earlier steps of the actor are committed.
+    /// Others can read a new object as soon as it is stored. Without the wait, its content could reveal the effects of
+    /// earlier steps that may still be refused. `name` is empty for a large blob.
     async fn begin_change(
         &self,
         name: &str,

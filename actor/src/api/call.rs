@@ -190,9 +190,11 @@ impl<A: Handler<M>, M: Message> CallFuture<'_, A, M> {
 }
 
 impl RefusalRetry {
-    /// Prepares to repeat a call. `None` if the calling handler is not being retried. A durable receiver always
-    /// gives the same answer to the same idempotency key. So a call that was refused in an earlier attempt is
-    /// repeated with another key. A successful call keeps its key, so it does not run twice.
+    /// Prepares to repeat the call with a new idempotency key, in case the receiver refuses it. `None` if the calling
+    /// handler is not being retried.
+    ///
+    /// A retried handler makes its calls with the same keys as before, and a durable receiver returns the recorded
+    /// answers. So a successful call does not run twice. But a refused call needs a new key to run again.
     fn of<M: Message>(turn: &TurnContext, request: &CallRequest<M>) -> Option<Self> {
         let refusals = turn.origin.refusals().filter(|refusals| *refusals > 0)?;
         let (key, arguments) = (request.key.clone()?, request.message.encode().ok()?);

@@ -208,9 +208,9 @@ impl<A: Send + 'static> ActorRef<A> {
     /// caller can run the call itself. If the actor is busy, queues the job that `make` returns. `None` if
     /// this process has no activation of the actor.
     ///
-    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue. Spinning
-    /// avoids the cost of a `Job`, but only for an awaited call to a volatile actor. All other calls and messages need
-    /// a `Job` even if the actor is idle.
+    /// If `waits_for_queue` is true, this thread first spins while another thread empties the actor's queue. The call
+    /// may then find the actor idle, and run without allocating a `Job`. Only an awaited call to a volatile actor gains
+    /// from this: all other calls and messages need a `Job` even if the actor is idle.
     #[inline]
     pub(crate) fn enter(
         &self,

@@ -293,8 +293,8 @@ pub enum RegistryError {
 
 /// A registered actor type in type-erased form.
 pub trait ActorType: Send + Sync {
-    /// The type's name, options and durability. All activations of this type return a reference to this same value. So
-    /// a node can compare these references to find the activations of a replaced build.
+    /// The type's name, options and durability. The `info()` of each activation of this type points to this same value.
+    /// So a node compares the pointers to find the activations that still run a replaced build.
     fn info(&self) -> &TypeInfo;
 
     /// Checks whether the method exists and the arguments fit, without running it.

@@ -82,9 +82,9 @@ impl Header {
         Self { refused_for, ..self }
     }
 
-    /// Binds a caller's idempotency key to the client, the method and its arguments, so that the key is refused for any
-    /// other request. The key of a handler's call is not bound: a retried handler must get the first answer,
-    /// even if it now calls with other arguments.
+    /// Binds the idempotency key to this request: its client, method and arguments. A later request with the same key
+    /// is refused if it differs in any of them. Does nothing if an actor's handler makes the call, because a retried
+    /// handler must get the first answer even if it now calls with other arguments.
     pub(crate) fn bind_key<B: AsRef<[u8]>>(&mut self, arguments: impl FnOnce() -> Option<B>) {
         if self.chain.is_empty()
             && self.origin.has_unbound_key()

@@ -71,8 +71,9 @@ pub enum InvocationSource {
         /// The sequence number of the oldest message that the sender still holds for this receiver. The receiver has
         /// processed all earlier messages, even if it has no record of them.
         held_from: u64,
-        /// The log index that the sender's shard had applied at this delivery attempt. The receiver's shard compares it
-        /// with the fence to detect a late duplicate, because a purged receiver has no record of the sender.
+        /// The log index that the sender's shard had applied at this delivery attempt. A purged receiver no longer
+        /// knows which messages it has processed. So its shard refuses a delivery whose index is before the fence,
+        /// because the delivery may be a late duplicate.
         log_index: u64,
         /// The arguments of the message, which its dead letter needs. `None` until the message reaches its receiver.
         arguments: Option<Arc<[u8]>>,

@@ -3,9 +3,10 @@
 //!
 //! **Problem.** An answer is sent as plain MessagePack, which has no room for this information.
 //!
-//! **Design.** A recorded answer gets a prefix: a byte with which no MessagePack value begins. Only answers to
-//! callers from outside have the prefix. The node that received the call from outside removes it. A node of an
-//! earlier release does not tell other nodes that a call came from outside, so it never receives the prefix.
+//! **Design.** A recorded answer gets a prefix: a byte with which no MessagePack value begins. Only answers to callers
+//! from outside have the prefix. The node that received the call from outside removes it. A node of an earlier release
+//! cannot remove the prefix, but never receives it either: when it forwards a call, it does not say that the call came
+//! from outside.
 
 use gritmesh_runtime::Failure;
 

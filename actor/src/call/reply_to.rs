@@ -15,8 +15,8 @@ pub enum ReplyTo {
         peer: NodeId,
         /// The number that the node gave to the call.
         slot: u64,
-        /// The node's incarnation when it gave the number. A restarted node uses the same numbers again, so
-        /// the incarnation distinguishes the calls.
+        /// The incarnation of `peer` when it assigned `slot`. A restarted node reuses slot numbers, so the incarnation
+        /// distinguishes its calls from those before the restart.
         incarnation: Incarnation,
     },
     /// The answer goes to a caller in this process.

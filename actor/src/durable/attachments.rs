@@ -19,8 +19,8 @@ use crate::durable::state::{DurableState, SaveError};
 pub(crate) const ATTACHMENTS_MAX: usize = 1_000;
 
 /// The name prefix of the attachments of [large blobs](LargeBlob). An application cannot use names with this prefix.
-/// The rest of the name identifies a part of the state and a blob in that part. So a blob has one attachment for each
-/// part that contains it, and all these attachments have the same key.
+/// The rest of the name identifies the blob and the part of the state that contains it: the plain fields, or one entry
+/// of a collection. So a blob in several parts has several attachments, with different names but the same key.
 pub(crate) const OF_BLOBS: char = '\0';
 
 /// The error message for a state that contains a blob of another actor, or a blob that the actor has released.
@@ -115,8 +115,8 @@ impl AttachmentList {
         known.append(&mut self.new);
         removed.iter().for_each(|(name, _)| self.stored.remove(name.as_bytes()));
         for (name, key) in added {
-            // A caller may pass a blob that is not attached to this actor. The turn is then refused, because a retry of
-            // the message would fail again and again.
+            // The state may contain a blob that is not attached to this actor, for example a blob from the arguments of
+            // the call. A retry would fail in the same way, so the turn is refused for good.
             let foreign = || SaveError::Refused(Failure::new(FailureCode::Panicked, FOREIGN_BLOB));
             let attachment = known.get(key).ok_or_else(foreign)?;
             let encoded = codec::encode(attachment).map_err(|error| SaveError::Store(malformed(&error)))?;
@@ -161,8 +161,9 @@ impl AttachmentList {
     }
 }
 
-/// Returns a map from attachment name to attachment key, for the large blobs in the changed parts of a state. Also
-/// returns the name prefixes of these parts. The caller uses them to find the attachments from before the change.
+/// Returns two things for the changed parts of a state. The first maps the attachment name of each large blob in these
+/// parts to its attachment key. The second lists the name prefixes of these parts, with which the caller finds the
+/// attachments that the parts had before the change.
 fn names_of(changed: &ChangedBlobs) -> (BTreeMap<String, &str>, Vec<String>) {
     let hash = |bytes: &[u8]| blake3::hash(bytes).to_hex();
     let collection = format!("{OF_BLOBS}{}", &hash(changed.collection.as_bytes())[..16]);

@@ -72,8 +72,9 @@ pub(crate) fn keys_in(encoded: &[u8]) -> BTreeSet<String> {
     keys
 }
 
-/// Reads the key of a blob from the bytes after [`MARK`]. `None` if they do not belong to a blob. A user's string
-/// may contain the bytes of `MARK`. It cannot contain a whole encoded blob, because that is not valid UTF-8.
+/// Reads the key of a blob from the bytes after [`MARK`]. `None` if they do not belong to a blob. An application's
+/// string may contain the bytes of `MARK` by chance, so this function decodes all fields of the blob. A string cannot
+/// contain all of them, because their encoding is not valid UTF-8.
 fn read_key(encoded: &[u8]) -> Option<String> {
     let mut reader = rmp_serde::Deserializer::new(encoded);
     let key = String::deserialize(&mut reader).ok()?;

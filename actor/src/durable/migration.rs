@@ -45,8 +45,8 @@ pub(crate) fn is_built_in(method: &str) -> bool {
     [MIGRATE, DELETE, ATTACHMENTS].contains(&method)
 }
 
-/// Whether `header` is a call to a method that every durable actor has. A message or a reminder cannot use
-/// these methods, because the methods' steps would not record the message or reminder as processed.
+/// Whether `header` is a call to one of the built-in methods of durable actors, such as `$delete`. Only a plain call
+/// counts. A message or reminder cannot use these methods, because their steps would not record it as processed.
 pub(crate) fn is_requested(header: &Header) -> bool {
     is_built_in(&header.method) && matches!(header.origin, InvocationSource::Call)
 }
@@ -227,8 +227,8 @@ fn delete(
     true
 }
 
-/// Answers with the keys of all attachments, once all steps so far are committed. Because the answer waits, no
-/// step of an earlier turn can later add a key that the answer lacks.
+/// Answers with the keys of all attachments. The answer waits until all steps so far are committed, so the list is
+/// final: no step of an earlier turn can later add a key to it.
 fn list_attachments(
     activation: &Arc<dyn TurnOwner>,
     header: &Header,

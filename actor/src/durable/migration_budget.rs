@@ -1,7 +1,8 @@
 //! How much data one step of a migration contains.
 //!
 //! A node refuses a step of more than 1 MiB. If a migration made such a step, its next attempt would make the same step
-//! again, and the migration would never end. So the limits apply to the whole step, and not to each collection.
+//! again, and the migration would never end. So all collections of an actor share one budget for the step: separate
+//! budgets could add up to more than 1 MiB.
 
 /// Maximum number of collection values that one step of a migration reads.
 const VALUES: usize = 100;

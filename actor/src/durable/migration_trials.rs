@@ -4,10 +4,10 @@
 //! interrupt native code. An endless loop would block that thread, and then the threads of each node that takes over
 //! the shard. This would happen although nobody has called a handler.
 //!
-//! **Design.** Each migration first runs as a trial on a separate thread, with a time limit. The function is pure, so
-//! if the trial returns, the function also returns whenever the activation decodes this state. A trial that exceeds the
-//! limit still blocks its thread. To limit the number of blocked threads, a type runs one trial at a time and allows
-//! only a few overdue trials.
+//! **Design.** Each migration first runs as a trial on a separate thread, with a time limit. `migrate` is a pure
+//! function. So if it returns in the trial, it also returns when the activation runs it on the same state. A trial that
+//! exceeds the limit still blocks its thread. To limit the number of blocked threads, a type runs one trial at a time
+//! and allows only a few overdue trials.
 //!
 //! **Deliberately absent.** Trials for the values of collections. A handler migrates them when it reads them.
 
@@ -27,8 +27,8 @@ use crate::durable::state_codec::{StateCodec, mismatch};
 /// How long a trial migration may take. The plain fields have at most 1 MiB, so a migration needs only milliseconds.
 const TRIAL_LIMIT: Duration = Duration::from_secs(2);
 
-/// A trial's time limit is split into this many sleeps. So if the whole process is paused, the pause uses up only one
-/// sleep, and not the whole limit.
+/// The node waits for a trial in this many sleeps of equal length, instead of one long sleep. If the whole process is
+/// suspended, only the current sleep expires, so the trial still has time to finish afterwards.
 const SLEEPS: u32 = 8;
 
 /// Maximum number of overdue trials of one type. Each of them keeps a thread busy. With this many, the node migrates no

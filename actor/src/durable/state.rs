@@ -58,8 +58,9 @@ impl<A> StateCell<A> {
             }
             None => {
                 if codec.migrates_values() {
-                    // No plain fields are stored, but the collections may contain values: a type without a
-                    // version does not store plain fields that still have their initial values.
+                    // No plain fields are stored, so no version is stored either. The collections may still contain
+                    // values: a build without a version omits plain fields that have their initial values. Such
+                    // collection values count as version 0.
                     codec.visit(&mut state, &mut |collection, _| {
                         if !durable.open(codec, collection, None)?.stored.is_empty() {
                             durable.oldest_value = 0;
@@ -267,8 +268,8 @@ impl DurableState {
             budget.add_bytes(fields.len());
         }
         let is_last_value = self.migrate_values(codec, state, &mut budget).map_err(SaveError::Store)?;
-        // `oldest_value` is stored with the plain fields. If the plain fields do not fit into this step, the next
-        // step stores them and updates `oldest_value`.
+        // After the last value, raise `oldest_value` to this build's version. It is stored with the plain fields, so
+        // they must fit into this step. If they do not, the next step raises it.
         if is_last_value && (has_changed_fields || budget.add_bytes(fields.len())) {
             self.oldest_value = own;
         }
@@ -364,9 +365,10 @@ impl DurableState {
             self.initial = None;
         }
         let known = stored.as_deref().or(self.initial.as_deref());
-        // Plain fields that still have their initial values are stored in only two cases. If a collection of a
-        // versioned type changes, older builds must see the new version. If a collection is emptied, its entries from
-        // `Default` must not reappear at the next load.
+        // Plain fields that still have their initial values are normally not stored. There are two exceptions. If a
+        // collection of a versioned type changes, older builds must see the new version, which is stored with the
+        // fields. If a collection is emptied, the stored fields show that the actor is not new, so that the next load
+        // does not fill the collection from `Default` again.
         let needs_fields = stored.is_none()
             && collections.iter().any(|(_, flushed)| codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);

@@ -369,9 +369,9 @@ pub struct CollectionVisitor<'a> {
 }
 
 impl CollectionVisitor<'_> {
-    /// Visits a collection. `names` are the names under which its entries may be stored, at least one. The
-    /// entries of a new actor are stored under the first name, which must be the one that other builds know: the
-    /// former name of a renamed collection.
+    /// Visits a collection. `names` are the names under which its entries may be stored, at least one. A new actor
+    /// stores its entries under the first name. For a renamed collection, the first name must be the former name, so
+    /// that older builds find the entries.
     pub fn collection<F: CollectionField>(&mut self, names: &'static [&'static str], field: &mut F) {
         if self.result.is_ok() {
             let collection = CollectionInfo { names, has_values: F::HAS_VALUES, shapes: F::shapes };

@@ -13,7 +13,8 @@ use crate::durable::state_error::StateError;
 pub struct StoredState<'a>(pub(crate) &'a [u8]);
 
 impl StoredState<'_> {
-    /// Decodes the fields as a struct, or the value as any type. The struct may lack some of the fields.
+    /// Decodes the stored data as a `T`. For plain fields, `T` is a struct, which need not declare all stored fields.
+    /// For a value of a collection, `T` may be any type.
     ///
     /// # Errors
     /// If a field does not fit. The error names the field.

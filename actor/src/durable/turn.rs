@@ -157,8 +157,10 @@ impl<A: Send + 'static> DurableTurn<A> {
     }
 
     /// Whether this turn is a call to a query, which makes no step. Such a turn begins even if the maximum number of
-    /// commits is pending. Otherwise the query would wait, and count against the limit `waiting_queries`. Once that
-    /// limit is reached, the actor would refuse a further query even if its own handler waits for that query.
+    /// commits is pending.
+    ///
+    /// If queries waited for commits, they could use up the limit `waiting_queries`. The actor could then run no query
+    /// while a handler waits, and would have to refuse a query on which that handler depends.
     fn is_plain_query(&self, origin: &InvocationSource) -> bool {
         self.responder.method.query && !origin.is_delivery()
     }

@@ -17,8 +17,8 @@ use crate::durable::state::{DurableState, StateChanges};
 pub(crate) enum TurnOutcome {
     /// The changes become a step, if there are any. The answer is that of the handler.
     Keep(StateChanges),
-    /// The state is rolled back, and a message counts as processed. The answer is the failure in this variant, or the
-    /// handler's error if the variant holds `None`.
+    /// The state is rolled back. A message is not retried: it counts as processed. The caller gets the failure in this
+    /// variant, or the handler's error if the variant holds `None`.
     Refuse(Option<Failure>),
     /// The state is rolled back, and the message becomes a dead letter. Its reason is the failure in this variant, or
     /// the handler's error if the variant holds `None`.

@@ -1,8 +1,8 @@
 //! Messages that take a turn without running a handler.
 //!
-//! A message that this build cannot run stays in its sender's outbox until a node with a suitable build runs
-//! it. On this node, it takes a turn only to check whether another build has already run it. If an operator
-//! has decided to skip the message, it becomes a dead letter of its receiver, even if this build could run it.
+//! A message that this build cannot run stays in its sender's outbox until a node with a suitable build runs it. On
+//! this node, the message still gets a turn, which only checks whether another build has already processed it. If an
+//! operator has decided to skip the message, it becomes a dead letter of its receiver, even if this build could run it.
 //! A reminder that is too late to run takes a turn, too. Its step moves the reminder to the next due time.
 
 use std::sync::Arc;

@@ -12,9 +12,9 @@ use crate::call::codec::{self, UnknownFields};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
 
-/// A function that migrates one value of a collection, and encodes the result. The first argument is the older version
-/// of the actor type that wrote the value. If the value was stored without a version, this argument is the oldest
-/// version that may have written a part of the actor's state.
+/// A function that migrates one value of a collection, and encodes the result. The first argument is the version of the
+/// actor type that wrote the value. For a value that was stored without a version, it is the oldest version that may
+/// have written any part of the actor's state.
 pub type MigrateValue = fn(u32, StoredState<'_>) -> Result<Vec<u8>, StateError>;
 
 /// The bytes before a version: the MessagePack marker of an extension with 4 bytes, and the extension's type,

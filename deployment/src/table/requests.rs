@@ -284,8 +284,9 @@ impl BuildTable {
         self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
     }
 
-    /// Refuses types that belong to another bundle or to the nodes themselves, unless the new build may take
-    /// them over, or a running build of the same bundle has already taken them over.
+    /// Refuses the new build if one of its actor types belongs to another bundle or is compiled into the nodes. There
+    /// are two exceptions: the new build has `take_over` set, or a running build of the same bundle has already taken
+    /// the type over.
     fn check_types(&self, new: &DeployedBuild, survey: &DeploymentSurvey) -> Result<(), DeploymentError> {
         if new.take_over {
             return Ok(());

@@ -312,8 +312,8 @@ impl Cluster {
         self.seeds.mark_failed(address);
     }
 
-    /// Handles a refused connection. `later` is the address of a later incarnation of this node, if this node
-    /// dialled the address to search for that incarnation.
+    /// Handles a refused connection. `later` is set if this node dialled `address` to check a report that a later
+    /// incarnation of itself runs there. A refusal for a duplicate identity then confirms the report.
     pub(super) fn handle_refused(
         &mut self,
         address: Option<&str>,

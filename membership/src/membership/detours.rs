@@ -94,8 +94,8 @@ impl Detours {
         (reach.is_detour && is_new, waits)
     }
 
-    /// Checks whether a member has answered directly since its first forwarded answer. If it has not done so
-    /// in time, there is a detour to the member. Returns whether the detour is new.
+    /// Starts a detour to a member if no direct answer has followed its first forwarded answer in time. Returns whether
+    /// the detour is new.
     pub(super) fn is_missing(&mut self, now: Instant, member: NodeId) -> bool {
         let patience = self.patience();
         let Some(reach) = self.members.get_mut(&member) else { return false };

@@ -57,8 +57,8 @@ impl Membership {
                 if !context.swim.receive(packet) {
                     context.counters.malformed += 1;
                 }
-                // Mark the sender's newer identity as alive, unless it is leaving: then the sender is
-                // about to declare itself down.
+                // If foca ignored the packet, it missed any newer identity of the sender. So apply that identity as
+                // alive here. Skip a leaving identity, because the sender is about to declare it down.
                 let renewed = context.swim.shared().lock().evidence.renewed.take();
                 if let Some(renewed) = renewed.filter(|renewed| !renewed.is_leaving()) {
                     context.swim.apply([SwimMember::alive(renewed)], true);
@@ -99,9 +99,9 @@ impl Membership {
         }
     }
 
-    /// Forwards a peer's record of a member to that member, because the peer may not reach the member. This node does
-    /// not apply the record, and forwards nothing if the member has another identity by now. If the record is a
-    /// suspicion that the member has refuted, this node sends the refutation to the peer instead.
+    /// Tells a member what the peer `from` believes about it, because the peer may not reach the member itself. This
+    /// node does not apply the peer's record. It drops the record if the member has another identity by now. If the
+    /// record is a suspicion that the member has already refuted, this node sends the refutation to the peer instead.
     fn handle_forward(&mut self, from: NodeId, member: SwimMember) {
         let context = &mut self.context;
         let node = member.id().node_id();

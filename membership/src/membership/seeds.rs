@@ -153,9 +153,9 @@ impl Seeds {
         })
     }
 
-    /// Whether a majority of the seed nodes satisfies the condition `holds`. This node always satisfies
-    /// it, and counts exactly once, even if the dial of a seed address led back to it. A host name
-    /// satisfies the condition if one of its addresses does.
+    /// Whether `holds` is true for a majority of the seed nodes. This node always counts towards the majority, but only
+    /// once, even if a seed address turned out to be its own. A host name counts if `holds` is true for any of its
+    /// addresses.
     pub(super) fn majority(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
         let others = || self.list.iter().filter(|seed| !seed.own && !seed.led_back);
         let agreeing = others().filter(|seed| match &seed.kind {

@@ -152,8 +152,8 @@ impl Suspicions {
         let SwimTimer::ChangeSuspectToDown { member_id, .. } = &timer else { return None };
         let node = member_id.node_id();
         let known = context.known(node);
-        // Since the suspicion began, the member may have proven that the suspected identity came from a false report.
-        // Then this node ignores the timer, because firing it would make foca restore the false identity.
+        // Ignore the timer if the member has another identity by now. The suspected identity may have come from a false
+        // report that the member has since corrected. Firing the timer would make foca restore the false identity.
         if known.as_ref().is_some_and(|known| known.id() != member_id) {
             return None;
         }
@@ -181,8 +181,8 @@ pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mu
     context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
 }
 
-/// Schedules two requests that ask peers for a suspected member's refutation, both within the time `wait`. The member
-/// may learn of the suspicion only through the first request. The second request then fetches its refutation.
+/// Schedules two requests within `wait` that ask peers whether a suspected member has refuted the suspicion. One is not
+/// enough: the first request may be how the member learns of the suspicion. The second then fetches the refutation.
 fn schedule_questions(identity: &Identity, incarnation: Incarnation, wait: Duration, context: &mut Context) {
     for after in [wait / 2, wait * 3 / 4] {
         context.set_alarm(after, Alarm::RefutationLate { identity: identity.clone(), incarnation });

@@ -100,8 +100,8 @@ impl ListExchange {
                     accused.push(SwimMember::new(known.id().clone(), known.incarnation(), State::Suspect));
                 }
                 // This node knows the member only from reports, and already suspects it. So the peer's report is enough
-                // to declare it down. Otherwise members that a faulty peer has invented would stay longer in the lists
-                // of nodes that hear of them late.
+                // to declare it down. A faulty peer may have invented the member. Without this shortcut, a node that
+                // hears of it late would keep it after the other nodes have declared it down.
                 (false, Some(known)) if context.is_unverified(node, known.id().info().incarnation) => {
                     never_met.push(member);
                 }

@@ -184,8 +184,8 @@ pub(super) fn handle_self_report(member: SwimMember, context: &mut Context) {
     let identity = member.id().clone();
     let known = context.known(identity.node_id());
     if known.as_ref().is_some_and(|known| *known.id() == identity && !is_active(known.state())) {
-        // This node considers the member dead, and the member does not know that. `announce` contacts the member, so
-        // that foca reports the death to it.
+        // This node has declared the member down, but the member is running and does not know that. `announce` contacts
+        // the member, so that it learns that it was declared down.
         context.swim.announce(identity);
     } else if known.is_some_and(|known| known.id().win_addr_conflict(&identity)) {
         // This node knows a newer identity of the member, perhaps only from reports. If that identity is
@@ -198,9 +198,9 @@ pub(super) fn handle_self_report(member: SwimMember, context: &mut Context) {
     }
 }
 
-/// Handles a peer's report about itself if this node knows a newer identity of the peer. If the newer
-/// identity is known only from reports, the peer's own report replaces it. Otherwise returns this node's
-/// record of the peer, which the caller must send to the peer.
+/// Resolves a conflict: a peer reports one identity for itself, but this node has recorded a newer one. If only reports
+/// of others support the newer identity, the peer's own identity replaces it. Otherwise the record stays, and this
+/// function returns it. The caller must then send it to the peer.
 pub(super) fn resolve_self_report(speaker: &Identity, context: &mut Context) -> Option<SwimMember> {
     let node = speaker.node_id();
     let known = context.known(node).filter(|known| known.id().win_addr_conflict(speaker))?;

@@ -166,8 +166,8 @@ impl SharedState {
     fn read_update(&mut self, reader: &mut Reader<'_>) -> Result<Member, WireError> {
         let member = read_member(reader, |node_id| self.known.get(node_id).map(Member::id))?;
         let Some(member) = self.screen(member) else {
-            // This node does not believe the report. Foca requires a member here, so the codec returns this
-            // node itself. That changes nothing, because foca knows that this node is alive.
+            // This node does not believe the report, but the codec must return some member to foca. So it returns this
+            // node's own record. That changes nothing, because foca knows that this node is alive.
             return Ok(Member::alive(self.own.clone()));
         };
         self.note(&member)?;
@@ -257,8 +257,8 @@ impl Codec<Identity> for SwimCodec {
     fn encode_member(&mut self, member: &Member, buf: impl BufMut) -> Result<(), WireError> {
         let known = {
             let exchange = self.0.lock();
-            // If this node knows the receiver's incarnation only from reports, it never sends the receiver that record.
-            // Foca requires a member here, so the codec writes this node instead.
+            // Do not send the receiver a record about itself if the incarnation in it comes only from reports of
+            // others. The codec cannot omit a member that foca passes, so it writes this node's own record instead.
             let (node, start) = (member.id().node_id(), member.id().info().incarnation);
             let is_only_reported =
                 exchange.receiver == Some(node) && exchange.evidence.is_unverified(node, start);

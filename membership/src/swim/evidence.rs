@@ -59,7 +59,7 @@ pub(crate) struct Evidence {
     pub(crate) claims: Vec<Member>,
     /// Identities that members have sent as their own, although this node knows newer identities of these members.
     pub(crate) contradicted: Vec<Identity>,
-    /// A sender's newer identity, from a packet that foca ignores because it is not addressed to this
+    /// The newer identity of a packet's sender, if foca missed it. Foca ignores packets that are not addressed to this
     /// node's current identity.
     pub(crate) renewed: Option<Identity>,
     /// Reports of later incarnations of this node, with the reporting peer.
@@ -69,8 +69,8 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Marks `believed`, the incarnation in foca's record of a member, as unverified if the member's connection proves
-    /// another incarnation. This happens if foca restores a falsely reported identity after a failed probe.
+    /// Marks a member as unverified if foca's record and the member's connection disagree about its incarnation.
+    /// `believed` is the one in foca's record. They disagree if a failed probe makes foca restore a false identity.
     pub(crate) fn note_unverified(&mut self, node: NodeId, believed: Incarnation) {
         if self.contacts.get(&node).is_some_and(|contact| contact.incarnation != believed) {
             self.unverified.insert(node, believed);
@@ -105,8 +105,9 @@ impl SharedState {
         }
         let gone = !is_active(member.state()) || member.id().is_leaving();
         let Some(known) = self.known.get(&node) else {
-            // Otherwise an invented member would pass from node to node while each of them waits for its refutation.
-            // A real member refutes the suspicion, and this node then learns of it.
+            // Reject a suspicion of an unknown member that has no connection to this node. Otherwise an invented member
+            // would pass from node to node while each waits for its refutation. A real member refutes the suspicion,
+            // and this node learns of the member from the refutation.
             let is_doubtful = member.state() == State::Suspect && !self.evidence.contacts.contains_key(&node);
             return if gone || is_doubtful || !self.is_acceptable(&member) { None } else { Some(member) };
         };

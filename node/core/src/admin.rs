@@ -198,10 +198,10 @@ pub(crate) fn failed(error: ShardStateError) -> Failure {
     }
 }
 
-/// Replaces the failure code of an administrative request by a more exact one. This node has encoded the
-/// request, so its arguments are valid, and [`FailureCode::BadArguments`] means that the step or message does
-/// not exist. An administrative request activates no actor, so [`FailureCode::ActivationFailed`] means that the
-/// history cannot be read.
+/// Replaces the failure code of an administrative request by a more exact one. The leader answers with general codes,
+/// which earlier releases can decode. [`FailureCode::BadArguments`] means that the step or message does not exist: this
+/// node encoded the arguments, so they are valid. [`FailureCode::ActivationFailed`] means that the history cannot be
+/// read: an administrative request activates no actor.
 pub(crate) fn translated(failure: Failure) -> Failure {
     let code = match failure.code {
         FailureCode::BadArguments => FailureCode::NotFound,

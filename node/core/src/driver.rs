@@ -92,9 +92,9 @@ impl<P: Performer> Drop for PanicGuard<'_, P> {
 struct Inbox<E> {
     events: Vec<E>,
     running: bool,
-    /// The instants of all timers that are set, earliest last. Timers cannot be cancelled, so a timer for a late
-    /// deadline stays set while earlier timers fire. The list keeps the driver from setting a duplicate of that timer
-    /// after each earlier one.
+    /// When each pending timer fires, sorted from latest to earliest. Timers cannot be cancelled, so a timer for a late
+    /// deadline stays pending while earlier timers fire. Without this list, the driver would set another timer for that
+    /// late deadline each time an earlier timer fires.
     armed: Vec<Instant>,
 }
 

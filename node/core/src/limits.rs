@@ -92,8 +92,8 @@ limits! {
         /// The maximum number of events in one batch. It limits how long effects wait, because they are
         /// performed after the whole batch.
         batch_events: usize = 1024, small ["1", "2", "5"];
-        /// The driver unlocks the machine and starts the waiting handlers when there are this many. It checks their
-        /// number after each batch of events.
+        /// Handlers cannot start while a machine is locked. Once this many are waiting, the driver unlocks the machine
+        /// and starts them, even if more events are queued. It checks the number after each batch of events.
         deferred: usize = 128, small ["1"];
     }
 }
@@ -143,8 +143,8 @@ limits! {
         /// the cost of each command, and would delay other entries. A larger command gets an entry of its own.
         entry_bytes: usize = 256 * 1024, small ["1", "2000"];
         /// The maximum number of refused steps that a shard's leader remembers, one for each actor. A step that builds
-        /// on a refused step must be refused too. The leader does that itself if it remembers the refused step.
-        /// Otherwise the replicas do.
+        /// on a refused step must be refused too. If the leader remembers the first step, it refuses the second before
+        /// proposing it. Otherwise the replicas refuse it when they apply the log.
         refused: usize = 1024, small ["1"];
         /// The maximum number of keys in write-behind. Above it, the changes are written early, which limits
         /// memory to some megabytes.
@@ -175,8 +175,8 @@ limits! {
         /// The interval between the starts of two slices in which an engine reads pending messages and reminders after
         /// a change of leader. A slice takes about half of this interval, so that a long backlog leaves time for calls.
         turn_every: Duration = Duration::from_millis(5), small ["20ms", "100ms"];
-        /// The maximum number of reminders in one read from the disk after a change of leader. It also limits how many
-        /// pairs of a sender and a receiver with pending messages one read returns.
+        /// The maximum number of reminders in one read from the disk after a change of leader. It is also the maximum
+        /// number of sender-receiver pairs in one read of the pending messages.
         portion: usize = 256, small ["1", "2"];
         /// The maximum number of unanswered messages from a backlog. At the limit, an engine stops reading the backlog.
         /// So a call waits behind about this many messages. The number is enough to fill the batches of the receivers.
@@ -205,9 +205,9 @@ limits! {
         /// The maximum time for which a node keeps the leadership of a shard that it received because of its build,
         /// even if placement prefers another leader. It is several times the downtime of a node in a rolling update.
         kept: Duration = Duration::from_secs(60), small ["2s"];
-        /// How long a node assumes that another node still leads a shard because only that node's build
-        /// can run some work. The other node asks every second whether this node can now run the work,
-        /// and each request restarts the period.
+        /// A leader may keep a shard that placement assigns to this node, because this node's build cannot run some
+        /// work. That leader asks every second whether this node can run the work now. After each request, this node
+        /// assumes for this long that the leader still keeps the shard.
         kept_heard_for: Duration = Duration::from_secs(5), small ["2s"];
         /// How long a node waits for a replica to answer whether its build can run a call.
         answer: Duration = Duration::from_millis(500), small ["100ms"];
@@ -220,9 +220,8 @@ limits! {
         /// The pause before a call that waits for a node with another build is routed again. The pause does not
         /// grow. If it were much shorter, a hundred waiting calls would keep a node busy.
         again: Duration = Duration::from_millis(50), small ["10ms"];
-        /// The maximum number of nodes without a replica that a shard's leader asks whether their build can run
-        /// a call. The leader asks them after the replicas. It first asks one node of each build, and then a
-        /// second node of each build, because the first node may be about to stop.
+        /// If no replica's build can run a call, the shard's leader asks at most this many other nodes. It first asks
+        /// one node of each build, and then a second node of each build, because the first node may be about to stop.
         asked: usize = 4, small ["1"];
         /// The maximum size of the arguments that a node sends when it asks whether another build can run a
         /// call. If the arguments are larger, the node sends only the beginning of each long text, list and map.

@@ -61,8 +61,8 @@ pub(crate) enum Event {
     Begin { operation: PieceOperation, caller: oneshot::Sender<PieceOutcome> },
     /// A node, possibly this one, asks to store a piece.
     Store { from: NodeId, number: u64, claim: Claim, bytes: Arc<[u8]> },
-    /// A node, possibly this one, offers pieces. This node has no intact copy of the `unreadable` ones, whatever its
-    /// claims say.
+    /// A node, possibly this one, offers pieces. The pieces in `unreadable` count as missing here even if this node has
+    /// claims for them, because it has no intact copy.
     Offer { from: NodeId, number: u64, claims: Arc<[Claim]>, unreadable: BTreeSet<Piece> },
     /// A node, possibly this one, has answered a request.
     Answered { from: NodeId, number: u64, answer: Answer },
@@ -102,8 +102,8 @@ pub(crate) struct Objects {
     holder: Holder,
     /// The callers of the running operations.
     callers: BTreeMap<u64, oneshot::Sender<PieceOutcome>>,
-    /// The number of the last operation. Its high bits contain the incarnation, so that no answer to an earlier
-    /// incarnation matches an operation.
+    /// The number of the last operation. Its high bits contain the incarnation, so a late answer to an operation from
+    /// before a restart never matches a new operation.
     last: u64,
 }
 

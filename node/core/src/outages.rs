@@ -25,8 +25,8 @@ use condition::{Condition, Notice};
 use members::Members;
 pub(crate) use record::Record;
 
-/// How long a shard may lack a majority or be unserved on a starting node before it counts as an outage. A
-/// node is starting until it is ready for the first time.
+/// How long a starting node waits before it counts a shard that lacks a majority, or is unserved, as an outage. A node
+/// is starting until it is ready for the first time.
 const STARTING_TIME: Duration = Duration::from_secs(30);
 
 /// How long the majority of a shard's replicas must be missing before this counts as an outage. The routes
@@ -246,8 +246,8 @@ impl Outages {
 }
 
 impl LeaderChanges {
-    /// Counts leader changes in `shards` of the cluster's `of` shards. If a log line is due and enough changes have
-    /// accumulated, returns their total number.
+    /// Records that `shards` shards have changed their leader. `of` is the number of shards in the cluster. Returns the
+    /// accumulated number of changes if a log line is due and there are enough changes to log.
     fn add(&mut self, now: Instant, shards: usize, of: usize) -> Option<usize> {
         if shards > 0 {
             self.since.get_or_insert(now);

@@ -45,8 +45,9 @@ pub(crate) struct Memory {
 
 impl Sweep {
     /// Sweeps the next part of the directory. Must be called every second. Passivates the actors in this part that have
-    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. Returns a count for the
-    /// metrics: how many calls since the last pass found their actor in this part idle, and so ran immediately.
+    /// been idle for the idle time of their type, or for `idle_after_max` if that is shorter. Also collects the
+    /// counters of direct calls from all actors in this part for the metrics, and returns their sum. A direct call
+    /// finds its actor idle, and so runs immediately.
     pub(crate) async fn step(
         &mut self,
         directory: &Directory,

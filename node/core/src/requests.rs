@@ -96,13 +96,13 @@ pub enum NodeRequest {
     Runs {
         /// The shard of the actor.
         shard: u32,
-        /// Whether the shard moves to the addressed node if that node can run the work. The node then keeps the shard
-        /// for a while. The node may have no replica of the shard yet.
+        /// If true, the addressed node takes over the shard if it can run the work, and keeps it for a while. It does
+        /// so even if it has no replica of the shard yet.
         takes_over: bool,
         /// The actor type and the method that the build must be able to run.
         work: Work,
     },
-    /// Hand over a shard to a node whose build can run some work, if this node's build cannot. Answered by
+    /// If the addressed node's build cannot run `work`, hand over the shard to a node whose build can. Answered by
     /// [`NodeAnswer::Done`] at once.
     FindBuild {
         /// The shard of the actor.

@@ -32,8 +32,8 @@ pub(crate) struct SteadyClock {
     believed_after: Duration,
     /// The accepted wall time minus the monotonic time, in milliseconds.
     ahead_ms: AtomicI64,
-    /// A jump that is not accepted yet: when it was first seen, and the value that `ahead_ms` would have had with this
-    /// jump.
+    /// A jump that is not accepted yet: when it was first seen, and the wall time minus the monotonic time at that
+    /// moment, in milliseconds.
     jump: Mutex<Option<(Instant, i64)>>,
 }
 

@@ -165,8 +165,8 @@ fn choose(
     interfaces: &[IpAddr],
 ) -> Option<IpAddr> {
     let is_fit = |ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified() && ip.is_ipv4() == listen.is_ipv4();
-    // These addresses are reserved for documentation. So the route to them is the machine's default route, whose source
-    // address is the fallback.
+    // If no seed address gives a usable source address, use the source address of the machine's default route. These
+    // addresses are reserved for documentation, so packets to them take the default route.
     let outside: IpAddr = match listen {
         SocketAddr::V4(_) => Ipv4Addr::new(192, 0, 2, 1).into(),
         SocketAddr::V6(_) => Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),

@@ -74,10 +74,10 @@ impl NodeBuilder {
         self
     }
 
-    /// The version of the application, at most 64 ASCII characters without spaces. `gritmesh node ls` shows
-    /// it for each node, so an operator can follow a rolling update. During an update, some calls and
-    /// messages may run only in the old build, and others only in the new one. If a shard gets both kinds, a
-    /// node with the higher version leads the shard.
+    /// The version of the application, at most 64 ASCII characters without spaces. `gritmesh node ls` shows it for each
+    /// node, so an operator can follow a rolling update. During an update, some calls and messages may run only in the
+    /// old build, and others only in the new one. If a shard gets work for both builds, the version decides: a node
+    /// with the higher version leads the shard.
     ///
     /// Default: the version of the crate that declares the first registered actor type. If the actors are in a
     /// library whose version does not change with the application, set `env!("CARGO_PKG_VERSION")` here.
@@ -181,8 +181,8 @@ impl NodeBuilder {
         self
     }
 
-    /// The number of addresses that the DNS name of the first seed must have before a node founds the
-    /// cluster. Needed only if all nodes share one DNS name, and the first seed address contains this name.
+    /// Delays the founding of the cluster until the DNS name in the first seed address resolves to at least this many
+    /// addresses. Needed only if that DNS name is shared by all nodes.
     pub const fn expect(mut self, nodes: usize) -> Self {
         self.settings.expect = nodes;
         self

@@ -47,7 +47,8 @@ impl Refusals {
     }
 }
 
-/// Whether the failure is caused by the message or reminder itself, so that waiting does not help. Another build may.
+/// Whether the failure is caused by the message or reminder itself, so that waiting does not help. Deploying another
+/// build may fix the failure.
 pub(crate) const fn is_poison(code: FailureCode) -> bool {
     matches!(
         code,

@@ -149,17 +149,18 @@ impl StepPrefix {
         Ok(Self { body, actor, token, head, number, pack, is_marked })
     }
 
-    /// Whether the step was cut from its actor's history. The tables may lag behind the log, but the head is still
-    /// reliable here: a cut deletes the pack and writes the new horizon to the head in one batch.
+    /// Whether the step's pack is missing because the step was cut from its actor's history. The stored head shows this
+    /// even if the tables lag behind the log: a cut deletes the pack and writes the new horizon to the head in one
+    /// batch.
     fn was_cut(&self, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         let head = read_head(&ActorKey::read(self.actor.clone())?, reads)?;
         Ok(head.is_some_and(|head| self.number < head.oldest()))
     }
 
-    /// Whether the step belongs to a purged actor. The head cannot show this: a purge deletes the head, and a new
-    /// history may have written another one. An applied step stays in the history's list of steps (the step index) as
-    /// long as its pack exists. So the step was purged if its log entry, `index`, precedes the shard's last purge and
-    /// the step index lacks the step.
+    /// Whether the step's pack is missing because its actor was purged. The head cannot show this: a purge deletes the
+    /// head, and a new history may have written another one. Instead, two conditions must hold. The step's log entry,
+    /// `index`, precedes the shard's last purge, so the step was applied. And the step is no longer in the history's
+    /// list of steps (the step index), which keeps an applied step until its pack is deleted.
     fn was_purged(&self, index: u64, reads: &dyn Reads) -> Result<bool, ShardStateError> {
         let is_before = PurgeRecord::read(reads, self.token)?.is_some_and(|purges| index < purges.index());
         Ok(is_before && !is_indexed(reads, self.token, self.number, &self.head)?)

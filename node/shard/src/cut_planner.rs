@@ -99,8 +99,8 @@ limits! {
         /// Maximum number of deleted actors that a node purges at the same time. Each purge may wait for the answer of
         /// another node. The other deleted actors wait until the next pass through all histories finds them again.
         purges: usize = 1_000, small ["1", "2"];
-        /// Maximum number of steps that an actor keeps, whatever its type and the settings say. Only simulated clusters
-        /// have such a maximum, so that short runs have cuts.
+        /// Maximum number of steps that an actor keeps, whatever its type and the settings say. It is unlimited in
+        /// production. The simulator lowers it, so that histories are cut even in a short run.
         steps_kept: u64 = u64::MAX, small ["2", "5", "20"];
     }
 }
@@ -238,7 +238,7 @@ impl CutPlanner {
     }
 }
 
-/// The time from which the history of an actor should be cut, in milliseconds since 1970. It is 0 if a cut is
+/// The time at which the next cut of an actor's history becomes due, in milliseconds since 1970. It is 0 if a cut is
 /// due regardless of the time, and `None` if no cut becomes due without further steps.
 ///
 /// A cut waits until the history exceeds its limits by some margin, so that it deletes many steps at once. The history

@@ -106,9 +106,10 @@ impl Delivery {
         self.outbox.contains(pair)
     }
 
-    /// The fence that a purge of the pair's receiver can use: the index of the last applied log entry. `None` while the
-    /// pair has work left. All earlier messages of the pair were sent with a `log_index` below the fence. All later
-    /// messages get a `log_index` at or above it. The caller must have added the whole backlog.
+    /// Returns the fence for a purge of the pair's receiver, or `None` while the pair has work left. The fence is the
+    /// index of the last applied log entry, and separates old deliveries from new ones. All earlier messages of the
+    /// pair were sent with a `log_index` below the fence. All later messages get a `log_index` at or above it. The
+    /// caller must have added the whole backlog.
     pub fn released_at(&self, pair: &PairName) -> Option<u64> {
         (!self.contains(pair)).then(|| self.outbox.log_index())
     }

@@ -221,9 +221,10 @@ pub fn read_outbox(key: &Bytes) -> Result<(ActorKey, ActorKey, u64), ShardStateE
     read_numbered(key)
 }
 
-/// The sequence number of a reminder's dead letter. `step` is the number of the step that makes the letter.
-/// The letter names the actor itself as its sender, so the result must exceed the sequence numbers of the
-/// actor's messages to itself. It is still small enough for programs that read numbers as 64-bit floats.
+/// The sequence number of a reminder's dead letter. `step` is the number of the step that makes the letter. The letter
+/// names the actor itself as its sender. So its number starts at 2^52, where it cannot collide with the sequence number
+/// of a message that the actor has sent to itself. A 64-bit float still represents it exactly, which matters to
+/// programs that read all numbers as floats.
 pub(crate) const fn letter_of_reminder(step: u64) -> u64 {
     (1 << 52) + step
 }

@@ -71,11 +71,11 @@ impl<'a> DiskObjects<'a> {
         match <[u8; ID_BYTES]>::try_from(row.as_slice()) {
             Ok(step) => match self.pack(&ObjectId::from_bytes(step)) {
                 Ok(pack) => Ok(Found::Pack(pack)),
-                // The location row names a step, but this replica never had that step's pack: the step was
-                // cut before the replica got the step's log entry. So the object can only be a loose object.
+                // The location row names a step whose pack is missing. This happens if the leader had already cut
+                // the step, and so sent its log entry without the pack. The object can then only be a loose object.
                 Err(ShardStateError::Damaged { missing: true, .. }) => self.find_loose(id),
-                // The error names the object, not the step, because the location row may be damaged instead of
-                // the pack. The repair then replaces both.
+                // Either the pack or the location row is damaged. So the error names the object, not the step:
+                // a repair of the object replaces both rows.
                 Err(ShardStateError::Damaged { missing, .. }) => Err(self.damaged(id, missing)),
                 Err(other) => Err(other),
             },
@@ -206,8 +206,8 @@ impl Objects for StepObjects<'_> {
     }
 }
 
-/// The objects of a pack that later steps may refer to. The step itself and its messages are left out. So is
-/// the core, because every pack has its own core. Blobs of long messages are included.
+/// Selects the objects of a pack that later steps may refer to: mailboxes, trees and blobs, even the blobs of
+/// long messages. It leaves out the step, its messages and its core: each later step has a core of its own.
 pub(crate) fn located<'o>(
     core: ObjectId,
     objects: impl IntoIterator<Item = (ObjectKind, ObjectId)> + 'o,

@@ -130,9 +130,9 @@ impl PendingReminder {
         key_of(&self.name)
     }
 
-    /// The earliest time at which the reminder may fire, in milliseconds since 1970. A message without a
-    /// delay fires regardless of the clock, because the next leader's clock may be behind. A reminder that
-    /// retries a refused firing keeps that firing's due time in its row, but may fire only after the backoff.
+    /// The earliest time at which the reminder may fire, in milliseconds since 1970. For a message from outside without
+    /// a delay, this is 0: it must fire at once, even if a new leader's clock is behind. For a reminder that retries a
+    /// refused firing, this is the end of the backoff, although its row keeps the original due time.
     pub fn earliest_unix_ms(&self) -> u64 {
         if self.is_from_outside() {
             return if self.row.misfire == AT_ONCE { 0 } else { self.row.due_unix_ms };

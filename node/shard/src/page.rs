@@ -12,8 +12,8 @@ limits! {
         rows_at_first: usize = 8, small ["1", "2"];
         /// A page ends once it has this many bytes. A disk reads that much in a fraction of a millisecond.
         portion_bytes: usize = 256 * 1024, small ["1", "300"];
-        /// Maximum number of outbox rows in one read. While each row belongs to a different sender-receiver
-        /// pair, each read requests twice as many rows as the previous one, up to this limit.
+        /// Maximum number of outbox rows in one read, when the sender-receiver pairs are listed. If every row
+        /// of a read belongs to a different pair, the next read requests twice as many rows, up to this limit.
         pairs_at_once: usize = 256, small ["1", "2"];
     }
 }

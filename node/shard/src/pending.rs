@@ -20,9 +20,9 @@ use crate::rows::{OutboxRow, ReminderRow};
 /// A pair with its first and last pending sequence number.
 pub type Backlog = (PairName, RangeInclusive<u64>);
 
-/// Reads the next sender-receiver pairs with unacknowledged messages in a range of tokens, starting at a key.
-/// Returns about `limit` pairs, fewer if rows are large, and the key to continue from, or `None` at the end.
-/// A pair's pending messages are contiguous, so the function skips most rows of a long backlog.
+/// Reads the next sender-receiver pairs with unacknowledged messages in a range of tokens, starting at a key. Returns
+/// about `limit` pairs, fewer if rows are large, and the key to continue from, or `None` at the end. A pair's sequence
+/// numbers have no gaps, so the function needs only the first and the last row of a long backlog.
 ///
 /// # Errors
 /// If the disk cannot be read, or a key is damaged.

@@ -1,16 +1,17 @@
 //! Purges a deleted actor: removes the last step and the head, so that nothing of the actor stays on the disk.
 //!
-//! **Problem.** After the history of a deleted actor is cut, the step that deleted it remains as a *tombstone*. Its two
-//! mailboxes keep messages exactly-once: the inbox recognizes repeated messages, and the outbox numbers the next
-//! ones. An application that keeps creating and deleting actors would fill its disks with tombstones.
+//! **Problem.** After the history of a deleted actor is cut, the step that deleted it remains as a *tombstone*.
+//! It is needed for exactly-once delivery: it records the last message from each sender (the inbox), to detect
+//! duplicates, and the last message to each receiver (the outbox), to number the next one. An application that
+//! keeps creating and deleting actors would fill its disks with tombstones.
 //!
 //! **Design.** The leader of the shard purges a tombstone when nothing needs it any more. No condition depends on a
 //! time.
 //!
 //! * *The actor has no other rows:* no unacknowledged message, reminder, stored answer or dead letter, and no pause.
-//! * *No sender holds a message that the actor has processed.* The leader asks the shard of each sender in
-//!   the inbox. The inbox's cursor for that sender is then unnecessary: each later delivery names the first
-//!   unacknowledged message.
+//! * *No sender holds a message that the actor has processed.* The leader asks the shard of each sender in the
+//!   inbox to confirm this. The inbox's *cursor* for that sender, the number of its last processed message, is
+//!   then unnecessary: each later delivery names the sender's first unacknowledged message.
 //! * *Duplicates that are still in flight do not run.* Each delivery names the last log entry that the sender's shard
 //!   had applied, and so does that shard's answer to the leader. The answers become *fences* in the purging shard's
 //!   [`PurgeRecord`](crate::PurgeRecord). An actor without a cursor for a sender refuses deliveries from before the
@@ -21,9 +22,9 @@
 //!
 //! The command is a compare-and-set on the head. If the actor has made another step, it changes nothing.
 //!
-//! **Deliberately absent.** The removal of the cursors that other actors keep for a purged one. They are part of
-//! these actors' histories, so only their own steps could remove them. The packs of steps that were never committed
-//! stay too, as for any actor. If the mailboxes do not fit into one cut, the last step does not count as a tombstone.
+//! **Deliberately absent.** The removal of the cursors that other actors keep for a purged actor: only their own steps
+//! could change their histories. The removal of packs of uncommitted steps: they stay, as for any actor. The purge of
+//! an actor whose inbox and outbox are too large for one cut: its last step does not count as a tombstone.
 
 use gritmesh_runtime::{ActorAddress, Reads, Table, Token};
 use gritmesh_store::{ObjectId, SortedMap, Value};
@@ -76,9 +77,9 @@ pub fn is_purgeable(reads: &dyn Reads, actor: &ActorKey, head: &HeadRow) -> Resu
     is_alone(reads, actor.token())
 }
 
-/// Plans the purge of an actor. `tokens` is the range of its shard. Returns `None` if more than a tombstone is left
-/// of the actor. All reads must use the same snapshot. The work is bounded, because the mailboxes of a tombstone fit
-/// into one log entry.
+/// Plans the purge of an actor. `tokens` is the range of its shard. Returns `None` if the actor still has data
+/// besides its tombstone. All reads must use the same snapshot. The work is bounded, because a tombstone's
+/// inbox and outbox are small enough to fit into one log entry.
 ///
 /// # Errors
 /// If the tombstone cannot be read.

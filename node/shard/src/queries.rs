@@ -287,9 +287,9 @@ fn not_kept(head: &HeadRow) -> ShardStateError {
         .map_or(ShardStateError::NotFound, |horizon| ShardStateError::NotKept { cut: horizon.cut_steps() })
 }
 
-/// Reads a step of the actor. `is_named` says that a later step names this step as its predecessor. A step of
-/// another actor then means that the history is broken. Without `is_named`, the caller chose the id, and a step
-/// of another actor is reported as not found.
+/// Reads a step of the actor. `is_named` is true if the id is the `previous` of a later step, and false if the
+/// caller chose it. If the step belongs to another actor, the error is `Broken` in the first case and
+/// `NotFound` in the second.
 fn own_step<'a>(
     reads: &'a dyn Reads,
     actor: &ActorKey,
@@ -377,8 +377,8 @@ pub fn object(
     Ok((entry.kind, Bytes::copy_from_slice(entry.bytes)))
 }
 
-/// A loose object of the actor. The row's key names only the token, not the actor. The object still cannot belong
-/// to another actor: the histories of actors that share a token are never cut, so they have no loose objects.
+/// Reads a loose object of the actor. The row's key contains only the token, which two actors may share. Still the
+/// object cannot be another actor's: only a cut creates loose objects, and actors that share a token are never cut.
 fn find_loose(
     reads: &dyn Reads,
     actor: &ActorKey,

@@ -186,8 +186,9 @@ impl Reminders {
         message.is_from_outside() && self.index.is_waiting(&message.key())
     }
 
-    /// Whether new messages from outside to this actor are refused. This happens if the actor has dead letters and no
-    /// room for another one. An actor without dead letters gets messages even if other actors fill the shard's limit.
+    /// Whether new messages from outside to this actor are refused. They are if the actor has at least one dead
+    /// letter from outside, and the actor or its shard has reached the limit of such letters. So the letters of
+    /// other actors alone never block an actor's messages.
     pub fn refuses_outside(&self, actor: &ActorAddress) -> bool {
         let has_letters = self.index.outside_messages(actor).any(PendingReminder::is_dead_letter);
         has_letters && !self.has_room_for_letter(actor)

@@ -13,8 +13,8 @@
 //! A message from outside has no sender. The answer is recorded under the last part of the key. That part may be the
 //! client's own idempotency key for the message.
 //!
-//! **Deliberately absent.** A protection against applications that make such keys themselves. Keys of clients contain
-//! only printable characters and the mark contains zero bytes, so clients cannot forge such a key.
+//! **Deliberately absent.** Protection against application code that forges a replay key. Clients cannot forge
+//! one: their keys contain only printable characters, and the mark contains zero bytes.
 
 use gritmesh_runtime::{ActorAddress, Reads};
 

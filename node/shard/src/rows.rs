@@ -28,8 +28,8 @@ pub struct HeadRow {
     pub epoch: u64,
     /// The record that stands for the steps that were cut; `None` if the history still has all steps.
     pub horizon: Option<Horizon>,
-    /// The number of the last step that deleted the actor. It is set only while earlier steps are still kept, or
-    /// while the deletion is the actor's only step. Otherwise 0.
+    /// The number of the last step that deleted the actor, while the steps before it still wait to be cut. It
+    /// is 1 if the actor's only step is a deletion. In all other cases it is 0.
     pub deleted: u64,
     /// Later cuts may still have to delete unneeded loose objects. This is the first page of their list, or `None`.
     pub remainder: Option<ObjectId>,

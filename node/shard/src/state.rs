@@ -247,8 +247,8 @@ impl ShardStateMachine {
         }
         let (horizon, deleted, remainder) =
             current.map_or((None, 0, None), |head| (head.horizon, head.deleted, head.remainder));
-        // A first step that deletes its actor leaves nothing to cut. The head records such a deletion only if the
-        // shard's format level allows purges.
+        // If the actor's first step deletes it, there are no earlier steps to cut, and only a purge can remove
+        // anything. So the head records this deletion only if the shard's format level allows purges.
         let deletes = step.deletes && (number > 0 || self.level >= PURGE_LEVEL);
         let deleted = match deleted {
             _ if deletes => step.number,
@@ -322,8 +322,9 @@ impl ShardStateMachine {
         self.acknowledged.insert(pair, up_to);
     }
 
-    /// Forgets a pair's last acknowledgement if it already covers a message that this step sends. Otherwise replicas
-    /// that remember it would ignore the next acknowledgement, while other replicas would delete the rows.
+    /// Drops a pair's cached acknowledgement if this step sends a message with a sequence number at or below
+    /// it. Otherwise replicas would diverge when that message is acknowledged: a replica with the cached number
+    /// would ignore the acknowledgement as a duplicate, while a replica without it would delete the outbox row.
     fn forget_acknowledged(&mut self, step: &StepCommand) {
         for sent in &step.outbox {
             let pair = (step.actor.clone(), sent.receiver.clone());

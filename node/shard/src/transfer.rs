@@ -20,9 +20,9 @@
 //! the previous one ended. If the transfer restarts with a newer snapshot, the replica's requests also list the
 //! heads that it has already received.
 //!
-//! Packs are identified by their hashes, so the replica can write them at once, and keeps them if the transfer is
-//! interrupted. All heads change in one batch, together with the replica's position in the log. The steps between
-//! two heads must form a chain.
+//! Packs are identified by their hashes, so the replica can write them at once, and keeps them if the transfer
+//! is interrupted. All heads change in one batch, together with the replica's position in the log. The replica
+//! checks that the received steps link each actor's new head to its old head.
 //!
 //! The other rows can have any size, so they replace the replica's own rows in many batches. After an interruption,
 //! some rows are old and others are from the snapshot. That is harmless, as in ZooKeeper's fuzzy snapshots (Hunt et

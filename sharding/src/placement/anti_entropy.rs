@@ -70,9 +70,9 @@ impl AntiEntropy {
         let kept: Vec<NodeId> = peers.iter().copied().filter(|peer| holders.contains(peer)).collect();
         let rng = &mut self.rng;
         let mut draw = |among: &[NodeId]| among.get(rng.below(among.len().max(1) as u64) as usize).copied();
-        // This node compares tables with a random peer that holds shards. But after a false report, the table
-        // may be wrong about which peers these are. So this node also picks a random peer among all peers. If
-        // the table lists no shard on that second peer, the node compares tables with that peer too.
+        // Compare with a random peer that holds shards. After a false report, the table may be wrong about
+        // which peers hold shards, so the other peers need a chance too. Draw a second peer from all peers, and
+        // compare with it if the table lists no shard on it.
         let holder = draw(&kept);
         let other = if kept.len() < peers.len() { draw(peers) } else { None };
         let other = other.filter(|to| !holders.contains(to));

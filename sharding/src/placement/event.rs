@@ -63,8 +63,9 @@ pub enum Event {
     /// The local leader of this shard cannot move the shard for now. Moves of other shards need not wait for
     /// it.
     Declined(ShardId),
-    /// This node leads the shard and has requested no move, but the shard has a learner. Usually an earlier leader
-    /// added the learner. It already copies the shard's state, so the shard's move does not wait for other moves.
+    /// This node leads the shard and has requested no move, but the shard has a learner. Usually an earlier
+    /// leader added the learner. The learner is already copying the shard's state, so this shard's move starts
+    /// at once instead of waiting in the queue.
     HasLearner(ShardId),
     /// Whether this node is busy with many calls. A busy node starts copies of shards only at
     /// [intervals](super::PlacementLimits::busy_copy_interval).
@@ -79,7 +80,7 @@ pub enum Event {
         node: NodeId,
     },
     /// This node must give all its shards away. If the node only [`stops`](Candidate::stops), it hands over its
-    /// leaderships, but stays a voter of each shard that has a majority without the stopping nodes.
+    /// leaderships but stays a voter. The exception is a shard whose other voters would not be a majority.
     Drain,
     /// The drain is cancelled: this node stays.
     Undrain,

@@ -96,8 +96,8 @@ impl Members {
         self.candidates.values().any(|candidate| candidate.stops)
     }
 
-    /// How a shard with these voters treats the nodes that stop. The shard can wait for their return only if the
-    /// other voters are a majority.
+    /// Decides whether a shard with these voters waits for stopping nodes to return, or removes them as in a
+    /// drain. It can wait only if the remaining voters are a majority.
     pub(super) fn stops_among(&self, voters: &[NodeId]) -> Stops {
         let staying = voters.iter().filter(|voter| self.takes_shards(voter)).count();
         let needs_one = staying <= voters.len() / 2 && voters.iter().any(|voter| self.stops(voter));
@@ -126,9 +126,9 @@ impl Members {
         }
     }
 
-    /// The members among which the ring distributes the shards: living nodes, and nodes in their grace period that hold
-    /// a shard. Other dead nodes are ignored, because a peer may have reported a node that does not exist. If that node
-    /// counted, nodes with and without the report would compute different placements.
+    /// The members among which the ring distributes the shards: living nodes, and nodes in their grace period
+    /// that hold a shard. A dead node without a shard is ignored, because it may exist only in a false report.
+    /// If it counted, the nodes that got the report would compute a different placement than the others.
     pub(super) fn for_ring(&self, now: Instant, holders: &BTreeSet<NodeId>, stops: Stops) -> Vec<RingMember> {
         let state = |candidate: &Candidate| self.state(now, &candidate.node, stops);
         let counts = |candidate: &&Candidate| match state(candidate) {

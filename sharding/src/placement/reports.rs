@@ -31,8 +31,8 @@ const DISPUTE_TIME: Duration = Duration::from_millis(1500);
 /// has raised its term to override a false report.
 const PLAUSIBLE_MAX: u64 = 1024;
 
-/// To contradict a report, a leader repeats its own report with a term that is higher by this step. The step exceeds
-/// [`PLAUSIBLE_MAX`], so the next leader sees immediately that the table's term does not come from the shard's log.
+/// To override a false report, a leader repeats its own report with the false term plus this amount. The amount exceeds
+/// [`PLAUSIBLE_MAX`], so a later leader can tell that the table's term was raised and does not come from an election.
 const STEP: u64 = 2 * PLAUSIBLE_MAX;
 
 /// Minimum time between two contradictions by a shard's leader, regardless of the number of false reports.
@@ -263,8 +263,8 @@ impl Reports {
         let Some(own) = self.own.get(&known.shard) else { return };
         let ahead = known.version.term.saturating_sub(own.version.term);
         if known.leader == Some(self.me) && led {
-            // The entry is an earlier report of this leader, with a term that was raised to override a
-            // false report. The new report must count as newer than this entry.
+            // The table's entry is this leader's own earlier report, whose term was raised to override a false report.
+            // The new report must rank higher. So it takes the raised term, plus one unless its epoch is newer.
             let term = known.version.term + u64::from(own.version.epoch <= known.version.epoch);
             self.republish_own(known.shard, term, out);
         } else if ahead > PLAUSIBLE_MAX {
@@ -324,8 +324,8 @@ impl Reports {
         }
     }
 
-    /// Handles the end of a local leadership. If a peer has reported another leader for the shard, the report
-    /// was true, so it is adopted.
+    /// Handles the end of a local leadership. If this node was disputing a peer's report of another leader, the
+    /// peer was right, so the table now adopts that report.
     pub(super) fn handle_lost_leadership(&mut self, shard: ShardId) {
         self.own.remove(&shard);
         self.changes.needs_review = true;

@@ -11,7 +11,8 @@ use super::options::Options;
 use crate::proposal::propose_replicas;
 use crate::table::{REPLICAS_MAX, Shard, ShardTable};
 
-/// The ring's proposal, and each shard's additional voters. A shard needs these if only their builds can run some work.
+/// The desired placement: the ring's proposal, plus each shard's additional voters. A shard gets an additional
+/// voter if it has work that only that node's build can run.
 #[derive(Debug)]
 pub(super) struct Targets {
     replication: usize,
@@ -162,7 +163,8 @@ impl Targets {
             alive.for_each(|voter| keep_instead_of_newcomer(&mut wanted, *voter, shard));
         }
         // A shard may need additional voters whose builds can run its work. Only the leader's node adds them to
-        // the target. If another node added them, it would wait for a voter that the leader does not know of.
+        // its target. Any other node might add a voter that the leader does not know of, and would then wait
+        // for a move that never happens.
         for node in self.needs.of(shard.id).filter(|node| leads && state(node) == NodeState::Alive) {
             if !wanted.contains(&node) && wanted.len() < REPLICAS_MAX {
                 wanted.push(node);
@@ -172,9 +174,9 @@ impl Targets {
     }
 }
 
-/// Puts the living `voter` back into `wanted`, in place of a node that is not a voter yet. This applies while the shard
-/// waits for a missing voter. The new node is often the computer of the missing voter, with a new disk and so a new id.
-/// If it replaced the living voter, one computer would have two of three votes.
+/// Keeps the living `voter` in `wanted`, in place of a proposed node that is not a voter yet. This applies while the
+/// shard waits for a missing voter. The proposed node is often the missing voter's computer, back with an empty disk
+/// and a new id. If it replaced the living voter, two of the three voters would be on that one computer.
 fn keep_instead_of_newcomer(wanted: &mut [NodeId], voter: NodeId, shard: &Shard) {
     if !wanted.contains(&voter)
         && let Some(newcomer) = wanted.iter_mut().rfind(|node| !shard.replicas.contains(node))

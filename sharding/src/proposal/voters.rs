@@ -112,9 +112,9 @@ impl Placing<'_> {
         accepts
     }
 
-    /// Finds a replica for a shard if no member with a free quota is suitable. Another shard gives one of its
-    /// members to this shard and takes the member with the free quota instead. If no such exchange exists,
-    /// the loads become uneven.
+    /// Finds a replica for a shard that can take none of the members that still have a free quota. It tries an
+    /// exchange: another shard takes such a member, and gives one of its own members to this shard. If no such
+    /// exchange exists, the loads become uneven.
     fn unstick(&mut self, shard: usize) {
         let members = 0..self.zones.of.len();
         let free = members.clone().filter(|member| self.quotas[self.zones.of[*member]].has(*member));

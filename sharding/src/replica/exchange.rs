@@ -265,8 +265,8 @@ impl Replica {
         messages.sort_by_key(|message| message.to);
         let has = |kind: MessageType| messages.iter().any(|message| message.get_msg_type() == kind);
         if has(MessageType::MsgHeartbeat) && !self.consensus.is_transferring() {
-            // A new heartbeat round would revoke a leadership transfer, so during a transfer all heartbeats
-            // belong to the same round.
+            // No new round starts during a leadership transfer: a follower that sees a newer round concludes
+            // that the transfer has failed, and ignores it.
             self.lease.start_round(self.now, self.consensus.raft().term);
         }
         if has(MessageType::MsgTimeoutNow) {
@@ -300,8 +300,8 @@ impl Replica {
         if role == self.announced {
             return;
         }
-        // If the replica led in an earlier term and leads again, it was a follower in between, and its
-        // proposals may be lost. So it first reports the role of a follower.
+        // The replica may have lost the leadership and regained it since the caller last learned its role. Its
+        // proposals may then be lost. So it reports `Follower` first, and `Leader` in the next `Progress`.
         let led = matches!((self.announced, role), (Role::Leader { .. }, Role::Leader { .. }));
         self.announced = if led { Role::Follower { leader: None } } else { role };
         self.dirty |= led;

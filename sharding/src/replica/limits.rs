@@ -34,10 +34,10 @@ limits! {
         /// A learner that lacks at most this many entries may become a voter. Under load, a healthy learner lags
         /// that far because of the entries in flight.
         caught_up_entries: u64 = 256, small ["30"];
-        /// Maximum number of messages that wait for the disk. Above this limit new messages are dropped,
-        /// which Raft tolerates like a loss on the network. Even the small values for tests leave room for
-        /// one vote request to each voter. Otherwise the requests to the same voters would be dropped in
-        /// every election.
+        /// Maximum number of messages that wait for the disk. Above this limit new messages are dropped, which
+        /// Raft tolerates like a loss on the network. Even the small values for tests leave room for one vote
+        /// request to each voter. With less room, every election would drop the same requests, and some voters
+        /// would never be asked.
         parked: usize = 1024, small ["8", "20"];
         /// Maximum number of senders outside the configuration that a replica remembers, so that it can
         /// answer them. New members may send messages before this replica has applied the change that

@@ -123,9 +123,9 @@ impl Config {
             && self.voters().count() == 1
     }
 
-    /// The greatest value that a majority has reached. In a joint configuration, majorities of both sets of
-    /// voters must have reached it. Quarantined voters do not count. If there is one, half of an even
-    /// number of voters is enough. The module `consensus::reduced_quorum` explains why this is safe.
+    /// The greatest value that a majority has reached. In a joint configuration, majorities of both sets of voters must
+    /// have reached it. Quarantined voters do not count. If a set with an even number of voters has a quarantined
+    /// voter, half of that set is enough. The module `consensus::reduced_quorum` explains why this is safe.
     pub(super) fn majority<T: Ord + Copy>(
         &self,
         quarantined: &BTreeSet<ReplicaId>,

@@ -41,9 +41,9 @@ impl Members {
         self.config.epoch.max(self.reported_epoch)
     }
 
-    /// The epoch for the header of a message. A leader sends only an epoch that it has applied. This matters
-    /// because a follower assumes that it is a member in the epoch that its leader sends, and ignores reports
-    /// of its removal from older epochs.
+    /// The epoch for the header of a message. A leader sends the epoch that it has applied, never a newer one
+    /// that it has only heard of. A follower takes its leader's epoch as proof that it is a member in that
+    /// epoch, and then ignores older reports of its removal.
     pub(super) fn epoch_to_send(&self, leads: bool) -> Epoch {
         if leads { self.config.epoch } else { self.epoch() }
     }

@@ -38,9 +38,9 @@ impl Offers {
         if !consensus.leads() || meta.index > consensus.applied().0 {
             return;
         }
-        // A snapshot is useless to a follower if the snapshot ends before the change that added the follower, or before
-        // the log begins. The leader then requests a new snapshot, but only when the follower next
-        // answers: until newer writes are on disk, a request would return the same snapshot.
+        // A follower cannot use the snapshot if there is a gap between the snapshot and the leader's log, or if the
+        // snapshot's configuration does not include the follower yet. Do not retry at once for such a follower: until
+        // newer writes are on disk, we would get the same snapshot. The follower's next answer triggers a new request.
         let reaches = meta.index >= consensus.log().base().0;
         let is_of_use = |replica: &ReplicaId| reaches && meta.config.member(*replica).is_some();
         let helped: Vec<ReplicaId> = wanted.into_iter().filter(is_of_use).collect();
@@ -75,8 +75,9 @@ impl Offers {
             self.catching_up.clear();
             return consensus.log_mut().offer(None);
         }
-        // The `raft` library repeats an offer only after the follower has answered. A follower that does not answer
-        // in time is considered down, and its offer is forgotten.
+        // `since` must outlast the pause between two offers to a follower, because the `raft` library repeats
+        // an offer only after the follower has answered. If no answer comes in time, the follower counts as
+        // down and is forgotten.
         self.since.retain(|replica, since| {
             offered.contains(replica) || now - *since < patience && is_behind_log(*replica, consensus)
         });

@@ -68,8 +68,8 @@ impl Outbox {
     pub(super) fn write_hard(&mut self, shard: ShardId, ready: &Ready, progress: &mut Progress) {
         let Some(hard) = ready.hs() else { return };
         if (hard.term, hard.vote) == self.voted {
-            // Only the commit index has changed, and it is not written here: after a restart, the applied index
-            // takes its place. Where the applied index is not enough, `commit_with_change` writes the commit index.
+            // Only the commit index has changed. It needs no write, because a restarted replica uses its applied index
+            // as the commit index. That is not enough for configuration changes, see `commit_with_change`.
             return;
         }
         self.voted = (hard.term, hard.vote);

@@ -112,9 +112,9 @@ impl QuarantinedReplica {
         Ok(Some(Self { shard, me, replica, previous, config, promise, trusts_candidates, caller: None }))
     }
 
-    /// The state of a node that has no replica of the shard and cannot read the tombstone of its last replica.
-    /// The next message of a leader may be addressed to that destroyed replica. So the node treats the addressed
-    /// replica as damaged, and only a later replica may join.
+    /// Creates the quarantine for a node that has no replica of the shard, and whose tombstone is unreadable. The node
+    /// cannot tell whether a leader's next message is for the destroyed replica, which must not be created again. So it
+    /// treats the addressed replica as damaged, and accepts only a replica that is added later.
     pub fn unknown(shard: ShardId, me: NodeId) -> Self {
         Self {
             shard,
@@ -184,8 +184,8 @@ impl QuarantinedReplica {
             return QuarantineAction::Answer(report.encode());
         }
         match later(replica).filter(|_| leads) {
-            // The tombstone's epoch is one less than the epoch that added the new replica. So messages
-            // to the new replica count as newer than the tombstone.
+            // A replica may join only through a message whose epoch is greater than the tombstone's. So the
+            // tombstone gets the epoch just before the one that added the new replica.
             Some(added) => {
                 let epoch = Epoch(added.0.saturating_sub(1));
                 QuarantineAction::Replace(Tombstone { replica, epoch, applied: (0, 0) })
@@ -211,9 +211,9 @@ impl QuarantinedReplica {
         receivers.into_iter().map(|(node, to, epoch)| (node, report(to, epoch))).collect()
     }
 
-    /// Returns the epoch in which `replica` was added, if it was added after `other`. The search goes
-    /// back from `newest`, the epoch of the message that names `replica`. If a deposed leader sent that
-    /// message, `other` may have been added after `newest`, and then the search does not find it.
+    /// Returns the epoch in which `replica` was added, if it was added after `other`. Ids are hashes of epochs, so the
+    /// function tries each epoch, backwards from `newest`: the epoch of the message that names `replica`. If a deposed
+    /// leader sent that message, `other` may be newer than `newest`. The search then misses it and returns `None`.
     fn added_later(&self, replica: ReplicaId, other: ReplicaId, newest: Epoch) -> Option<Epoch> {
         let oldest = newest.0.saturating_sub(EPOCHS_BACK_MAX);
         let mut added = (oldest..=newest.0).rev().map(|epoch| (Epoch(epoch), self.added_by(Epoch(epoch))));

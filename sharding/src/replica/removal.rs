@@ -49,9 +49,9 @@ impl Removal {
         self.last_contact = now;
     }
 
-    /// The tombstone for this replica. A replica without data does not know the epoch in which it was added. So it may
-    /// have accepted a false report of its removal, from a member that had not learned of the addition yet. Its
-    /// tombstone therefore contains no id, and a replica with the same id can still join.
+    /// The tombstone for this replica. If the replica has no data, the tombstone contains no id, so that the same id
+    /// can join again. The report of its removal may have been false: a member that has not learned of the addition yet
+    /// sends such a report, and a replica without data cannot tell that the report is outdated.
     pub(super) fn tombstone(&self, consensus: &Consensus) -> Tombstone {
         let (replica, epoch) = match has_no_data(consensus) {
             true => (ReplicaId(0), Epoch(0)),
@@ -85,8 +85,8 @@ impl Removal {
         // The report counts only if its sender has a newer epoch than this replica. A sender with an older
         // epoch may not know yet that this replica was added.
         if epoch > members.epoch() && members.node_of(from).is_some() {
-            // The sender's epoch is not stored, because the node may have been added again since the removal. The
-            // tombstone gets this replica's own epoch.
+            // The tombstone gets this replica's own epoch, not the sender's. The node may have been added again
+            // since the removal, and a tombstone with the newer epoch would keep the new replica from joining.
             self.entry = Some(entry).filter(|entry| entry.0 > consensus.applied().0);
             self.set_removed();
         }

@@ -7,9 +7,9 @@ use raft::prelude::HardState;
 use super::record::{self, Field};
 use super::{Config, LogCodec, ReplicaId, ReplicaSetup, RestoreError, SnapshotMeta, Stored, Tombstone};
 
-/// Index and term of the imaginary entry before the first one of a shard's log. No entry contains the shard's
-/// first configuration, so a new replica must start from a snapshot. An index above 0 makes the log look
-/// truncated, so the leader must send a snapshot.
+/// Index and term of the imaginary entry before the first one of a shard's log. A replica that joins must start
+/// from a snapshot, because no log entry contains the shard's first configuration. An index above 0 forces
+/// this: the log looks truncated, so the leader sends a snapshot.
 const BOOTSTRAP_ENTRY: (u64, u64) = (5, 1);
 
 impl Stored {

@@ -11,7 +11,8 @@ pub struct Tombstone {
     pub replica: ReplicaId,
     /// The newest epoch that the replica knew.
     pub epoch: Epoch,
-    /// Index and term of the last entry that the replica had applied. The node still tells candidates that
-    /// this entry is committed, because they may need that to elect a leader. Zeros if unknown.
+    /// Index and term of the last entry that the replica had applied. The node answers later vote requests with
+    /// this entry. A candidate then learns that the entry is committed, and may no longer need the removed
+    /// replica's vote. Zeros if unknown.
     pub(super) applied: (u64, u64),
 }

@@ -22,7 +22,8 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(400);
 const SLOWDOWN_MAX: u32 = 5;
 const SLOWDOWN_MORE: Duration = Duration::from_secs(4);
 
-/// A check's limit of elapsed time is this multiple of its limit of processor time. It ends a check that waits forever.
+/// A check's limit of elapsed time is its limit of processor time multiplied by this factor. The limit of
+/// elapsed time ends a check that blocks forever without using the processor.
 const WAIT_FACTOR: u32 = 8;
 
 /// What a check runs.

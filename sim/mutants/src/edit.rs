@@ -17,8 +17,8 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    /// Combines the old and the new text with a switch. If the new text has several lines, the result
-    /// has more lines than the old text. [`lines`] takes that into account.
+    /// Builds the code `if switch { new } else { old }`. If the new text has several lines, the result has more
+    /// lines than the old text. [`lines`] takes that into account.
     fn choice(&self, original: &str, switch: &str) -> String {
         let (old, new) = (&original[self.at.clone()], &self.new);
         let choice = format!("if {switch} {{ {new} }} else {{ {old} }}");

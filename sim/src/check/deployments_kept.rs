@@ -45,8 +45,8 @@ fn may_return(carts: &DeployedCarts, (newer, older): (u64, u64), by: Instant) ->
         BuildAction::Rollback => true,
         BuildAction::Promote { build } => build == older,
         BuildAction::Prune { .. } => false,
-        // Only a repeated `Activate` request for the older build explains a return. The first such request came before
-        // the one for the newer build, however long the older build took to load.
+        // The first `Activate` request for the older build cannot explain a return: it was made before the
+        // newer build was activated, even if the older build was slow to load. Only a repeated request can.
         BuildAction::Activate { build, .. } if build == older => activation(older) != Some(at),
         BuildAction::Ramp { build, .. } if build == older => true,
         // If a third build gets a share of the actors, the newer build may lose its share, which explains a return.
@@ -84,8 +84,8 @@ fn needed_builds_stay(carts: &DeployedCarts, found: Found<'_>) {
     }
 }
 
-/// Checks that a build that is deployed without faults runs no actor until a majority of the nodes has loaded it. If it
-/// ran actors earlier, calls would have to wait.
+/// Checks that a new build runs no actor until a majority of the nodes has loaded it, because calls would
+/// otherwise have to wait. This applies only to a deployment without faults.
 fn most_nodes_load_a_build_first(nodes: usize, carts: &DeployedCarts, found: Found<'_>) {
     let Some(build) = carts.undisturbed else { return };
     if let Some((at, loaded)) = carts.first_runs.get(&build)

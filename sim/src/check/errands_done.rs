@@ -1,8 +1,9 @@
 //! Every errand has the outcome that its variant of `Errand` describes. An *errand* is a message that a *courier*
 //! sends, or a reminder that it sets. Couriers are actors of the load.
 //!
-//! All attempts of a message share one identifier, so each call that its handler makes runs only once. A refused
-//! attempt changes nothing. A message becomes a dead letter only after the number of attempts that its method declares.
+//! A call that a message's handler makes runs only once, even if the message is retried, because all attempts
+//! share one identifier. A refused attempt changes nothing. A message becomes a dead letter only after the
+//! number of attempts that its method declares.
 
 use std::collections::BTreeSet;
 

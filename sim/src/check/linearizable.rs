@@ -109,8 +109,8 @@ impl Event {
         }
     }
 
-    /// The value that the event depends on: the value in its answer, or the expected value of a comparison without
-    /// an answer.
+    /// The value that this event saw in the cell: the value in its answer. For a compare-and-set without an
+    /// answer, it is the expected value.
     const fn saw(&self) -> Option<u64> {
         match self.effect {
             Effect::WritesIf { expected, .. } if self.returned.is_none() => Some(expected),

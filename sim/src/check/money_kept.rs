@@ -59,8 +59,8 @@ fn transfers(history: &History, final_state: &FinalState, found: Found<'_>) {
                     continue;
                 }
                 let there = first;
-                // In a pull, a vault takes money from another vault. If the pull failed halfway, there may be a
-                // withdrawal without a deposit. After a successful answer, both must have happened.
+                // In a pull, a vault takes money from another vault. `there` counts the withdrawals, `here` the
+                // deposits. A failed pull may leave a withdrawal without a deposit. A successful pull must have both.
                 let half = there < here || matches!(fate, Fate::Done { .. }) && there != here;
                 if half || there > 1 {
                     let detail = format!(

@@ -16,8 +16,8 @@ use crate::module_loader::ModuleLoader;
 use crate::world::{NodeIndex, TraceWriter};
 
 impl SimBuilder {
-    /// Registers all types of a registry, with their resources, on every node. Production code passes the
-    /// same registry to `gritmesh::NodeBuilder::types`, so a test cannot miss a type.
+    /// Registers all types of a registry, with their resources, on every node. Pass the registry that
+    /// production code gives to `gritmesh::NodeBuilder::types`, so that the test has every type.
     ///
     /// # Panics
     /// If the name of a type is taken.
@@ -40,8 +40,8 @@ impl SimBuilder {
         if is_registered { self } else { self.register::<A>() }
     }
 
-    /// Lets the nodes run code that is deployed while they run. A bundle contains only the name of one of `builds`.
-    /// Every node takes some time to load a bundle. Call this after [`Self::node_options`].
+    /// Enables the deployment of builds to running nodes. A simulated bundle contains no code, only the name of
+    /// one of `builds`. Every node takes some time to load a bundle. Call this after [`Self::node_options`].
     #[must_use]
     pub fn deployable<'a>(mut self, builds: impl IntoIterator<Item = (&'a str, Registry)>) -> Self {
         let builds = builds.into_iter().map(|(name, types)| (name.to_owned(), types)).collect();

@@ -6,8 +6,8 @@ use super::Sim;
 use super::state::ClusterState;
 
 impl Sim {
-    /// Captures the state of all nodes at these moments. If the test waits for a call at such a moment, the
-    /// state is captured right after the call.
+    /// Captures the state of all nodes at these moments. If a moment passes while the test is blocked on a
+    /// call, the capture is delayed until the call has ended.
     pub(crate) fn capture_states_at(&mut self, mut moments: Vec<Instant>) {
         moments.sort_unstable();
         self.captures.due = moments.into();

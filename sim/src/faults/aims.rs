@@ -17,11 +17,12 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of aims that a run draws for the first [`FIRST_MARKS`] marks.
 const AIMS_MAX: u64 = 4;
 
-/// The marks below this index share one random generator for their aims. The other marks were added to the simulator
-/// later. They use other generators, so that an existing seed keeps its aims.
+/// One random generator draws the aimed faults for all marks below this index. The marks from this index on were added
+/// later. They use other generators, so that adding them did not change the aimed faults of existing seeds.
 const FIRST_MARKS: u8 = 32;
 
-/// The probability that a run with aimed faults gets one more aim, at a mark from [`FIRST_MARKS`] up to `LATER_MARKS`.
+/// The probability that a run with aimed faults gets an extra one, for a mark whose index is at least [`FIRST_MARKS`]
+/// and below `LATER_MARKS`.
 const LATER_SHARE: f64 = 0.5;
 
 /// The marks from `FIRST_MARKS` up to this index share a second random generator. Each further mark has its own.

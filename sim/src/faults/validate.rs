@@ -106,7 +106,8 @@ pub enum PlanError {
 }
 
 impl Plan {
-    /// Checks that a run with this number of nodes can carry out the plan, and that the plan tests something.
+    /// Checks that a run with this number of nodes can carry out the plan, and that the cluster can still work when the
+    /// plan ends.
     ///
     /// # Errors
     /// If the plan is invalid, or ends with a period in which no majority of the nodes is available.

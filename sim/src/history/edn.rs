@@ -34,7 +34,7 @@ enum Kind {
     Invoke,
     /// The operation has succeeded with this answer.
     Ok(u64),
-    /// The operation has failed. Contains the value that a comparison found instead of the expected one, or the
+    /// The operation has failed. Contains the value that a compare-and-set found instead of the expected value, or the
     /// failure code of the call.
     Fail(Option<u64>, Option<FailureCode>),
     Info(Option<FailureCode>),
@@ -101,8 +101,8 @@ fn spans(history: &History) -> BTreeMap<u64, Span> {
     spans
 }
 
-/// The type of the line for an answered operation. A comparison that found another value has written nothing,
-/// and Jepsen expects `:fail` for it.
+/// Returns the Jepsen `:type` for an operation that got an answer. A compare-and-set that did not find the expected
+/// value has written nothing, so Jepsen expects `:fail` for it.
 fn done(action: &Action, value: u64) -> Kind {
     match action {
         Action::CompareAndSet { expected } if *expected != value => Kind::Fail(Some(value), None),

@@ -69,11 +69,12 @@ pub enum Deferred {
 pub struct NotebookState {
     /// The operations that the new build has run, as recorded in a field that both builds know.
     pub by_new: BTreeSet<u64>,
-    /// The same operations, as recorded in a field that only the new build knows. `None` if the old
-    /// build reports the state.
+    /// The operations of `by_new` again, but recorded in a field that only the new build knows. `None` if the old build
+    /// reports the state.
     pub notes: Option<BTreeSet<u64>>,
-    /// For each entry of the notebook's map `pages`, the last operation that the new build ran on it. One number comes
-    /// from a field that both builds know, the other from a field that only the new build knows.
+    /// For each entry of the notebook's map `pages`, the number of the last operation that the new build ran on it. The
+    /// entry stores this number twice: in a field that both builds know, and in a field that only the new build knows.
+    /// The two must be equal.
     pub pages: BTreeMap<u64, (u64, u64)>,
     /// The messages and reminders that the notebook has left for the new build, each with the operation that
     /// caused it.

@@ -185,8 +185,8 @@ impl Operation {
         number + 1
     }
 
-    /// Whether the actor's state shows that this operation ran. A compare-and-set changes the state only if its answer,
-    /// `value`, is the expected value.
+    /// Whether the actor's state shows that this operation ran. `value` is the operation's answer. A compare-and-set
+    /// answers with the value that it found, and changes the state only if that is the expected value.
     pub fn leaves_a_trace(&self, value: u64) -> bool {
         match self.action {
             Action::Read | Action::Fetch | Action::Total | Action::Contains { .. } => false,

@@ -56,8 +56,8 @@ impl State {
         ids.into_iter().for_each(|id| self.watch_if_blocked(id));
     }
 
-    /// Handles links that work again: data that waited is retransmitted, and an end whose peer has closed
-    /// while the link was blocked is reset.
+    /// Handles links that work again. Retransmits the data that has waited. If one end of a connection closed while the
+    /// link was blocked, the other end now gets the reset.
     pub(crate) fn unblock_links(&mut self, unblocked: &BTreeMap<Link, Instant>) {
         let mut parked = Vec::new();
         let links = &self.network.links;

@@ -96,8 +96,9 @@ impl Links {
         let span = u64::from(faults.latency_micros_max).saturating_mul(1000).saturating_sub(least) + 1;
         let name = u64::from(link.0.0) << 16 | u64::from(link.1.0);
         let own = mix(self.latency_seed ^ name) % span;
-        // The scale is doubled at random, and each doubling is half as likely as the one before. So the jitter
-        // has a long tail. The computation uses only integers, so that the result is the same on every machine.
+        // The jitter is a random fraction of `scale`. To give it a long tail, `scale` is doubled up to five times, and
+        // each doubling is half as likely as the one before. The computation uses only integers, so that the result is
+        // the same on every machine.
         let bits = self.rng.next_u64();
         let scale = (u64::from(faults.jitter_micros) * 1000) << (bits | 1 << 5).trailing_zeros();
         let jitter = ((u128::from(bits >> 6) * u128::from(scale)) >> 58) as u64;

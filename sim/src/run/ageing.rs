@@ -1,9 +1,9 @@
 //! Lets large objects age at the end of a run, if the run has a short expiry time. The catalogs must then still keep
 //! every object that has a pin, a ref or an attachment, and must count only the remaining objects.
 //!
-//! *Galleries* are the actors with attachments. Half of the runs that wait for the expiry pause the
-//! galleries first, so that they cannot confirm their objects. The other runs with large objects delete
-//! the galleries at the end. The deletion must release the galleries' objects.
+//! *Galleries* are the actors with attachments. Half of the runs that wait for the expiry pause the galleries first: an
+//! attachment must survive even if its actor answers no call. If the galleries are not paused, the run deletes them at
+//! the end. The deletion must release their objects.
 
 use std::time::Duration;
 

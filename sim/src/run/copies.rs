@@ -24,9 +24,9 @@ use crate::world::NodeIndex;
 /// Time limit for the scrubbers to find all rotten data, and for the nodes to repair it.
 const SCRUBBED_WITHIN: Duration = Duration::from_secs(180);
 
-/// Maximum number of node restarts that trigger the repair of large objects. After the last one, all pieces must be
-/// restored. Nodes offer their pieces when another node returns, and otherwise only once an hour. With small limits, a
-/// node accepts only a few pieces each time.
+/// Maximum number of times that the run restarts a node to trigger the repair of large objects. Nodes offer their
+/// pieces when another node returns, and otherwise only once an hour. One restart may not be enough: with small limits,
+/// a node accepts only a few pieces each time. After the last restart, all pieces must be restored.
 const RESTARTS: u16 = 12;
 
 /// Time between a restart and the first search for missing pieces. In this time, nodes may delete the pieces of expired

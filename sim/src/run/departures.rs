@@ -45,8 +45,8 @@ const HANDLER_MILLIS: u64 = 300;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Phases<'_> {
-    /// Makes one node, or each node in turn, leave and return, if the plan has such faults and no replica can be
-    /// damaged.
+    /// Makes one node, or each node in turn, leave and return. Does nothing if the plan lacks the class `leaves`, or
+    /// has a class that damages data.
     pub(super) fn departure(&mut self, plan: &Plan, seed: &Seed) {
         let (nodes, mut rng) = (self.sim.len(), seed.rng());
         if nodes < 2 || !plan.classes.leaves || plan.classes.damages_data() {
@@ -70,8 +70,9 @@ impl Phases<'_> {
 
     fn leave_and_return(&mut self, leaver: NodeIndex, drains: bool) {
         let (from, mut calls) = (self.sim.now(), Vec::new());
-        // Only some runs check that the node keeps its replicas. With more than three nodes, replicas may still be
-        // moving for other reasons. With small limits, the other nodes may learn of the stop too late.
+        // A node that stops without a drain should keep its replicas. The run checks this only with three nodes and
+        // production limits. With more nodes, replicas may still be moving for other reasons. With small limits, the
+        // other nodes may learn too late that the stop is planned.
         let keeps_replicas = !drains
             && self.sim.len() == 3
             && !self.history.lock().limits_are_small

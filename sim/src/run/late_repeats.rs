@@ -21,8 +21,8 @@ const SERVES_AGAIN: Duration = Duration::from_secs(10);
 /// Shortest and longest time until the repetition, in seconds.
 const WAIT_SECONDS: (u64, u64) = (60, 180);
 
-/// Calls are repeated only if nodes keep answers for at least this long. The time is much longer than the wait,
-/// because the first call may have been made some minutes before the wait began.
+/// Calls are repeated only if nodes keep answers for at least this long. The time is much longer than `WAIT_SECONDS`,
+/// because the original call may already be some minutes old when that wait begins.
 const ANSWERS_KEPT: Duration = Duration::from_secs(3600);
 
 /// Number of repeated calls.

@@ -1,9 +1,8 @@
 //! Chooses, by the seed, which limits of the nodes are small in a run.
 //!
-//! A run of twenty seconds would never reach the production limits. A third of the runs use them anyway. In
-//! the other runs, the seed chooses for each group of limits whether none, few, some or most of them are
-//! small. Thus related limits are often small together. If one small limit hides a bug, a run without that
-//! small limit can still find it.
+//! A run of twenty seconds would never reach the production limits, so two thirds of the runs use small limits. For
+//! each group of limits, the seed chooses whether none, few, some or most of them are small. Thus related limits are
+//! often small together. No limit is small in every run, because a small limit can also hide a bug.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const MENDED_LIMIT: Duration = Duration::from_secs(10);
 
 impl Phases<'_> {
-    /// Cuts the link between two nodes, if the plan has that class of faults and no replica can be damaged.
+    /// Cuts the link between two nodes, if the plan has the class `cut_pairs` and no class that damages data.
     pub(super) fn partial_partition(&mut self, plan: &Plan, seed: &Seed) {
         let nodes = self.sim.len();
         if nodes < 3 || !plan.classes.cut_pairs || plan.classes.damages_data() {

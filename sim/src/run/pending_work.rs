@@ -1,8 +1,8 @@
 //! Checks that pending work completes after the faults have ended: every message arrives, and every reminder
 //! fires.
 //!
-//! Later phases restart nodes and move shards. Each new leader then reads the pending work from its disk, and
-//! delivers what the old leader had forgotten. Only a check before these phases finds such a bug.
+//! The check looks for a leader that has forgotten some of its pending work. It must run before the phases that restart
+//! nodes and move shards: a new leader reads the pending work from its disk and completes it, which would hide the bug.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -33,8 +33,8 @@ const HOT_FOR: Duration = Duration::from_secs(3);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// The run looks for actors that are active on two nodes only after all nodes have agreed on the members and the shard
-/// table for this long. Before an actor moves, it finishes its current message. If the handler calls another actor, it
-/// can take as long as the client's timeout: up to 4 s.
+/// table for this long. The delay lets an actor that moves finish its current handler on the old node. A handler that
+/// calls another actor can take as long as the client's timeout: up to 4 s.
 const AGREED_FOR: Duration = Duration::from_millis(4_500);
 
 /// Time limit for the nodes to find each other after all faults have ended. After a partition is healed, the nodes

@@ -29,8 +29,9 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const QUIESCE_LIMIT: Duration =
     BackoffLimits::PRODUCTION.max.saturating_add(Duration::from_secs(15));
 
-/// Maximum number of calls to an actor if bits have flipped. Each of the first four calls may fail and repair one
-/// object: a step, its state or one of two mailboxes. The fifth must succeed.
+/// Maximum number of calls to an actor if bits have flipped. A call that reads a damaged object fails, and the object
+/// is then repaired. Four objects may be damaged: the step, its state, its inbox and its outbox. So the fifth call must
+/// succeed.
 const REPAIRS_MAX: u32 = 5;
 
 /// Maximum number of calls to an alarm whose small mailbox is full of firings.

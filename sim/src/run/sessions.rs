@@ -108,8 +108,8 @@ fn remains(sim: &Sim) -> Vec<String> {
 
 fn remains_on(disk: &dyn Reads, shard: ShardId, session: &ActorAddress) -> Option<&'static str> {
     let Some(head) = head(disk, session).ok()? else {
-        // The packs of steps that were never committed may stay. So the scan covers only the index and the loose
-        // objects, whose keys come after those of the packs.
+        // A purge may leave the packs of steps that were never committed. So the scan starts after the keys of the
+        // packs, and covers only the index of the history and the loose objects.
         let (from, to) = (keys::indexed_step(session.token(), 0), keys::objects_end(session.token()));
         return (!disk.scan(disk_tables::OBJECT, &from..&to, 1).ok()?.is_empty()).then_some("objects");
     };

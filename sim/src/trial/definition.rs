@@ -18,8 +18,8 @@ pub struct Trial {
     pub nodes: u16,
     /// The duration of the faults, in virtual seconds.
     pub seconds: u64,
-    /// The classes of faults; `None` if each seed decides. Classes that test the nodes and not their actors never
-    /// occur, for example flipped bits.
+    /// The classes of faults; `None` if each seed decides. Some classes, such as flipped bits, are always off, because
+    /// they test the nodes and not the application's actors.
     pub faults: Option<Classes>,
     /// Whether the nodes store large objects, so that actors can use `ctx.objects()`.
     pub large_objects: bool,

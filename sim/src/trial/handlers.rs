@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 
 use crate::world::TraceWriter;
 
-/// A handler counts as blocked if it has not returned after this number of checks, one a second. Normally, a
-/// poll takes microseconds.
+/// The watchdog checks the simulation once a second. A handler counts as blocked if one poll of it lasts for this
+/// number of checks. Normally, a poll takes microseconds.
 const HANDLER_CHECKS_MAX: u32 = 10;
 
-/// A test fails if it lets no virtual time pass for this number of checks. The limit is high, because a test
-/// may compute for some time.
+/// A test fails if its simulation makes no progress for this number of the watchdog's checks, which are a second apart.
+/// The limit is high, because a test may compute for some time.
 const TEST_CHECKS_MAX: u32 = 120;
 
 /// The activity of the handlers. The thread of the simulation writes it, and the test's own thread reads it.

@@ -32,8 +32,8 @@ pub(super) const LIMIT_VARIABLE: &str = "GRITMESH_SHRINK_SECONDS";
 /// a second.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// How much longer than the original run a smaller one may take, in virtual time. It covers the minute that a condition
-/// of the test has after the last fault to become true.
+/// How much longer than the original run a smaller one may take, in virtual time. After the last fault, a test may wait
+/// up to a minute for a condition to become true. This margin leaves time for that wait.
 const LONGER_MAX: Duration = Duration::from_secs(120);
 
 /// Returns the longest duration of the search, or `None` if the developer has not asked for a smaller run.

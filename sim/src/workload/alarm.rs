@@ -84,8 +84,9 @@ impl Alarm {
             ring.after_cancel += u32::from(ring.cancelled_unix_ms.is_some());
         }
         ctx.actor::<Recorder>("w").hear(ctx.address().id().to_owned(), number).send()?;
-        // Each firing must make exactly one call. Some recurring reminders are not checked: without `CatchUp`, a firing
-        // may make its call, fail, and then be skipped in favour of a later due time.
+        // `compare_with_tally` checks that each firing calls another actor exactly once. That does not hold for a
+        // recurring reminder without `CatchUp`: a firing may make its call, fail, and then be skipped in favour of a
+        // later due time. So such reminders are not checked.
         let is_final = |ring: &&ReminderRecord| {
             ring.every_ms
                 .is_none_or(|every| ring.late == MisfirePolicy::CatchUp && every >= TALLIED_EVERY_MS_MIN)

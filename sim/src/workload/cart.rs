@@ -26,8 +26,8 @@ pub(crate) const CART: &str = "cart";
 pub(crate) const GUEST: &str = "wprobe";
 const GUEST_MODULE: &[u8] = include_bytes!("../../../wasm/fixtures/probe.wasm");
 
-/// The limit of points for one run of a guest's handler. The method `spin` computes in three parts, and exceeds this
-/// limit in the second part.
+/// The limit of points for one run of a guest's handler. The guest's method `spin` uses 60,000 points three times, and
+/// waits in between. So it exceeds this limit the second time.
 const GUEST_POINTS: u64 = 100_000;
 
 /// Share of the builds that a node cannot load during the faults, as if its disk were full.

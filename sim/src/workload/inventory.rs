@@ -1,7 +1,8 @@
 //! A durable inventory, whose whole state is in collections. The collection of counts has an entry in the initial
 //! state, and the new build renames this collection. Each build can change a state that the other build has written.
 //!
-//! An inventory counts its receipts, so each handler can tell whether a collection has lost anything.
+//! An inventory stores a *receipt* for each call or message that it has run, and keeps the number of receipts in
+//! another collection. Each handler compares the two, and so detects a collection that has lost entries.
 
 use gritmesh_actor::{Context, Map, StateError};
 

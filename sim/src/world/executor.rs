@@ -175,8 +175,8 @@ impl State {
         FORCED_ADVANCE * (1 << self.executor.forced_advances.min(10))
     }
 
-    /// Whether time may jump to the next event. While tasks are still ready, time may move by at most one forced
-    /// advance.
+    /// Whether time may jump to the next event. It may if no task is ready. Otherwise the event must be no further away
+    /// than the small step by which the executor advances time while tasks spin.
     pub(crate) fn may_jump_to(&self, due: Instant) -> bool {
         self.executor.is_idle() || due <= self.now + self.forced_advance()
     }

@@ -53,22 +53,24 @@ const BLOB_BYTES_MIN: u64 = 1024;
 /// Copying frees the space of deleted values, but first needs free space for the copies.
 const COPIED_PART: f64 = 0.1;
 
-/// For pieces: the size of a sliding window over the keys, and the number of deletions in the window that triggers a
-/// compaction. A file in which half of the keys are deletions also triggers a compaction. Only a compaction finds out
-/// which values are no longer needed.
+/// The threshold `(window, deletes)` for compacting deleted pieces. RocksDB compacts a file if `window` consecutive
+/// keys contain `deletes` deletions, or if half of all its keys are deletions. Only a compaction finds out which values
+/// in the blob files are no longer needed.
 const PIECE_DELETES: (usize, usize) = (1024, 512);
 
 /// The age at which a file is compacted even if nothing else triggers a compaction, so that deleted records
 /// do not take space forever. The time is long, because these compactions write most of a table again.
 const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
 
-/// The size of a sliding window over the entries of the shards' logs, and the number of deletions in the window that
-/// triggers a compaction. Without a compaction, each read would skip the same deleted entries again.
+/// The threshold `(window, deletes)` for compacting deleted Raft log entries. RocksDB compacts a file if `window`
+/// consecutive keys contain `deletes` deletions. Without a compaction, each read would skip the same deleted entries
+/// again.
 const LOG_DELETES: (usize, usize) = (4096, 2048);
 
 pub(crate) fn database(options: &Options) -> rocksdb::Options {
-    // With `fallocate`, each new file of the write-ahead log reserves up to 18 MB, and a compaction reserves the size
-    // of its input. That can double a small database for a moment. The binding has no function for this option.
+    // Turns off `fallocate`. With it, each new file of the write-ahead log reserves up to 18 MB, and a compaction
+    // reserves the size of its input. That can double a small database for a moment. The option is set as a string,
+    // because the Rust binding has no function for it.
     let mut database = rocksdb::Options::default()
         .get_options_from_string("allow_fallocate=false")
         .expect("RocksDB has this option");

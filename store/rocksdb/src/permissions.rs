@@ -30,8 +30,9 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
 
 /// Removes all permissions of other users from a node's files.
 pub(crate) fn restrict(directory: &Path, database: &Path) -> Result<(), OpenError> {
-    // If other users had no access to the directory, they could not read its files, regardless of the files'
-    // modes. If the mode cannot be changed, the directory belongs to another user, and counts as accessible.
+    // The warning below is needed only if other users had access to the directory itself. Otherwise they could not read
+    // its files, regardless of the files' modes. If the directory's mode cannot be changed, it belongs to another user,
+    // and counts as accessible.
     let was_open = revoke(directory).unwrap_or(true);
     let mut tightened = u64::from(was_open);
     let identity = directory.join(IDENTITY);

@@ -33,8 +33,8 @@ const MEASURED_EVERY: Duration = Duration::from_secs(10);
 /// at the second. To free one byte, the database copies about four bytes.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
-/// A table is flushed when its unflushed deletions reach its number of keys divided by this value. A flush may cause a
-/// compaction of all keys. So a table with fewer deletions is flushed only if the disk is full.
+/// A table is flushed when it has one unflushed deletion for this many keys. With fewer deletions, it is flushed only
+/// if the disk is full, because a flush may cause a compaction of all keys.
 const FLUSHED_PART: u64 = 20;
 
 /// The RocksDB property with the size of the deleted values in a table's blob files.

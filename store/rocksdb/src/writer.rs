@@ -38,8 +38,8 @@ const OVERHEAD_BYTES: usize = 32;
 
 /// An entry in the queue: a batch, or only the completion of a refused batch.
 struct QueuedBatch {
-    /// `None` if the batch was refused. Its completion stays in the queue, because completions are called in
-    /// order. Callers limit their pending writes, and thereby the number of such entries.
+    /// `None` if the batch was refused. A refused batch still gets an entry, because completions are called in order.
+    /// These entries cannot pile up, because callers limit their pending writes.
     batch: Option<Arc<Batch>>,
     bytes: usize,
     done: OnPersisted,

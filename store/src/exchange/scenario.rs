@@ -97,8 +97,8 @@ impl World {
         }
     }
 
-    /// Runs until nothing is due. This loop ends, because the contract gives every operation a time limit and
-    /// demands that a tick moves the deadline.
+    /// Runs until nothing is due. The loop cannot run forever: the contract reports an error if an operation exceeds
+    /// its time limit, or if the next deadline stays the same after a tick.
     fn run(mut self) -> Result<(), String> {
         loop {
             let tick = self.exchange.next_deadline().map(|due| due + milliseconds(self.lag));

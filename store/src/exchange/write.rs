@@ -24,8 +24,9 @@ enum Holder {
     /// The piece was sent to the holder, which must answer by this time.
     Asked {
         until: Instant,
-        /// Whether the previous answer said that the disk is full. The holder still counts as full during a
-        /// retry. Otherwise, several full holders might never count as full at the same time.
+        /// Whether the previous answer said that the disk is full. The write fails early if too many holders are full
+        /// at the same time. A holder still counts as full during a retry. Otherwise the write might never see that
+        /// several holders are full.
         is_full: bool,
     },
     /// The piece is sent to the holder again at this time.

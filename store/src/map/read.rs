@@ -154,8 +154,8 @@ impl<'a> SortedMap<'a> {
             let Some(at) = choose(&node) else { return Ok(None) };
             node = self.nodes.child(&node, at)?;
         }
-        // The loop does not call `choose` for the node at `level`, which may be the root itself. `choose` may
-        // still reject this node.
+        // `choose` must accept the node at `level`, too, and the loop has not asked it. For example, if that node is
+        // the root, it may have no matching key.
         Ok(choose(&node).map(|_| node))
     }
 }

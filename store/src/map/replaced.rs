@@ -25,17 +25,17 @@ pub(crate) struct Replaced {
     /// Nodes that the new map reuses, but that the old map lacks at the same position. They were not read, because
     /// `is_new` returned false for them.
     pub(crate) moved: Vec<ObjectId>,
-    /// Nodes that only the old map has, each with the positions of the entries that the caller must skip. Such an entry
-    /// is still in the new map, or another element of `old` or `values` covers it. All other entries of these nodes
-    /// were removed, with everything below them.
+    /// Nodes that only the old map has, each with the positions of the entries that the caller must skip. An entry is
+    /// skipped if it is still in the new map, or if another element of `old` or `values` already reports it. All other
+    /// entries of these nodes were removed, with everything below them.
     pub(crate) old: Vec<(ObjectId, Vec<u16>)>,
     /// Pairs of old and new value, for each blob or tree in the new leaves that were read. The old value is what the
     /// old map has under the same key.
     pub(crate) values: Vec<(Option<Value>, Value)>,
 }
 
-/// Compares two maps with different roots. `is_new` returns whether the old map may lack a node. Returns
-/// `None` if more than `nodes_max` nodes of the new map must be read.
+/// Compares two maps with different roots. `is_new` must return true for each node of the new map that may be missing
+/// from the old map. Returns `None` if more than `nodes_max` nodes of the new map must be read.
 ///
 /// # Errors
 /// If a node cannot be read.

@@ -91,7 +91,7 @@ impl FunctionMiddleware for BulkFunction {
         let blockty = BlockType::Empty;
         match operator {
             // If the new size would exceed the limit, this code replaces the operand with -1, so `memory.grow` fails.
-            // If the new size overflows, the operand stays unchanged. It is then so large that it fails as well.
+            // If the addition overflows, the operand stays unchanged, but is so large that `memory.grow` fails anyway.
             Operator::MemoryGrow { mem } => state.extend([
                 set(value),
                 get(value),

@@ -21,8 +21,8 @@ pub(crate) struct ModuleCache {
 }
 
 impl ModuleCache {
-    /// The part of the cache for modules of one kind. `kind` describes everything on which the compiled code depends,
-    /// except for the module itself.
+    /// Creates a cache in a subfolder of `folder`, with one subfolder for each `kind`. `kind` must describe everything
+    /// on which the compiled code depends, except for the module itself.
     pub(crate) fn new(folder: &Path, kind: &str) -> Self {
         Self { folder: folder.join(&blake3::hash(kind.as_bytes()).to_hex()[..16]) }
     }

@@ -109,8 +109,8 @@ struct OnErrorFrame {
 /// Reads the frame that `gm_describe` returns.
 pub(crate) fn read(frame: &[u8]) -> Result<Vec<TypeDescription>, GuestError> {
     let refused = |detail: String| GuestError::BadDescription { detail };
-    // Shapes are nested enums, and the decoder's depth limit ignores enums. This first pass decodes them as
-    // maps, which the limit counts.
+    // This first pass only checks the nesting depth. The typed decoding below cannot do that: shapes are nested enums,
+    // and the decoder's depth limit ignores enums. `IgnoredAny` reads them as maps, which the limit counts.
     frames::decode_within::<IgnoredAny>(frame, SHAPE_DEPTH_MAX).map_err(refused)?;
     let DescriptionFrame { types } = frames::decode(frame).map_err(refused)?;
     if types.is_empty() {

@@ -1,7 +1,8 @@
 //! Lets the threads that compile modules and run guests yield to the other threads of the node.
 
 /// The nice value of the threads that compile modules and run guests. If such a thread shares a core with a busy thread
-/// of the node, it gets a tenth of the core. With the lowest priority, it would starve.
+/// of the node, it gets a tenth of the core. The value is not the highest possible one, because the thread would then
+/// starve.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 

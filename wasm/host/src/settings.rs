@@ -25,7 +25,7 @@ pub struct GuestSettings {
     /// The folder for compiled modules. `None`: modules are compiled after each start of the node.
     pub cache: Option<PathBuf>,
     /// The number of compiled modules that stay in memory for their next load. Default 1, because the node that gets a
-    /// new bundle loads it twice.
+    /// new bundle loads it twice: first to check it, then to run it.
     pub modules_kept: usize,
 }
 

@@ -12,8 +12,8 @@ use gritmesh_runtime::{BoxFuture, Failure, FailureCode, panic_message};
 
 use crate::priority::lower_priority;
 
-/// Maximum number of handler parts that wait for a thread. Each part takes up to about 20 ms. In a longer
-/// queue, callers would time out before their parts run.
+/// Maximum number of handler parts that wait for a thread. A part runs a handler until it waits or ends, and takes up
+/// to about 20 ms. In a longer queue, callers would time out before their parts run.
 const WAITING_MAX: usize = 1_000;
 
 /// A closure that runs a part of a handler. If its argument is `Err`, it ends the handler with that failure.

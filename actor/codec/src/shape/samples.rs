@@ -72,8 +72,9 @@ impl Samples {
         self.required.get(&of).map_or(&[], Vec::as_slice)
     }
 
-    /// Deserializes a part of a type from a sample value. The part uses the same `choice` as the enclosing type,
-    /// unless an earlier attempt has chosen another value for the part.
+    /// Deserializes one part of a type, such as a field, from a sample value. `choice` selects the sample value, and
+    /// comes from the enclosing type. If the part has refused a sample value in an earlier attempt, it gets the next
+    /// value instead.
     pub(super) fn give<'de, S: DeserializeSeed<'de>>(
         &mut self,
         part: (TypeName, usize),

@@ -16,8 +16,8 @@ use futures::future::BoxFuture;
 use gritmesh_runtime::Failure;
 use serde::{Deserialize, Serialize};
 
-/// The name of the collection with an actor's attachments, and of the method that returns their keys. No field and
-/// no method of an application can have this name.
+/// The reserved name of two things: the collection that lists an actor's attachments, and the built-in method that
+/// returns the keys of these attachments. An application cannot give this name to a field or a method.
 pub const ATTACHMENTS: &str = "$attachments";
 
 /// A large object that belongs to an actor. The state of the actor contains this value.

@@ -180,8 +180,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         self.contents.clear()
     }
 
-    /// Encodes a key or a borrowed form of it. An unsized borrowed form is refused if its bytes do not decode as a `K`.
-    /// This check is needed because a slice is encoded differently from the array that it borrows from.
+    /// Encodes a key, or a borrowed form of it such as `str` for `String`. Refuses an unsized form whose bytes do not
+    /// decode as a `K`. For example, if `K` is an array, a slice with the same elements has another encoding, and would
+    /// not find the entry.
     fn encode<Q: Serialize + ?Sized>(key: &Q) -> Result<Vec<u8>, StateError> {
         let bytes = key::encode(key)?;
         if size_of::<&Q>() > size_of::<&()>() && key::decode::<K>(&bytes).is_err() {

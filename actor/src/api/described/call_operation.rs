@@ -48,8 +48,9 @@ impl CallOperation {
         loop {
             let answer = self.submit(key_of_attempt(key.as_ref(), repeats)).await;
             let is_refused = matches!(&answer, Err(failure) if failure.code == FailureCode::ActorError);
-            // A durable receiver gives the same answer to the same key. So a refused call is repeated with another key
-            // if the calling handler is itself being retried.
+            // If the calling handler is being retried, the refusal may be the recorded answer of an earlier attempt,
+            // because a durable receiver always gives the same answer to the same key. So repeat the call with a new
+            // key, at most once for each retry of the handler.
             if !is_refused || key.is_none() || repeats == refusals {
                 return answer;
             }

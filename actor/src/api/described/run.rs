@@ -89,8 +89,9 @@ impl HandlerRun {
         if method.name == MIGRATE && state.older_version.is_none() {
             return Ok((state, HandlerOutcome::Answered(migration_answer(false, &of))));
         }
-        // A message makes a step even if its method is a query. That step stores this build's version, so an older
-        // state must be migrated first. A query cannot change the state, so the handler then runs as a normal method.
+        // A message makes a step even if its method is a query, and that step stores the state with this build's
+        // version. So an older state must be migrated first. Migration changes the state, which a query must not do. So
+        // in this case the handler runs as a normal method.
         let is_delivery = turn.as_ref().is_some_and(|turn| turn.origin.is_delivery());
         let is_query = method.query && !(is_delivery && state.older_version.is_some());
         let call = GuestCall {

@@ -14,8 +14,8 @@ pub struct Auditor {
 
 #[handlers]
 impl Auditor {
-    /// Stores the total payment of a cart, and counts the receipts that the cart has ordered with it. Carts of the
-    /// first build order none.
+    /// Stores the total payment of a cart, and adds `receipts` to the number of ordered receipts. Carts of the first
+    /// build do not send this argument, so it defaults to 0.
     pub async fn record_payment(
         &mut self,
         cart: String,

@@ -30,8 +30,9 @@ pub struct Cart {
 
 #[handlers]
 impl Cart {
-    /// Computes the price of all seats, because the first build does not store it. Even if the state has a price, it
-    /// may be too low: the first build can add a seat to a cart of this build without updating the price.
+    /// Migrates a cart that the first build wrote, by computing the total price of its seats. The first build does not
+    /// know the price field. It preserves a price that this build has stored, but does not update it when it adds a
+    /// seat. So a stored price may be too low, and is ignored.
     fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
         let mut cart: Self = old.read()?;
         cart.cents = cart.seats.iter().map(|choice| choice.cents).sum();

@@ -40,8 +40,8 @@ impl Members {
         self.announce(types, context.swim.own().info().weight, context);
     }
 
-    /// Announces that this node stops and keeps its data. Its weight becomes 0, so a member that misses the
-    /// announcement treats the stop as a drain. Does nothing if the weight is already 0.
+    /// Announces that this node stops and keeps its data. It also sets the node's weight to 0. A member that sees only
+    /// the new weight treats the stop as a drain. Does nothing if the weight is already 0.
     pub(in crate::membership) fn handle_own_stop(&mut self, context: &mut Context) {
         let weight = context.swim.own().info().weight;
         if weight == 0 {

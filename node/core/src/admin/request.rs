@@ -131,8 +131,8 @@ pub(crate) enum ActorRequest {
     Released(ActorAddress),
 }
 
-/// The method and the arguments of the call that asks whether an actor still holds a message for a receiver. If it
-/// does, the answer is `None`. Otherwise the answer is the index of the last applied log entry of the actor's shard.
+/// Builds a call, as method and arguments, that asks an actor's shard whether the actor still holds a message for
+/// `receiver`. The shard answers `None` if so, and otherwise the index of its last applied log entry.
 pub(crate) fn released_call(receiver: &ActorAddress) -> (&'static str, Vec<u8>) {
     (RELEASED, encode(&(receiver.to_string(),)))
 }

@@ -29,10 +29,10 @@ pub(super) const fn failed_dial(address: &str, destination: Destination) -> memb
 /// The version of a descriptor as one number for gossip. It orders the reports of a shard's leaders as the
 /// shard table does: by term, then by epoch. The lowest bit shows whether there is a leader.
 ///
-/// A term counts as much as 65,536 epochs. A new leader may report a lower epoch than the leader before it,
-/// because it has not applied the last changes yet. But it is never 65,536 epochs behind, so the higher term
-/// wins however large the epochs are. Terms below 2^47 fit into the number, which is enough even after thousands
-/// of false reports. With larger terms, nodes still learn of a change when they compare their tables.
+/// The number is based on `term * 65,536 + epoch`. A new leader may report a lower epoch than the leader before it,
+/// because it has not applied the last changes yet. But it is never 65,536 epochs behind, so the higher term always
+/// wins. Terms below 2^47 fit, which is enough even if thousands of false reports raise the term. With larger terms the
+/// number stops growing, but nodes still learn of a change when they compare their tables.
 pub(super) fn broadcast_version(descriptor: &Descriptor) -> u64 {
     const EPOCHS_PER_TERM: u64 = 1 << 16;
     let Version { term, epoch } = descriptor.version;

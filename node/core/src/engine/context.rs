@@ -103,8 +103,8 @@ impl Shared {
     /// Returns a failure if full disks prevent a shard that this node leads from accepting a write. A write that
     /// `frees_space` may use a part of the disk's reserved space.
     pub(crate) fn lacks_room(&self, now: Instant, config: &Config, frees_space: bool) -> Option<Failure> {
-        // Such a write needs 5/8 of the reserve to be free. That part is for the node's own commands,
-        // which actually delete the data.
+        // A write that frees space is accepted only while 5/8 of the reserve is free. That part is kept for the node's
+        // own commands, which actually delete the data.
         let has_reserve = |space: DiskSpace| space.free_bytes >= space.reserve_bytes / 8 * 5;
         let disk = &self.options.disk;
         if frees_space && !self.writer.is_full() && disk.space().map_or_else(|| disk.has_room(), has_reserve)

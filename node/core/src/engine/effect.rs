@@ -134,8 +134,8 @@ impl From<Run> for Effect {
 
 /// Work that would block an engine for too long.
 pub(crate) enum BulkTask {
-    /// Read the next chunk of a snapshot and send it to a peer, then report `ShardEvent::ChunkSent`. With `verify`, the
-    /// task first checks the hashes of the objects. It is set, for example, if the peer could not use an earlier chunk.
+    /// Read the next chunk of a snapshot and send it to a peer, then report `ShardEvent::ChunkSent`. With `verify`,
+    /// first check the hashes of the objects. `verify` is set, for example, if the peer could not use an earlier chunk.
     SendChunk {
         to: NodeId,
         stream_id: StreamId,

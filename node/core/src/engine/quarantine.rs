@@ -132,8 +132,8 @@ impl Quarantine {
     ) -> Option<Tombstone> {
         let shard = header.shard;
         let quarantined = self.replicas.get_mut(&shard)?.replica.as_mut()?;
-        // Without routes, the shard's current epoch is unknown. The maximum makes every message's epoch
-        // count as outdated.
+        // Without routes, the shard's current epoch is unknown. Assume the highest possible epoch then, so that every
+        // message counts as outdated.
         let routes = context.shared.routes.as_ref();
         let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
         match quarantined.handle_message(from, header, known) {
@@ -147,9 +147,9 @@ impl Quarantine {
             // The shard's token range is not known yet, so its rows cannot be removed. The leader will retry.
             QuarantineAction::Replace(_) => {}
         }
-        // Try again to write the replica's promise never to vote again, because this message may have
-        // made it possible. The message may contain the missing replica id, and a sole voter promises
-        // only after another replica contacts it.
+        // The replica may not have written its promise never to vote again yet, so try again. This message may remove
+        // one of two obstacles: the replica did not know its own id, or it is the only voter and waits until another
+        // replica contacts it.
         self.promise_silence(shard, context);
         None
     }

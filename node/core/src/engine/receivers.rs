@@ -136,8 +136,9 @@ impl SnapshotReceivers {
         Ok(())
     }
 
-    /// Starts to write a shard's checked objects and rows to the disk if the snapshot is complete (`all`), if a newer
-    /// snapshot was offered, or if too many bytes are in memory, for this transfer or for all transfers together.
+    /// Starts to write the checked objects and rows of a shard's snapshot to the disk, if a write is due. It is due if
+    /// the snapshot is complete (`all`), or if the leader has offered a newer one. It is also due if this transfer, or
+    /// all transfers together, hold too many bytes in memory.
     fn load(&mut self, shard: ShardId, all: bool, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits.pulls;
         let is_full = self.held_bytes() >= limits.held_bytes;

@@ -191,8 +191,9 @@ impl Router {
         }
     }
 
-    /// Handles a call from a peer. If the peer knows a newer version of the shard than this node, this node may be the
-    /// new leader. So the call waits for the routing update, which must be on its way.
+    /// Handles a call from a peer. If the peer knows a newer version of the shard, this node's routes are outdated, and
+    /// this node may be the new leader. So unless it already serves the shard, it parks the call until the routes
+    /// change.
     pub(super) fn handle_received(
         &mut self,
         call: RoutedCall,

@@ -26,8 +26,8 @@ pub(crate) struct Writer {
     number: u64,
     /// Shards with commands to propose when the disk is free.
     proposing: BTreeSet<ShardId>,
-    /// Whether this engine has created all its shards of a new cluster, and reports that when the next
-    /// batch is on disk.
+    /// Set once this engine has created all its shards of a new cluster. The engine then reports the end of the
+    /// founding when the next batch is on disk.
     founding: bool,
     /// Whether all writes have stopped, because the state in memory may be wrong.
     halted: bool,
@@ -175,9 +175,9 @@ impl Writer {
         self.behind.forget(shard, ranges);
     }
 
-    /// Drops the delayed changes of a shard whose rows the next batch deletes. The batch is synced, because
-    /// it may be the engine's last write. Without the sync, a crash could restore the replica with an old
-    /// configuration. If the nodes of that configuration are gone, no node tells the replica of its removal.
+    /// Drops the delayed changes of a shard whose rows the next batch deletes, and marks that batch to be synced. No
+    /// later write may come to sync it, and a crash would then bring the replica back with an old configuration. If the
+    /// nodes of that configuration are gone, the replica would never learn that it was removed.
     pub(super) fn delete_shard(&mut self, shard: ShardId, ranges: &[Change]) {
         self.behind.forget(shard, ranges);
         self.next.batch.sync = true;

@@ -13,8 +13,8 @@ use super::{Node, redundancy, report};
 use crate::requests::{NodeAnswer, NodeRefusal, NodeRequest, NodeRequestError};
 use crate::status::{ClusterStatus, NodeStatus, RedundancyStatus, UpgradeStatus};
 
-/// The cluster as this node sees it. This node also asks every node that accepts no shards for its drain
-/// progress, because such a node may be draining, or may only be configured to accept no shards.
+/// The cluster as this node sees it, with the progress of drains. In the view, a draining node looks like one that is
+/// configured to accept no shards. So this function asks nodes of both kinds for their progress.
 pub(super) async fn cluster_status(node: &Node, timeout: Duration) -> ClusterStatus {
     let mut status = report::cluster(node);
     let ask = |member: NodeStatus| async move {
@@ -43,8 +43,8 @@ pub(super) async fn forget(
             return Err(NodeRequestError::Unknown { node: member });
         }
     }
-    // This node executes the command first. If any node considers the member alive, this node probably does too. In
-    // that case this node refuses the command, and the other nodes need not be asked.
+    // Forget the member on this node first. If any node considers the member alive, this node probably does too. Then
+    // the command fails here, before any other node is asked.
     let me = node.info.node_id;
     command(node, me, NodeRequest::Forget { node: member }, timeout).await?;
     let others = view.active().filter(|(other, _)| **other != me);

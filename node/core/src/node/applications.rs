@@ -218,8 +218,8 @@ impl Node {
         outside::keep(self, call, delay).await
     }
 
-    /// Checks a call before it is made. Refuses an internal method, an unknown method or wrong arguments, but only
-    /// if this node hosts the type and no other build can run the call.
+    /// Checks a call before it is made. Refuses an internal method. Refuses an unknown method or wrong arguments unless
+    /// another build can run the call. Accepts every call if this node does not host the type.
     pub async fn check_dynamic(&self, call: &DynamicCall) -> Result<(), Failure> {
         calls::check(self, call).await
     }

@@ -85,8 +85,8 @@ pub(super) fn received(node: &Node, from: NodeId, body: &[u8]) {
     }
 }
 
-/// Runs the work in a separate task, because it takes a millisecond or more. Calls on the engine's thread do
-/// not wait for it. Chunks of snapshots also wait for the [rate limit of copies](copies).
+/// Runs the work in a separate task: it takes a millisecond or more, and would otherwise delay the actor calls on the
+/// engine's thread. Sending and receiving snapshot chunks is throttled by the [rate limit of copies](copies).
 pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
     let weak = Arc::downgrade(node);
     node.environment.spawn.spawn(Box::pin(async move {
@@ -98,9 +98,9 @@ pub(super) fn run(node: &Arc<Node>, task: BulkTask) {
                 // Drop the snapshot before the wait: a stopping node cannot release its data directory
                 // while a snapshot exists.
                 drop(snapshot);
-                // A chunk with `verify` is urgent, so it skips the default rate limit. `verify` is set
-                // after a failed attempt, or if this replica has found damage. In the second case, a
-                // busy receiver still limits the rate.
+                // A chunk with `verify` is urgent, so this node sends it without the default rate limit. `verify` is
+                // set after a failed attempt, or if this replica has found damage. The receiver treats only a restarted
+                // transfer as urgent, so in the second case it still throttles while it is busy.
                 let urgency = Urgency::of_chunk(verify);
                 copies::wait_to_send(&node, body.len(), urgency).await;
                 node.peers.send(TrafficClass::Bulk, to, &body);

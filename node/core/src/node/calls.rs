@@ -14,8 +14,8 @@ use super::{DynamicAnswer, DynamicCall, Node, other_builds};
 
 /// Makes a call on behalf of a caller, and waits for the answer.
 pub(super) async fn call(node: &Node, call: DynamicCall, caller: Caller) -> DynamicAnswer {
-    // This node checks whether the method is internal, because a relay with an earlier release does not pass on
-    // the caller's identity.
+    // Refuse an outside call to an internal method here, before it is sent. The actor's node may not learn that the
+    // call is from outside, because a relay with an earlier release does not pass on the caller's identity.
     if caller.is_outside()
         && let Some(failure) = why_internal(node, &call)
     {

@@ -42,15 +42,15 @@ use crate::watcher::Mark;
 /// The minimum ratio of the bytes that a cut deletes to the bytes that it writes, while the disk is full.
 const WORTH: u64 = 8;
 
-/// Determines how often rounds check the age of a history. The interval is the history's maximum age divided by this
-/// number, but at most `look_every` times this number.
+/// How many times rounds check the age of a history within its maximum age. For a long maximum age they check more
+/// often: at least every `look_every * AGE_READS`.
 const AGE_READS: u32 = 64;
 
 /// Deleted actors pile up if they are more than one in this many of the actors that are checked between two pauses.
 const BEHIND: usize = 4;
 
-/// While deleted actors pile up, the pause is divided by this number. The removal of a deleted actor needs two checks,
-/// so the usual pace would remove only 500 actors in a second.
+/// While deleted actors pile up, the pause between checks of histories is divided by this number. The removal of a
+/// deleted actor needs two checks, so the usual pace would remove only 500 actors in a second.
 const SPEEDUP: u32 = 20;
 
 /// Starts the task that checks all histories again and again. It ends with the node.

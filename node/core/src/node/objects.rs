@@ -43,8 +43,8 @@ impl LargeObjects {
         Ok(Upload::new(self.upload_pieces(self.new_upload())?))
     }
 
-    /// Like [`Self::upload`], for a handler. A handler may keep its upload open for minutes without writing. So half of
-    /// the node's transfer permits are reserved for clients and deployments: this fails unless they are free.
+    /// Like [`Self::upload`], for a handler. Fails if half of the node's transfer permits are already in use. A handler
+    /// may keep its upload open for minutes without writing, so the other half is reserved for clients and deployments.
     fn upload_of_actor(&self) -> Result<Upload, LargeObjectError> {
         let transfer = self.node.transfers.begin(self.limits().transfers.div_ceil(2))?;
         Ok(Upload::new(PieceUpload::new(self.clone(), self.new_upload(), transfer)))

@@ -384,9 +384,9 @@ impl Node {
         leaving::leave(self).await;
     }
 
-    /// Removes all actors from memory without running their code, as a crash does. All pending calls fail. Actors
-    /// and callers hold references to the node and the node holds them, so a node that is not stopped is never
-    /// dropped.
+    /// Stops the node: removes all actors from memory without running their code, as a crash does. All pending calls
+    /// fail. This also breaks the reference cycles between the node and its actors and callers. Without it, the node is
+    /// never dropped.
     pub fn stop(&self) {
         leaving::stop(self);
     }

@@ -34,8 +34,8 @@ pub(super) fn runs(node: &Node, from: Option<NodeId>, shard: ShardId, takes_over
         true => node.builds.keep(now, shard, work),
         false => node.builds.kept_elsewhere(now, shard),
     }
-    // The shard has work for both builds. Both nodes stay voters, so that the shard can move back without a
-    // transfer of its data.
+    // If the asking node has another build, the shard may need both builds. So both nodes stay voters, and the
+    // leadership can move back without a transfer of the shard's data.
     let other = from.filter(|from| announced_builds::differ(&node.cluster.members(), me, *from));
     let own = if runs && other.is_some() { Some(me) } else { None };
     for voter in other.into_iter().chain(own) {
@@ -142,8 +142,8 @@ pub(super) fn pass_on(node: Arc<Node>, message: Envelope, failure: Failure) -> O
     None
 }
 
-/// Handles a call that this node cannot run now. If the node is still loading the code of the actor, or does not know a
-/// decision about it yet, the call is retried soon. Delivery retries messages of durable actors by itself.
+/// Handles a call that this node cannot run now. Retries the call soon if the node is still loading the actor's code,
+/// or lacks a deployment decision. Any other call fails. So does a message of a durable actor, which delivery retries.
 pub(super) fn wait_for_build(node: &Node, call: Envelope, failure: Failure) {
     let shard = node.cluster.shard_of(call.header.address.token());
     let waits = failure.code == FailureCode::NotDelivered && !call.header.origin.is_delivery();
@@ -158,8 +158,8 @@ pub(super) fn wait_for_build(node: &Node, call: Envelope, failure: Failure) {
     }));
 }
 
-/// Submits a call again, because its shard may have moved to another build. Shortly before the deadline, the
-/// call ends as `NotDelivered` instead. After the deadline, its caller would not know whether it ran.
+/// Submits a call again, because its shard may have moved to another build. If the deadline is near, fails the call as
+/// `NotDelivered` instead. That tells the caller that the call did not run, which a timeout would leave open.
 fn submit_again(node: &Arc<Node>, shard: ShardId, call: Envelope) {
     if call.header.deadline > node.environment.clock.now() + node.builds.limits().again {
         return Arc::clone(node).submit(call);

@@ -32,8 +32,8 @@ const LETTER_BYTES: usize = 128 * 1024;
 /// this message with the same idempotency key.
 pub(super) async fn keep(node: &Node, call: DynamicCall, delay: Duration) -> Result<bool, Failure> {
     let DynamicCall { address, method, arguments, timeout, key, principal } = call;
-    // Only an idempotency key from the caller can show that the caller has sent the message before. A generated key
-    // repeats only if this node retries.
+    // Report a duplicate only if the caller has supplied the key. A generated key is new for each request, so a
+    // duplicate of it only means that this node has retried.
     let has_key = key.is_some();
     let key = key
         .unwrap_or_else(|| format!("{OWN_KEY}{:016x}{:016x}", node.hosting.random(), node.hosting.random()));
@@ -108,8 +108,8 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
     const NS_PER_MS: u64 = 1_000_000;
     loop {
         let (unix, now) = (clock.unix_time(), clock.now());
-        // The milliseconds come from the wall clock, and the nanoseconds from the monotonic clock. The result is only
-        // valid if the millisecond did not change between the reads.
+        // The milliseconds come from the wall clock, and the fraction of a millisecond from the monotonic clock. The
+        // two fit together only if the wall clock stayed in the same millisecond, so it is read again.
         if clock.unix_time() == unix {
             return unix.0.saturating_mul(NS_PER_MS) + now.as_nanos() % NS_PER_MS;
         }

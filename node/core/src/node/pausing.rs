@@ -113,8 +113,8 @@ pub(super) async fn change(
     }
 }
 
-/// Stores the pauses of a type in one shard, which evicts the type's actors there. If no pause is left (`is_empty`),
-/// then deletes the marker's row.
+/// Stores the pauses of a type in one shard, in the row of the dummy actor `marker`. That evicts the type's actors in
+/// the shard. If no pause is left (`is_empty`), a second command deletes the row.
 async fn store(
     node: &Node,
     marker: &ActorAddress,

@@ -71,8 +71,8 @@ async fn purge(
         fences.entry(tokens).and_modify(|known| *known = index.max(*known)).or_insert(index);
     }
     let node = weak.upgrade()?;
-    // `Delivery` must have no work left for any pair in which this actor is the sender. While it remembers a pair, it
-    // expects sequence numbers without a gap, but after a purge they may jump ahead.
+    // Purge only if `Delivery` has no work left for any pair in which this actor is the sender. As long as `Delivery`
+    // remembers a pair, it expects consecutive sequence numbers, and a purge may make the numbers jump ahead.
     let is_released =
         |receiver| released_at(&node, shard, &PairName { sender: address.clone(), receiver }).is_some();
     if !receivers.into_iter().all(is_released) || is_in_memory(&node, address) {

@@ -9,9 +9,9 @@
 //! a snapshot. Third, the present holders have confirmed all its pieces in one round. Each piece is on some node that
 //! is up, so these answers cover all pieces.
 //!
-//! **Deliberately absent.** The content is not checked, because the scrubber does that. New steps and pieces that were
-//! stored after the round are not checked either. A majority always has them, so they survive the loss of one more
-//! disk.
+//! **Deliberately absent.** The content is not checked, because the scrubber does that. New steps are not checked
+//! either, nor are pieces that were stored after the round. Both are always written to a majority, so they survive the
+//! loss of one more disk.
 
 use std::collections::BTreeSet;
 

@@ -225,8 +225,8 @@ impl Scrubber {
         }
     }
 
-    /// Checks the next pieces of large objects. It finds the pieces by their claims, which are small rows that
-    /// stay readable even if the pieces are not.
+    /// Checks the next pieces of large objects. Finds the pieces through their claims: a claim is a separate small row,
+    /// so it can be read even if its piece cannot.
     fn check_pieces(&mut self, node: &Node) -> Result<usize, DiskError> {
         let after = Some(&self.progress.next[..]).filter(|key| !key.is_empty());
         let claims = claim_page(&*node.environment.disk, after, node.options.limits.scrub.pieces)?.keys;

@@ -4,9 +4,9 @@
 //! is. Only a step of the receiver can remove the message from the queue.
 //!
 //! **Design.** The leader of the receiver's shard remembers the request. At the next attempt to deliver the message,
-//! the receiver stores it as a dead letter, without running the handler. The receiver has no activation if it is
-//! paused, if no build can read its state, or if no node hosts its type. Then the node itself makes the step, which
-//! does not depend on the state.
+//! the receiver stores it as a dead letter, without running the handler. Some receivers cannot be activated: they are
+//! paused, no build can read their state, or no node hosts their type. For these, the node itself makes the step that
+//! stores the letter. That step does not need the state.
 //!
 //! **Deliberately absent.** Requests are not stored on disk. If the leader fails before the next attempt, the operator
 //! repeats the request.

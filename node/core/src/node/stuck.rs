@@ -101,8 +101,8 @@ pub(super) async fn find(node: &Node, query: &StuckQuery, limit: usize) -> Stuck
     oldest.into_page(!is_whole)
 }
 
-/// A paused actor, or the pauses of a type. All shards store the same pauses of a type, so only one shard
-/// lists them.
+/// Converts a row of the table Paused to entries of the list. The row describes either one paused actor, or the pauses
+/// of a type and its methods. Every shard stores the same row for a type, so only the first shard lists it.
 fn paused(node: &Node, actor: ActorAddress, row: PausedRow) -> Vec<Found> {
     if !is_marker(&actor) {
         return vec![Found::Paused(actor, row)];

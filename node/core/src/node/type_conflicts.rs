@@ -1,8 +1,9 @@
 //! Warns if two nodes host different actor types under one name.
 //!
-//! Gossip carries a hash of each node's schema. If a member announces a new hash, this node asks it for the schema
-//! and compares each type that both nodes host. Two builds of one application differ, too, but the new build can
-//! replace the old build. So a type is reported only if neither of its two definitions can replace the other.
+//! Gossip carries a hash of each node's schema. If a member announces a new hash, this node asks it for the schema and
+//! compares each type that both nodes host. A difference alone is no conflict: the old and the new build of one
+//! application differ, too. So a type is reported only if neither of its two definitions is a compatible replacement
+//! for the other.
 
 use gritmesh_actor::codec;
 use gritmesh_actor::schema::{Finding, Impact, Schema, TypeSchema};

@@ -74,8 +74,8 @@ pub(super) fn common_level(node: &Node) -> Result<u8, NodeRefusal> {
     let voters: BTreeSet<&NodeId> = shards(&routes).iter().flat_map(|shard| &shard.replicas).collect();
     let known =
         view.members.values().filter(|it| it.state != MemberState::Left || voters.contains(&it.info.node_id));
-    // This node does not know members that died before it started. Those that hold a replica may return, so they count
-    // as members that support only the first format level.
+    // The view lacks members that died before this node started. Such a member may return if it holds a replica. Its
+    // release is unknown, so assume that it supports only the first format level.
     let unknown = voters.iter().copied().filter(|voter| !view.members.contains_key(*voter));
     let unknown: BTreeSet<String> = unknown.map(NodeId::short).collect();
     // A member whose level is not known yet is assumed to support only the first format level.

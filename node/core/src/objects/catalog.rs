@@ -39,8 +39,8 @@ pub struct Catalog {
     /// The actor of each unconfirmed attachment, oldest attachment first. An attachment is confirmed once a node finds
     /// it in a committed step.
     unconfirmed: Map<String, String>,
-    /// The uploads that a newer upload of the same object has replaced, each with the time of that in milliseconds
-    /// since 1970. A holder that has missed the newer upload needs the old claims until it gets the new ones.
+    /// Uploads whose object was uploaded again, each with the time of the replacement in milliseconds since 1970. A
+    /// holder that has missed the newer upload needs the old upload's claims until it gets the new claims.
     replaced: Map<String, u64>,
 }
 
@@ -284,8 +284,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Attaches an object to an actor, and returns the size of the object. From now on it does not expire, whether
-    /// or not the actor's step is committed.
+    /// Attaches an object to an actor, and returns the size of the object. From now on the object does not expire, even
+    /// if the actor's step that adds the attachment is not committed.
     #[internal]
     pub fn attach(&mut self, id: String, key: String, actor: String) -> Result<u64, CatalogError> {
         let entry = self.change(&id, |entry| entry.attachments += 1)?;

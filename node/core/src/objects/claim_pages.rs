@@ -27,8 +27,8 @@ pub(crate) fn claim_page(
         let rows = disk.scan(disk_tables::PIECE, from..&range.end[..], limit.max(1))?;
         Ok(rows.into_iter().map(|(key, _)| key).collect())
     };
-    // One unreadable claim fails the whole page. So after a failure, only a single claim is read, which may still lie
-    // before the damage.
+    // One unreadable claim fails the whole page, although the claims before it are intact. So after a failure, try to
+    // read only the first claim of the page.
     let error = match read(&range.start, limit).or_else(|_| read(&range.start, 1)) {
         Ok(keys) => return Ok(ClaimPage { keys, has_skipped: false }),
         Err(error) => error,

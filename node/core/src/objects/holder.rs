@@ -155,8 +155,9 @@ impl Holder {
     /// Deletes claims, and the pieces that have no other claim. If the disk cannot be read, nothing changes, and `done`
     /// is dropped. The claims on a piece with a pending change stay, and a later round releases them again.
     pub(super) fn release(&mut self, mut claims: Vec<Claim>, done: oneshot::Sender<usize>) {
-        // Skips pieces for which a claim is being written. That write may fail, or its claim may be among `claims`. The
-        // piece would then have no claim and never be deleted, because rounds find pieces only by their claims.
+        // Skips pieces for which a claim is being written. Such a piece must stay for the new claim. But the write may
+        // fail, or the new claim may itself be among `claims`. Deleting `claims` now could thus leave a piece without
+        // any claim. It would stay forever, because rounds find pieces only by their claims.
         claims.retain(|claim| !self.claimed.contains_key(&claim.piece));
         let keys: BTreeSet<Vec<u8>> = claims.iter().map(claim_key).collect();
         let mut counts: BTreeMap<&Piece, usize> = BTreeMap::new();

@@ -61,8 +61,9 @@ pub(crate) fn read_claim(key: &[u8]) -> Option<Claim> {
     Some(Claim { piece, upload: UploadId::from_bytes(*upload) })
 }
 
-/// If `end` is 0, returns the common prefix of the keys of a piece's claims. This zero byte ends the tenant's name,
-/// which never contains a zero byte. If `end` is 1, returns a key that sorts after all these keys.
+/// Returns a bound of the key range that contains a piece's claims. `end` is the byte after the tenant's name. With 0,
+/// the result is the common prefix of the claims' keys, because a name never contains a zero byte. With 1, the result
+/// sorts after all these keys.
 fn claims_prefix(piece: &Piece, end: u8) -> Vec<u8> {
     [&[CLAIM][..], piece.id.as_bytes(), piece.tenant.as_bytes(), &[end]].concat()
 }

@@ -114,7 +114,7 @@ impl Commits {
         self.queued.push(Queued::Commit(commit, refusal));
     }
 
-    /// The number of messages in the undecided steps of the actor of `commit`: steps that are neither committed nor
+    /// Counts the messages that the actor of `commit` sends in earlier steps, if those steps are neither committed nor
     /// refused yet. Returns 0 if the step in `commit` sends no messages itself.
     pub(super) fn sending(&self, commit: &Commit) -> u64 {
         let actor = stepping(&commit.command).filter(|_| messages_of(&commit.command) > 0);
@@ -164,8 +164,8 @@ impl Commits {
             }
         }
         self.propose_entry(entry, &mut propose, out);
-        // `refused` is trimmed only after the loop, because any queued command may build on a step that was refused
-        // before it.
+        // Trim `refused` only after the loop. The loop needs all refused steps to recognize the queued commands that
+        // build on them.
         self.forget_refused();
     }
 

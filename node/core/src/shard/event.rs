@@ -127,7 +127,7 @@ impl ShardEvent {
                         handle_fired(shard, &message, Ok(()), Some(letter), context);
                     }
                     // There is no room for another dead letter, so the message stays stored as a reminder and is
-                    // retried. There may be room when its next attempt fails.
+                    // retried. If the next attempt fails too, the shard checks for room again.
                     false => handle_fired(shard, &message, Err(letters_full(&message.actor)), None, context),
                 }
             }

@@ -139,9 +139,10 @@ impl Serving {
         self.phase = Phase::Activating;
     }
 
-    /// Records an applied log entry. After a failed leadership transfer, the phase is `Activating` again, and earlier
-    /// steps may still commit. The leader reads their messages and reminders from the disk when it starts to serve, so
-    /// it must wait until they are written.
+    /// Records an applied log entry. In the phase `Activating`, the leader must not start to serve until this entry's
+    /// changes are on the disk, because it then reads all messages and reminders from there. This matters after a
+    /// failed leadership transfer: the phase is `Activating` again, and steps from before the transfer may still
+    /// commit.
     pub(super) fn handle_applied(&mut self, index: u64) {
         if self.phase == Phase::Activating {
             self.readable_from = index;
@@ -160,8 +161,9 @@ impl Serving {
         ActivationCheck::Yes
     }
 
-    /// Whether the state on the disk contains all entries from before this leadership. An older state must not be sent
-    /// to another replica, because it may already lack the packs of steps that a later log entry cuts.
+    /// Whether the state on the disk contains all entries from before this leadership. Until it does, the state must
+    /// not be sent to another replica as a snapshot. It may list steps whose packs are already gone, and still lack the
+    /// log entry that cuts these steps.
     pub(super) const fn is_readable(&self, persisted_to: u64) -> bool {
         persisted_to >= self.readable_from
     }

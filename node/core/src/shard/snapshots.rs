@@ -99,9 +99,9 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether a snapshot can be kept for this follower. At the limit, drops the oldest snapshot that is no
-    /// longer needed. Snapshots stay for a while after use, but they must not prevent another follower from getting its
-    /// snapshot.
+    /// Makes room to keep a snapshot for the follower `to`, and returns whether there is room. A snapshot is kept for a
+    /// while after its follower has fetched it. So if `views_max` snapshots are kept already, this drops the oldest
+    /// snapshot that its follower no longer needs.
     pub(super) fn make_room(
         &mut self,
         to: NodeId,

@@ -96,8 +96,8 @@ impl Tables {
         self.is_founded = true;
     }
 
-    /// The format level to which this process must still raise a shard that it founded. A new cluster uses the newest
-    /// format, because it has no older release to roll back to.
+    /// Returns the newest format level if this process has founded the shard and must still raise it to that level. A
+    /// new cluster uses the newest format, because it has no older release to roll back to.
     pub(super) fn due_level(&self) -> Option<u8> {
         (self.is_founded && self.level < self.supported_level).then_some(self.supported_level)
     }

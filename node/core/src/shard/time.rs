@@ -41,8 +41,8 @@ use gritmesh_shard::{Command, IdempotencyRow, StepCommand, date_letter};
 /// it differs from the shard's clock by more than this, because replacing it copies the row.
 const NEAR_MS: u64 = 1_000;
 
-/// How many times the shard's clock is written to the disk in one retention period of answers. A restart extends this
-/// period by at most the interval between two writes.
+/// How many times the shard's clock is written to the disk in one retention period of answers. A restart sets the clock
+/// back to the last written time, so answers are kept longer by at most the interval between two writes.
 const STORES: u32 = 24;
 
 /// The longest interval between two writes of the time, in milliseconds. A restart sets the clock back to the last
@@ -171,8 +171,8 @@ impl ShardTime {
     /// start. The shard may already have steps, and a wrong time could make them expire too early. Answers are
     /// not at risk: a shard with answers has a stored time, and does not start from the wall clock.
     ///
-    /// `age` is how long steps are kept. The result is false at the latest `age` after the clock's start, because all
-    /// steps from before the start really are that old by then.
+    /// `age` is how long steps are kept. Once the clock has run for `age`, the result is always false: all steps from
+    /// before its start have then expired, even if it started with a wrong time.
     pub(super) fn is_doubted(&self, now: Instant, age: Duration) -> bool {
         self.begun.is_some_and(|begun| (now - begun).as_millis() < DOUBTED_MS.min(age.as_millis()))
     }

@@ -1,5 +1,5 @@
-//! Recorded envelopes. Fields and variants have fixed positions, so a node of another release could not read an
-//! envelope in which they have moved.
+//! Tests that compare encoded envelopes with recorded bytes. The encoding identifies fields and variants by their
+//! position. If a change moves them, nodes of other releases can no longer read the envelope.
 
 use gritmesh_runtime::{Failure, FailureCode, NodeId};
 use gritmesh_store::ObjectId;

@@ -1,8 +1,9 @@
 //! Adds a prefix that names the caller, for calls whose fields do not identify the caller.
 //!
-//! **Problem.** A call names the actors that wait for it, and a message of a durable actor names its sender.
-//! Calls from outside and messages to volatile actors name no caller. A new field cannot contain the caller:
-//! the fields of a call have fixed positions, so a node of an earlier release could not read the call.
+//! **Problem.** The receiver needs to know its caller. A call from an actor names the caller in its call chain, and a
+//! message of a durable actor names its sender. But calls from outside and messages to volatile actors name no caller.
+//! Adding a field for the caller is not possible: the fields of a call have fixed positions, so a node of an earlier
+//! release could not read the call.
 //!
 //! **Design.** rkyv reads a call from its end, so every release ignores additional bytes at its beginning. These bytes,
 //! the *prefix*, contain the key of the sender, which is its encoded address. The prefix begins with 0. A call without

@@ -47,8 +47,8 @@ fn unpack_plain(bytes: &[u8]) -> Result<BundleFiles, BundleError> {
             continue;
         }
         let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-        // Only regular files are accepted. A sparse file gets the same error as a link, because its content can be much
-        // larger than the archive.
+        // Only regular files are accepted. A sparse file is refused too, because its content can be much larger than
+        // the archive. It gets the same error as a link.
         if !kind.is_file() {
             return Err(BundleError::Link { path });
         }

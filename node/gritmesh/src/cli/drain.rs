@@ -85,9 +85,9 @@ fn post_command(
     Ok((one_row(&member.name), answer))
 }
 
-/// Finds a node by its name or the beginning of its id. Prefers the nodes for which the command makes sense.
-/// If none of them matches, returns any other match, so that the contacted node refuses the command and
-/// explains why.
+/// Finds a node by its name or the beginning of its id. Searches first among the nodes to which the command applies
+/// (`fits`), and then among all nodes. If only the second search finds the node, the command is sent anyway, so that
+/// the contacted node can explain why it refuses.
 fn find<'a>(
     members: &'a [NodeStatus],
     target: &str,

@@ -51,8 +51,8 @@ pub(super) fn removed_on_signal(
     };
     let file = create();
     let path = file.as_ref().ok().map(|file| file.path().to_owned());
-    // The thread keeps running after the file is gone. A signal that once had a handler never gets its default action
-    // back, so this thread must end the process.
+    // The signal handlers cannot be uninstalled, so ctrl-C and SIGTERM no longer end the process by themselves. This
+    // thread must end it, and therefore keeps waiting for a signal even after the file is gone.
     thread::Builder::new().spawn(move || {
         executor.block_on(select(pin!(interrupt.recv()), pin!(terminate.recv())));
         // The removal fails if the file already has its final name. That error is ignored.

@@ -35,8 +35,8 @@ pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), C
         |name: &str, id: &str| name == target || (target.len() >= ID_DIGITS_MIN && id.starts_with(target));
     let (_, ClusterStatus { members, .. }) = read(&client, "/v1/cluster")?;
     let (_, RedundancyStatus { absent, .. }) = read(&client, PATH)?;
-    // A member that is listed as up is accepted, too. The cluster may not have noticed the loss yet, or the node that
-    // replaces the lost one may have the same name.
+    // The target should be a lost node, but it may also name a member that is listed as up. The cluster may not have
+    // noticed the loss yet, or the node that replaces the lost one may have the same name.
     let is_known = members.iter().any(|member| is_meant(&member.name, &member.node_id))
         || absent.iter().any(|member| is_meant(&member.name, &member.node_id));
     if !is_known {

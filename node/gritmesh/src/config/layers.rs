@@ -42,8 +42,8 @@ impl Layers {
     }
 
     /// Adds environment variables: `GRITMESH_TIMEOUTS__CALL=5s` sets `call` in `[timeouts]`. Variables without the
-    /// prefix `GRITMESH_` are ignored. An orchestrator publishes the address of a service called `gritmesh` in
-    /// variables with the same prefix. These variables are ignored, too.
+    /// prefix `GRITMESH_` are ignored. So are the variables in which an orchestrator publishes the address of a service
+    /// called `gritmesh`, although they have the prefix.
     #[must_use]
     pub fn environment(mut self, variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let text = |(name, value): (OsString, OsString)| {

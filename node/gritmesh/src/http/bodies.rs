@@ -32,8 +32,8 @@ pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Timeout for the body of a request.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Maximum memory to reserve for the announced size of a body. For a larger body, the memory grows with the
-/// received bytes.
+/// Maximum buffer size to allocate in advance, from the size that a request announces for its body. For a larger body,
+/// the buffer grows only as the bytes arrive.
 const BODY_BYTES_TRUSTED: usize = 64 * 1024;
 
 /// How many times a body may be polled without new data before it counts as awaited.
@@ -45,7 +45,8 @@ const DISCARDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Limits on the bodies that are still arriving. One address may use a quarter of each limit, which is more than one
-/// client needs. A proxy sends the bodies of many clients from one address, but it can buffer them first.
+/// client needs. It is enough for a proxy with many clients, too, if the proxy receives each body completely before it
+/// forwards the request.
 const LIMITS: AwaitedLimits = AwaitedLimits {
     bodies: Limit { total: 1024, per_address: 256 },
     bytes: Limit { total: 256 * 1024 * 1024, per_address: 64 * 1024 * 1024 },

@@ -135,9 +135,10 @@ impl AppState {
         match self.core.send_durably(call.clone(), delay).await {
             Ok(false) => Ok(Stored::Now),
             Ok(true) => Ok(Stored::Before),
-            // There are two possible causes. The actor may be volatile, which this node cannot know unless it hosts the
-            // type. Or the leader runs an older release that cannot store messages. `ActorQuery::Paused` tells the two
-            // causes apart: all releases know it, and refuse it only for volatile actors.
+            // The leader did not store the message, for one of two reasons. The actor may be volatile, which this node
+            // cannot know unless it hosts the type. Or the leader runs an older release that cannot store messages.
+            // `ActorQuery::Paused` tells the two apart: all releases know this query, and refuse it only for volatile
+            // actors.
             Err(failure) if failure.code == FailureCode::UnknownMethod => {
                 let paused = self.core.ask_about(&call.address, ActorQuery::Paused, call.timeout).await;
                 check_volatile(paused).map(|()| Stored::Never)

@@ -16,8 +16,9 @@ use super::problem::Problem;
 /// least one KiB.
 const WAITING_KIB_MAX: usize = 64 * 1024;
 
-/// Maximum memory for the delayed messages of one tenant. A tenant also may not use more memory than is still free. So
-/// one tenant cannot use up all the memory.
+/// Maximum memory for the delayed messages of one tenant. In addition, a message is refused if its tenant's total, with
+/// the message, would exceed the part of `WAITING_KIB_MAX` that is free now. So the allowance of each tenant shrinks as
+/// the memory fills, and no tenant can use it all up.
 const TENANT_KIB_MAX: usize = 16 * 1024;
 
 /// The delayed messages of one node. They are lost on drop.

@@ -33,8 +33,8 @@ pub(super) async fn guard(State(state): State<SharedState>, request: Request, ne
     });
     let mut response = response.unwrap_or_else(Problem::into_response);
     if is_last {
-        // The parser in `framing` does not inspect the rest of this connection, so no further request may be
-        // served on it.
+        // After a request with `Transfer-Encoding`, the parser in `framing` cannot check further requests on this
+        // connection. So close the connection.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     count(&state, &route, begun, response)

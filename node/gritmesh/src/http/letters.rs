@@ -4,10 +4,10 @@
 //! message that cannot run, or that panics, blocks the messages behind it until an operator skips it. Then it
 //! becomes a dead letter, too.
 //!
-//! A replay fetches the message from the dead letter and calls the receiver. The receiver's step deletes the
-//! letter. So if a replay is interrupted and repeated, the message still runs only once. If a client sent the
-//! message with a key of its own, the replay uses the client's key, because the client may send the message
-//! again. The receiver sees the message's sender as the caller, so a replay can run internal methods.
+//! A replay fetches the message from the dead letter and calls the receiver. The receiver's step deletes the letter. So
+//! if a replay is interrupted and repeated, the message still runs only once. If a client sent the message with an
+//! idempotency key, the replay uses the same key, so that the message does not run twice if the client sends it again.
+//! The receiver sees the message's sender as the caller, so a replay can run internal methods.
 
 use axum::Json;
 use axum::extract::{Request, State};

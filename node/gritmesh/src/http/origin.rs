@@ -122,8 +122,8 @@ fn requested(request: &Request) -> Result<Option<HostAndPort>, Problem> {
     let named = |text: Option<&str>| text.and_then(HostAndPort::parse);
     let wrong = || bad_request("the header `Host` must be a host with an optional port");
     let by_header = first.map(|value| named(value.to_str().ok()).ok_or_else(wrong)).transpose()?;
-    // By the standard, a URL in the request line overrides the header `Host`. To avoid any doubt, both must
-    // name the same host. A browser never sends such a URL to a node.
+    // The request line may contain an absolute URL, although a browser never sends one to a node. By the standard, its
+    // host overrides the header `Host`. To avoid any doubt, both must name the same host.
     match (request.uri().authority(), by_header) {
         (None, by_header) => Ok(by_header),
         (Some(target), Some(by_header)) if named(Some(target.as_str())).as_ref() == Some(&by_header) => {

@@ -82,8 +82,8 @@ pub(super) async fn stuck(
     let (own, (mut pages, unreachable)) = join(ask(core.info().node_id), ask_others(core, ask)).await;
     pages.push(own?);
     let page = StuckPage::joined(pages, limit);
-    // Only paused actors and dead letters keep their positions in the list. Other stuck work may move between
-    // two requests, for example when a message is retried.
+    // `next` is returned only for paused actors and dead letters, which keep their positions in the list. Other stuck
+    // work may move between two requests, for example when a message is retried.
     let keeps_place = matches!(query.kind, Some(StuckKind::Paused | StuckKind::Letter));
     Ok(Json(Stuck {
         next: page.next().filter(|_| keeps_place).map(|next| next.to_string()),

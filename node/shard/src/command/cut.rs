@@ -40,8 +40,9 @@ pub struct CutCommand {
     /// The loose objects that change. If `reason` is `Deletion`, the command deletes all other loose objects of the
     /// actor.
     pub loose: Vec<LooseEntry>,
-    /// The head's `remainder` before and after this command. Objects that later commands must delete are kept in a
-    /// linked list of pages. A remainder is the id of the first page.
+    /// The head's `remainder` before and after this command. If a cut has more objects to delete than fit into one
+    /// command, it stores the rest for later commands in a linked list of pages. `remainder` is the id of the first
+    /// page.
     pub remainders: (Option<ObjectId>, Option<ObjectId>),
 }
 

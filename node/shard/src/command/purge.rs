@@ -28,8 +28,9 @@ pub struct PurgeCommand {
     pub fences: Vec<Fence>,
 }
 
-/// A position in the log of a sender's shard. From this entry on, that shard holds no message that a purged actor
-/// has processed.
+/// A position in the log of a sender's shard. From this entry on, the outbox of that shard contains none of the
+/// messages that a purged actor has processed. A delivery that was sent before this entry may repeat such a message,
+/// and is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// The first and the last token of the senders' shard.

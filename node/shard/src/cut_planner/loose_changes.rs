@@ -57,9 +57,9 @@ pub(super) struct LooseEntries {
 }
 
 impl LooseChanges {
-    /// Finds the changes of a cut that keeps the last of `steps` as the oldest step and deletes the rest of `steps`.
-    /// If `head` is `None`, the command deletes all earlier loose objects, as if the history was never cut before.
-    /// Returns `None` if the new loose objects need more than `room` bytes.
+    /// Finds the changes of a cut that keeps the last of `steps` as the oldest step and deletes the rest of `steps`. If
+    /// `head` is `None`, the changes are computed as if the history had never been cut, and the command deletes all
+    /// loose objects of earlier cuts. Returns `None` if the new loose objects need more than `room` bytes.
     pub(super) fn find(
         reads: &dyn Reads,
         actor: &ActorKey,
@@ -86,9 +86,9 @@ impl LooseChanges {
         let explain = |error| after.explain(error);
         let Some(changes) = changes.map_err(explain)? else { return Ok(None) };
         let (mut rows, mut left) = (BTreeMap::new(), room);
-        // Every replica has the loose objects of the state before the cut. The command contains the rows of all other
-        // loose objects, even rows that this replica already has. This replica may have got such a row from a repair or
-        // an interrupted transfer, and then the other replicas lack it.
+        // Decides which rows the command must carry. It can omit the objects that were loose before this cut, because
+        // every replica has them. It must carry all other loose objects, even if their rows are already on this disk:
+        // such a row may come from a repair or an interrupted transfer, and then the other replicas lack it.
         let is_lacking = |id: &ObjectId| before.is_none() || new.contains(id);
         for (id, (kind, change)) in &changes.counts {
             if *change <= 0 || !is_lacking(id) {
@@ -163,8 +163,8 @@ fn roots<'a>(objects: &'a StepObjects<'_>) -> StateRoots<'a> {
     StateRoots { objects, core: Some(step.core()), inbox: step.inbox(), outbox: step.outbox() }
 }
 
-/// Encodes removed parts as a linked list of pages. The first returned page is the last of the new pages in the list.
-/// It links to `next`, the rest of an older list.
+/// Encodes removed parts as a linked list of pages. The list is built backwards: the first page that is created links
+/// to `next`, the rest of an older list, and each further page links to the page that was created before it.
 fn pages(parts: &[RemovedPart], mut next: Option<ObjectId>) -> Vec<Object> {
     let (mut pages, mut parts) = (Vec::new(), parts.iter().peekable());
     while parts.peek().is_some() {

@@ -209,8 +209,9 @@ impl Pair {
         (hash, limits): (u64, &BackoffLimits),
         budget: &mut Budget,
     ) -> Refusal {
-        // An out-of-order refusal resets `next` to `first`, but the failure of the earlier message may still arrive. So
-        // during `Wait::OutOfOrder`, the failure of any pending message that was ever sent counts.
+        // Normally only the messages in flight, `first..next`, can fail. But an out-of-order refusal resets `next` to
+        // `first`, and the failure of an earlier message, which caused that refusal, may arrive afterwards. So during
+        // `Wait::OutOfOrder`, accept the failure of any pending message that was ever sent.
         let sent = if matches!(self.wait, Wait::OutOfOrder { .. }) { self.sent_end } else { self.next };
         if !(self.first..sent).contains(&sequence) {
             return Refusal::Stale;

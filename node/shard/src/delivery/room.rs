@@ -13,10 +13,11 @@
 //! | handles a message of a durable actor, and sends to others | twice the limit |
 //! | answers a message of a durable actor with messages to that actor | three times the limit |
 //!
-//! Suppose that an actor answers each message with at most one message. Then an answer only takes the place of the
-//! message that it answers. All other messages are refused beyond twice the limit. So the messages that two actors have
-//! sent to each other can fill at most five times the limit together. Therefore the two outboxes cannot both reach
-//! three times the limit, and at least one of the two actors can always answer.
+//! Suppose that an actor answers each message with at most one message. Then answers do not increase the total number
+//! of messages between two actors: each answer replaces the message that it answers. The total grows only through other
+//! messages, which are refused once the sender's outbox has twice the limit. At that moment, the other outbox has at
+//! most three times the limit, so the total never exceeds five times the limit. Therefore the two outboxes cannot both
+//! reach three times the limit, and at least one of the two actors can always answer.
 //!
 //! Three actors that send messages around a cycle can still fill all their outboxes, if other durable actors
 //! send to them, too. So can two actors whose leaders ran an earlier release without limits. A leader cannot
@@ -48,9 +49,10 @@ limits! {
         /// Maximum number of unacknowledged messages of one sender to all receivers. Messages are usually shorter than
         /// a kilobyte, so one actor occupies at most some hundred megabytes of each replica's disk.
         per_sender: u64 = 100_000, small ["2", "16"];
-        /// On average, each shard allows one message beyond the outbox limits in this time. Only a step that handles a
-        /// message may send it. That makes 86,400 extra messages a day, and a message usually has less than a kilobyte.
-        /// So the outboxes of a shard with stuck receivers usually grow by less than 100 MB a day.
+        /// The average interval at which a shard lets one more message exceed the outbox limits. Only a step that
+        /// handles a message may use this exception. That makes 86,400 extra messages a day, and a message usually has
+        /// less than a kilobyte. So the outboxes of a shard with stuck receivers usually grow by less than 100 MB a
+        /// day.
         exceeded_every: Duration = Duration::from_secs(1), small ["5ms"];
     }
 }

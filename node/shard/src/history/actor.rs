@@ -223,8 +223,8 @@ impl ActorHistory {
     }
 }
 
-/// The failure for work that builds on a refused step, and so has no effect either. `before` is the failure
-/// code of the refused step. The result keeps that code if it tells callers when to retry.
+/// Returns the failure for work that depends on a refused step. Like that step, the work has no effect. `before` is the
+/// failure code of the refused step. The result keeps that code if it tells callers when to retry.
 fn aborted(before: FailureCode) -> Failure {
     let code = match before {
         FailureCode::Overloaded | FailureCode::NoQuorum | FailureCode::DiskFull => before,

@@ -46,8 +46,8 @@ pub(super) fn infos(reminders: &ReminderRows) -> Vec<ReminderInfo> {
     reminders.iter().map(info).collect()
 }
 
-/// Whether a firing is still valid: the reminder has the same due time, and the same step (`set_by`) has set it. A
-/// `set_by` of zeros matches any step.
+/// Whether a firing is still valid, because its reminder has not been removed or set again since. The stored reminder
+/// must have the firing's due time, and must have been set by the step `set_by`. A `set_by` of zeros matches any step.
 pub(super) fn is_due(reminders: &ReminderRows, name: &str, due_unix_ms: u64, set_by: &[u8; 32]) -> bool {
     reminders.get(name).is_some_and(|row| {
         let is_set_so = *set_by == [0; 32] || set_by == row.set_by.as_bytes();

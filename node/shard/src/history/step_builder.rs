@@ -20,8 +20,8 @@ use crate::objects::located;
 use crate::replay::{LetterDeletion, split_key};
 use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow};
 
-/// Size limit of a step in a log entry. It counts the pack and the table rows, which contain the step's messages again.
-/// A dead letter is not counted, because its message has already fitted into a step.
+/// Size limit of a step in a log entry. It covers the pack and the table rows, so the step's messages count twice. A
+/// dead letter is not counted, because its message has already passed this limit in an earlier step.
 const STEP_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A step under construction.

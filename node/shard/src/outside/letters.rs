@@ -61,10 +61,10 @@ impl OutsideLetter {
         Ok(Self { letter, arguments: content.rest(), name })
     }
 
-    /// The client's idempotency key, which a replay of this letter must use. The client may send the message
-    /// again, and an earlier attempt may have taken effect. With the same key, only one of all these attempts
-    /// takes effect. Returns `None` if a refusal or another message is recorded under the key, because the
-    /// replay would then not run.
+    /// Returns the client's idempotency key, for a replay of this letter. The client may have sent the same
+    /// message more than once. If the replay uses the client's key, the message still takes effect only once.
+    /// Returns `None` if a refusal, or the answer to another message, is recorded under the key. A replay with
+    /// that key would not run.
     ///
     /// # Errors
     /// If the disk cannot be read.
@@ -100,8 +100,8 @@ impl OutsideLetter {
     }
 }
 
-/// The failure for an actor that has no room for another dead letter. Until there is room, a refused message keeps
-/// waiting instead of becoming a dead letter, or the actor gets no further messages.
+/// The failure for an actor that has no room for another dead letter. It has two uses: a message that should
+/// become a dead letter keeps waiting with this failure, and new messages from outside are refused with it.
 pub fn letters_full(actor: &ActorAddress) -> Failure {
     let detail = format!(
         "{actor} has no room for another dead letter: replay or drop some of those that \

@@ -60,8 +60,8 @@ impl PendingReminder {
         InvocationSource::Reminder { name, due_unix_ms, set_by, skip, refusals }
     }
 
-    /// The initial refusal count of a reminder, usually zero. When a firing is first refused, a separate
-    /// reminder may be set to retry it. That retry reminder starts with one refusal.
+    /// The number of refusals with which this reminder starts. It is zero, unless the reminder was set to retry
+    /// the refused firing of another reminder. Then that first refusal counts.
     pub(super) fn earlier_refusals(&self, now: Instant) -> Refusals {
         let mut refusals = Refusals::default();
         if !self.is_from_outside() && RetriedFiring::read(&self.name).is_some() {
@@ -89,8 +89,8 @@ pub enum ReminderEffect {
         /// How often the handler has refused this firing.
         refusals: Refusals,
     },
-    /// The firing itself makes its handler fail, for example with a panic or a trap. The actor should be
-    /// paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
+    /// Reports that this firing made the handler fail, for example with a panic or a WebAssembly trap. The
+    /// actor should be paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.
     Failing {
         /// The shard of the actor that set the reminder.
         shard: ShardId,

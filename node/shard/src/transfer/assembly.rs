@@ -44,8 +44,8 @@ pub struct SnapshotAssembly {
     /// The heads of actors whose packs were all received before a restart of the transfer. For these actors,
     /// the replica requests only newer steps.
     complete_heads: BTreeMap<Vec<u8>, KnownHistory>,
-    /// The key before which the heads in the last request end. `Some(None)` if that request listed all
-    /// remaining heads, `None` if there was no request yet.
+    /// The last request listed the replica's heads up to this key, exclusive. `Some(None)` if that request
+    /// listed all remaining heads, `None` if there was no request yet.
     window_end: Option<Option<Vec<u8>>>,
     /// The shard's format level, and the highest one that this release supports.
     level: u8,
@@ -98,8 +98,8 @@ impl SnapshotAssembly {
                     }
                     last = key;
                 }
-                // This change of the table Object was waiting for the final batch, which the restart discards.
-                // So the change's actor must be transferred again.
+                // Any other change belongs to the objects of the actor `last`. It was held back for the final batch,
+                // and the restart discards it. So that actor is not complete, and must be transferred again.
                 _ => drop(complete_heads.remove(&last)),
             }
         }
@@ -274,8 +274,8 @@ impl SnapshotAssembly {
         if let Some(leftovers) = &mut self.leftovers {
             leftovers.handle_head(actor.token(), reads)?;
         }
-        // If the replica has no head for the actor, any local rows of the actor come from an interrupted
-        // transfer. These rows are not stale, unless the leader's history is cut or the actor was purged since.
+        // Stale rows are local rows of the actor that the leader lacks. Without a local head, the replica has rows only
+        // from an interrupted transfer. The leader still has those, unless it has cut or purged the actor.
         let may_be_purged = self.leftovers.as_ref().is_some_and(Leftovers::may_exist);
         let may_have_stale = known.is_some() || head.horizon.is_some() || may_be_purged;
         let usable = known.filter(|known| !is_new && known.oldest == head.oldest());
@@ -348,8 +348,8 @@ impl SnapshotAssembly {
             }
         }
         let goes_on = match (here, next) {
-            // A walk back through a history does not visit ids in sorted order, so any new position counts as
-            // progress. Each received step was already compared with the id that its successor names.
+            // The cursor is a step id, and the ids of a history are not sorted. So any change of the cursor counts as
+            // progress. This is safe: each received step was already checked to be the predecessor of the last one.
             (
                 Cursor::Packs { actor: here, next: old @ NextPack::Step(_), .. },
                 Cursor::Packs { actor, next, .. },

@@ -190,8 +190,8 @@ impl ChunkBuilder<'_> {
         Ok(listed.filter(|_| is_own))
     }
 
-    /// The history that the request lists for an actor. `None` if its oldest step has a different number than the
-    /// leader's oldest step, because the replica may then lack loose objects, too.
+    /// The part of an actor's history that the replica has, according to its request. `None` if the replica and the
+    /// leader have cut the history at different steps: the replica may then lack loose objects as well as new steps.
     fn listed(&self, actor: &ActorKey, head: &HeadRow) -> Option<KnownHistory> {
         let heads = &self.request.heads;
         let at = heads.binary_search_by(|(known, _)| known.cmp(actor)).ok()?;

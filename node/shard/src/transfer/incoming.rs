@@ -55,9 +55,9 @@ enum ExpectedPacks {
 }
 
 impl IncomingActor {
-    /// Starts to receive the actor whose head has arrived. `usable` is the part of its history that this replica has
-    /// and can keep. If `usable` is `None`, `may_have_stale` says whether the replica may have rows of the actor that
-    /// the leader lacks.
+    /// Starts to receive the actor whose head has arrived. `usable` is the part of the history that this
+    /// replica already has and can keep. If it is `None`, the leader sends the whole history. `may_have_stale`
+    /// then says whether to look for local rows that the leader lacks, in order to delete them.
     pub(super) fn new(
         actor: ActorKey,
         head: HeadRow,
@@ -77,8 +77,9 @@ impl IncomingActor {
             if has_stale { local_rows(reads, actor.token(), limits)? } else { LocalRows::default() };
         let mut last_changes = Vec::new();
         if is_full(&stale, limits) {
-            // The list of stale rows is incomplete, so it may miss index rows of a purged actor. Any such row
-            // after the head would look like a newer step, so delete all index rows there.
+            // The list of stale rows has reached its limit. It may miss step index rows of a purged actor
+            // that had this address. A row with a number above the new head would look like a newer step, so
+            // delete the whole index above the head.
             let [from, to] =
                 [head.number.saturating_add(1), u64::MAX].map(|it| keys::indexed_step(actor.token(), it));
             last_changes.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
@@ -190,8 +191,9 @@ impl IncomingActor {
         true
     }
 
-    /// Adds a step to the step index. If that index has a purged actor's step under the same number, the new row
-    /// waits for the end of the transfer. Otherwise a retry of the transfer could not find the old pack to delete it.
+    /// Adds a step to the step index. The index may still have a purged actor's step under the same number.
+    /// That old row is the only pointer to the old pack, which must be deleted. So the new row is held back
+    /// until the end of the transfer, and a retry after an interruption can still find the pack.
     fn index(&mut self, step: &IndexedStep, written: &mut Vec<Change>) {
         let token = self.actor.token();
         if self.local_steps.get(&step.number).is_some_and(|local| *local != step.id) {

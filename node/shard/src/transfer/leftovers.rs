@@ -22,8 +22,8 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    /// Starts the search. A restarted transfer always searches, even if the disk shows no objects, because packs from
-    /// before the restart may not be written yet.
+    /// Starts the search for leftovers. A replica without any objects skips the search, unless the transfer was
+    /// restarted: packs from before the restart may still be on their way to the disk.
     pub(super) fn new(
         record: PurgeRecord,
         is_restarted: bool,

@@ -73,9 +73,9 @@ pub struct KnownHistory {
 }
 
 impl KnownHistory {
-    /// Describes a replica's history from its head. `oldest` is zero while an earlier cut still has unneeded
-    /// objects to delete. Later commands delete these objects without changing the oldest step, so that
-    /// step's number would not show which objects the replica still has.
+    /// Describes a replica's history from its head. A cut may leave some unneeded objects for later commands to
+    /// delete. Until they are gone, two replicas with the same oldest step may have different objects. So
+    /// `oldest` is zero during that time, which makes the leader send the whole history.
     pub(super) fn of(head: &HeadRow) -> Self {
         Self { head: head.id, oldest: if head.remainder.is_some() { 0 } else { head.oldest() } }
     }

@@ -37,8 +37,8 @@ pub fn play(seed: u64) -> Result<(), String> {
         },
         limits,
         latency,
-        // While a follower fetches a snapshot for one second, it falls many entries behind. So only runs
-        // whose log keeps many entries have such slow fetches.
+        // A follower falls many entries behind during a fetch of one second, and the log must still have them
+        // afterwards. So only runs with a high `kept_entries` have such slow fetches.
         fetch: match is_narrow && kept_entries >= 1000 {
             true => Duration::from_secs(1),
             false => Plan::default().fetch,
@@ -116,8 +116,8 @@ pub(super) fn recover(world: &mut World) {
 fn check_transfer(world: &mut World) {
     world.rebalances = false;
     world.advance(Duration::from_secs(1));
-    // Events that a stall has postponed still arrive at the stall's planned end, even if the faults ended
-    // earlier. A leader may be silent until then.
+    // A stalled node gets its postponed events only at the planned end of the stall, even if all faults were
+    // ended earlier. The leader may be silent until then, so wait until all voters follow it.
     let is_followed = |world: &World| {
         let leader = world.leader().map(super::node);
         // A voter in quarantine has no running replica, so it is skipped.

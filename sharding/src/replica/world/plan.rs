@@ -13,8 +13,8 @@ pub(in crate::replica) struct Plan {
     pub(in crate::replica) lying_disk: bool,
     pub(in crate::replica) chaos: bool,
     pub(in crate::replica) proposals: bool,
-    /// Whether there are periods without proposals. Only in such a period does a cut-off or stalled replica keep a
-    /// complete log, so that it can win an election at the worst moment. Such runs also have fewer faults.
+    /// Whether there are periods without proposals. During such a period, a cut-off or stalled replica misses no
+    /// entries, so it can still win an election at the worst moment. Runs with these periods also have fewer faults.
     pub(in crate::replica) idles: bool,
     /// Maximum number of commands that are proposed in one burst.
     pub(in crate::replica) burst: u64,
@@ -26,8 +26,8 @@ pub(in crate::replica) struct Plan {
     pub(in crate::replica) latency: Duration,
     /// Maximum time that a replica takes to fetch a snapshot.
     pub(in crate::replica) fetch: Duration,
-    /// The only node whose disk damages records. With such a node, the shard never has a single voter, because
-    /// no other replica could replace that voter's damaged records.
+    /// The only node whose disk damages records. If it is set, the run never shrinks the shard to a single
+    /// voter, because a shard cannot recover from damage on its only voter.
     pub(in crate::replica) bad_disk: Option<usize>,
 }
 

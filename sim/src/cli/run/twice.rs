@@ -61,8 +61,8 @@ fn first_difference(ones: &Receiver<Vec<u8>>, others: &Receiver<Vec<u8>>) -> Opt
         let [mut one, mut other] = [&one, &other].map(|chunk| chunk.split(|byte| *byte == b'\n'));
         loop {
             lines += 1;
-            // A chunk ends with a line break, so splitting it yields an empty last part. Traces have no empty
-            // lines, so this part never equals a line of the other trace.
+            // The chunks differ, so this loop ends. If one chunk has fewer lines, it yields an empty text.
+            // Traces have no empty lines, so that text differs from the other chunk's line.
             let texts = [&mut one, &mut other].map(|lines| lines.next().unwrap_or_default());
             if texts[0] != texts[1] {
                 let texts = texts.map(|text| String::from_utf8_lossy(text).into_owned());

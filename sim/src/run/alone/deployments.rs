@@ -96,8 +96,9 @@ impl Model {
         }
     }
 
-    /// Returns an objection if the event does not justify moving an actor from one build to another. `subject` is the
-    /// build that `BuildTable::handle` returned for the event, or `None` if the table has refused the event.
+    /// Checks that the event justifies moving an actor from one build to another. If it does not, returns the reason.
+    /// `subject` is the build that `BuildTable::handle` returned for the event, or `None` if the table has refused the
+    /// event.
     fn objection(
         &self,
         event: &DeploymentEvent,

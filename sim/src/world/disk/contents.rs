@@ -15,8 +15,8 @@ impl World {
         Arc::<Records>::clone(self.shared.lock().host(node).disk.tables.now())
     }
 
-    /// The number of changes of a table on a node's disk so far. A replaced disk starts again at 0, and its node has
-    /// another [key](Self::node_id).
+    /// The number of changes of a table on a node's disk so far. The count of a replaced disk starts again at 0.
+    /// Callers can detect that, because the node then has another [id](Self::node_id).
     pub(crate) fn table_version(&self, node: NodeIndex, table: Table) -> u64 {
         self.shared.lock().host(node).disk.tables.version(table)
     }

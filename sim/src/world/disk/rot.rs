@@ -1,7 +1,8 @@
 //! Bit rot: single bits flip in stored records, without a write.
 //!
 //! Only packs of steps and pieces of large objects rot. A reader finds the damage by their hashes, and another node has
-//! an intact copy. The database would detect rot in other records, just as it detects a bit that flips in a write.
+//! an intact copy. Rot in other records would test nothing new: the database would detect it by its checksums, just as
+//! it detects a bit that flips in a write.
 
 use std::sync::Arc;
 

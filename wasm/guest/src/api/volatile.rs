@@ -4,8 +4,8 @@
 //! the node keeps the encoded state in its own memory. An actor without fields needs no state, so it need not
 //! implement serde's traits.
 //!
-//! The macro [`export!`](crate::export) uses autoref specialization to detect whether an actor implements them. If it
-//! does, method resolution picks the method of [`WithState`], whose receiver needs one reference less.
+//! The macro [`export!`](crate::export) uses autoref specialization to detect whether an actor implements serde's
+//! traits. If it does, method resolution picks the method of [`WithState`], whose receiver needs one reference less.
 
 use std::fmt;
 

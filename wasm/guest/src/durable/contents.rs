@@ -238,9 +238,9 @@ fn stored_name(names: &'static [&'static str]) -> Result<&'static str, Failure> 
 /// Encodes the collection as `()` among the plain fields of its actor, because the entries are stored
 /// separately.
 ///
-/// Refuses a collection inside another value. `#[actor]` already refuses it, but not if it is in a `Box`, in
-/// an `Arc` or in a `BTreeMap`: `#[actor]` recognises collections by the trait `Unpin`, which does not depend
-/// on the content of these types.
+/// Fails for a collection inside another value. `#[actor]` catches most such cases at compile time, because a value
+/// that contains a collection is not `Unpin`. But a `Box`, an `Arc` or a `BTreeMap` is `Unpin` whatever it contains, so
+/// only this check finds a collection in them.
 impl Serialize for Contents {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.backing {

@@ -1,7 +1,7 @@
 //! A guest cannot store its state in the form of an older version, because the ABI has no field for that form.
 
-/// A stub, so that the code that `#[handlers]` generates for `migrate_back` has its types. The function
-/// `migrating_back` then refuses the actor type at compile time.
+/// A stub. `#[handlers]` generates code that names this type if an actor has `migrate_back`. With the stub, that code
+/// passes the type check, and the function `migrating_back` can refuse the actor type at compile time.
 #[derive(Debug)]
 pub struct OlderForm;
 

@@ -183,8 +183,9 @@ impl<A> StateCodec<A> {
         Ok(state)
     }
 
-    /// The plain fields in their initial state. `None` if a collection has initial entries: then the fields
-    /// must be stored, so that a collection that became empty does not get these entries again.
+    /// Encodes the initial values of the plain fields. The node need not store fields that still have these values.
+    /// Returns `None` if a collection has initial entries. The fields must then always be stored: otherwise the actor
+    /// would look new at its next load, and a collection that became empty would get its initial entries again.
     pub(crate) fn initial(&self) -> Result<Option<Vec<u8>>, Failure> {
         let (mut state, mut has_entries) = ((self.start)(), false);
         self.visit(&mut state, &mut |_, contents| {
@@ -294,9 +295,9 @@ pub struct CollectionVisitor<'a> {
 }
 
 impl CollectionVisitor<'_> {
-    /// Visits a collection. `names` are the names under which its entries may be stored, at least one. The
-    /// entries of a new actor are stored under the first name, which must be the one that other builds know:
-    /// the former name of a renamed collection.
+    /// Visits a collection. `names` are the names under which its entries may be stored, at least one. A new actor
+    /// stores its entries under the first name. If the collection was renamed, its former name must come first, because
+    /// other builds know only that name.
     pub fn collection<F: CollectionField>(&mut self, names: &'static [&'static str], field: &mut F) {
         if self.result.is_ok() {
             self.result = (self.visit)(CollectionInfo { names, shapes: F::shapes }, field.contents());

@@ -23,8 +23,8 @@ impl Builds<'_> {
         !self.is_version_newer() || (1..=self.old.version).contains(&self.new.readable_from)
     }
 
-    /// Whether the old build reads `part` of the state as the new build stores it for itself, and not in the older form
-    /// that `migrate_back` writes.
+    /// Whether the old build reads `part` of the state in the new build's own form. False if the old build cannot load
+    /// the new build's states at all, or if it reads this part from the older form that `migrate_back` writes.
     fn share_form(self, part: &str) -> bool {
         let has_older_form = self.is_version_newer() && self.new.older_form.is_some();
         self.share_states() && (!has_older_form || collection_of(part, &self.old.state).is_some())
@@ -67,7 +67,7 @@ impl Findings<'_> {
         for (name, was) in old.state.iter().filter(|(name, _)| !builds.migrates(name)) {
             if parent_of(name, &old.state).is_some_and(|parent| !lists_fields_of(parent, &new.state)) {
                 // The new schema lacks the struct or collection that contains this field, or does not list its fields.
-                // So the finding is about that parent, and not about each of its fields.
+                // Skip the field: one finding about the parent replaces a finding for each of its fields.
                 continue;
             }
             match new.state.get(name) {
@@ -162,8 +162,8 @@ impl Findings<'_> {
                           form as its own: copy the entries to a new collection, or remove `readable_from`";
             self.add(Impact::Breaks, name, detail);
         }
-        // If the old build's version is newer than `readable_from`, the old build migrates the older form when it loads
-        // it. Its fields may then differ from that form, so they are not compared.
+        // `migrate_back` writes the form of the version `readable_from`. An old build with a higher version than that
+        // runs its own `migrate` on this form. So its fields need not match the form, and are not compared.
         if old.version > new.readable_from && old.migrates {
             return;
         }
@@ -302,8 +302,8 @@ fn parent_of<'a>(field: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a 
     state.contains_key(parent).then_some(parent)
 }
 
-/// Whether the schema lists the fields of a struct or of the values in a collection. If so, the build also
-/// preserves the unknown fields of this struct or of these values.
+/// Whether the schema lists the inner fields of the field `name`, which is a struct or a collection of structs. If so,
+/// the build also preserves the unknown fields of these structs.
 fn lists_fields_of(name: &str, state: &BTreeMap<String, Shape>) -> bool {
     state.keys().any(|field| parent_of(field, state) == Some(name))
 }

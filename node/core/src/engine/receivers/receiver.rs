@@ -48,8 +48,8 @@ pub(super) struct SnapshotReceiver {
     ask_at: Instant,
     /// The number of unanswered requests.
     asked: u32,
-    /// The minimum number of doublings of the chunk timeout: the highest value that `asked` had when a chunk arrived.
-    /// So later chunks keep the longer timeout, and a busy leader does not cause the same retries for every chunk.
+    /// The most retries that any chunk has needed so far. Each retry doubles the timeout, and later chunks start with
+    /// this many doublings. Otherwise a busy leader would cause the same retries for every chunk.
     patience: u32,
     /// The number of accepted chunks, in all streams.
     chunks: u64,
@@ -291,9 +291,9 @@ impl SnapshotReceiver {
         Some((Part::Objects(objects.into()), bytes))
     }
 
-    /// Takes the checked rows other than objects, if there are any, in order to write them. The last rows of a snapshot
-    /// are not taken, because the batch that installs the snapshot writes them. If the leader has offered a later
-    /// snapshot, no more rows are written.
+    /// Takes the checked rows that are ready to be written, except for objects. The last rows of a snapshot are not
+    /// taken, because the batch that installs the snapshot writes them. If the leader has offered a later snapshot, no
+    /// more rows are written.
     pub(super) fn take_rows(&mut self) -> Option<(Part, usize)> {
         let is_needed = self.held.row_bytes > 0 && self.newer.is_none();
         let assembly = self.assembly.as_mut().filter(|assembly| is_needed && !assembly.is_complete())?;

@@ -123,8 +123,8 @@ fn size_hint(call: &Call<'_>) -> usize {
     call.key.len() + call.method.len() + call.arguments.len() + links + origin
 }
 
-/// The relay for a call whose destination this node cannot reach. A call with an answer is relayed at most once. A
-/// one-way message may be relayed more often, because its number of hops is limited.
+/// Returns the node through which to relay a call, if this node cannot reach `to`. A call that expects an answer is
+/// relayed at most once. A one-way message may be relayed again: `limits.hops` already keeps it from circling forever.
 fn relay(call: &RoutedCall, to: NodeId, shared: &Shared) -> Option<NodeId> {
     let second = call.relayed && !call.envelope.header.one_way;
     if second || shared.options.sabotage.never_relays() {

@@ -72,8 +72,8 @@ impl Confirmation {
         *self = Self { holders, is_awaited: false };
     }
 
-    /// Whether the last round has confirmed that the holders have all pieces. `holders` is the hash of
-    /// the current holders.
+    /// Whether the last round has confirmed that the current holders have all of this node's pieces. `holders` is the
+    /// hash of these holders. If not, records that the caller waits for another round.
     pub(in crate::node) fn ask(&mut self, holders: blake3::Hash) -> bool {
         self.is_awaited = self.holders != Some(holders);
         !self.is_awaited

@@ -5,9 +5,9 @@ use gritmesh_actor::Actor;
 use crate::deployments::DeploymentActor;
 use crate::node::Node;
 
-/// Describes the deployment decision or the builds that this node still lacks. Once the node has caught up, the result
-/// stays `None`. Later builds need no check here, because the cluster runs a build only after most nodes have loaded
-/// it. The node must know the other members before it first calls this function.
+/// Describes what a starting node still lacks: the newest deployment decision, or the code of builds. Once the node has
+/// caught up, the result stays `None`. Builds that are deployed later need no check, because the cluster runs a build
+/// only after most nodes have loaded it. Call this function only after the node knows the other members.
 ///
 /// Ignores a build that this node cannot load, and a decision that no member sends in time.
 pub(in crate::node) fn describe(node: &Node) -> Option<String> {

@@ -105,8 +105,8 @@ impl BuildsHere {
         self.asks.store(false, Ordering::Release);
     }
 
-    /// Ignores the decision numbers that this node has found in steps, because the deployment actor does not know them.
-    /// This happens if the deployment actor's state was restored from older data.
+    /// Stops waiting for the decisions whose numbers this node has found in the steps of actors. Called if even the
+    /// deployment actor does not know these decisions, which happens if its state was restored from older data.
     pub(super) fn ignore_met(&self) {
         self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
     }
@@ -193,8 +193,8 @@ impl BuildsHere {
         self.state.lock().bundles.get(object).cloned()
     }
 
-    /// Records that the task that completes the activation of builds starts. Returns false if no build is being
-    /// activated, or if the task is running already.
+    /// Returns whether the caller must start the task that completes the activation of builds, and if so, marks the
+    /// task as running. Returns false if no build is being activated, or if the task is running already.
     pub(super) fn begin_to_complete(&self) -> bool {
         let state = &mut *self.state.lock();
         let begins = !state.completes && state.table.builds().any(is_loading);

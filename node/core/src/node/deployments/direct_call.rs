@@ -115,8 +115,8 @@ impl Host for DirectHost {
     }
 
     fn submit(self: Arc<Self>, envelope: Envelope) {
-        // An activation that closes before its call has run submits the call again. The call must fail then, because
-        // the node might run it on another build.
+        // If the activation closes before the direct call has run, it submits the call again, here. Fail the call
+        // instead of passing it on, because the node might run it on another build.
         if envelope.header.address == self.actor && !envelope.header.one_way {
             let detail = "the actor left memory before the call ran";
             return envelope.payload.answer(Err(Failure::new(FailureCode::NotDelivered, detail)));

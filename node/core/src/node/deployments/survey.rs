@@ -40,8 +40,8 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
         return reasons;
     };
     let mut work = stuck_work(node, &loaded).await;
-    // The search for stored work may read many actors, so it is left out if other work needs the build. A build that has
-    // never run has stored nothing.
+    // The search for stored work may read many actors. Skip it if stuck work is already a reason to keep the build.
+    // Also skip it if the build has never run, because then it has stored nothing.
     let has_run = matches!(build.build.state, BuildState::Draining | BuildState::Drained);
     if has_run && work.as_ref().is_ok_and(Vec::is_empty) {
         work = stored_work::find(node, &loaded).await;
@@ -50,8 +50,8 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
     reasons
 }
 
-/// Explains that this node cannot tell which work needs a bundle, because it has not loaded the bundle. `None` if no
-/// node can load the bundle, because such a bundle can do no work.
+/// Returns a reason to keep a build whose bundle this node has not loaded: the node cannot tell which work needs the
+/// build. `None` if no node can load the bundle, because then the build can do no work.
 fn why_not_known(node: &Node, object: &str, reports: &[DeploymentReport]) -> Option<String> {
     let (asked, fetches) = (&node.info.name, node.options.limits.deployments.fetches);
     if matches!(node.hosting.builds.bundle(object), Some(Bundle::Loading { failures, .. }) if failures < fetches)

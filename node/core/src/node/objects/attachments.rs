@@ -12,8 +12,8 @@
 //!                     └─ a day later, a node asks the actor: has it the attachment? ── no ──────► catalog: detach
 //! ```
 //!
-//! The actor answers between two turns, when all its steps are committed. So a "no" is final: the turn that has
-//! made the attachment has ended without a step. While the actor does not answer, the object stays.
+//! The actor answers that question between two turns, when all its steps are committed. So a "no" is final: the turn
+//! that made the attachment has ended and cannot add a step. While the actor does not answer, the object stays.
 //!
 //! **Deliberately absent.** A time limit for the step that contains an attachment. So neither a long outage nor a wrong
 //! clock can remove an object that a state contains.

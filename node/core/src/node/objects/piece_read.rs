@@ -66,8 +66,8 @@ impl PieceRead {
             keep(&node, piece, &bytes);
             return Ok(bytes);
         }
-        // `Missing` means that all reachable holders lack the piece. A write needs only a majority of the holders. So
-        // if the unreachable holders are a majority, the piece may still be stored.
+        // `Missing` means only that all reachable holders lack the piece. A write needs just a majority of the holders,
+        // and the unreachable holders may be that majority. So the piece counts as missing only if they are too few.
         let Places { holders, all, quorum } = places(&node, &piece);
         let is_missing =
             outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing)) && holders.len() + quorum > all;

@@ -43,9 +43,9 @@ pub(super) async fn offer(objects: &LargeObjects, upload: UploadId, ids: Vec<Obj
     missing
 }
 
-/// Counts the bytes of a new object as renewed. This happens before its pieces are claimed, because the claims stay
-/// even if the object cannot be completed. Beyond the limit for renewals, the bytes count as unfinished instead.
-/// Returns the number of bytes that it has counted as unfinished.
+/// Charges the bytes of a new object to the tenant's count of renewed bytes. If that count is at its limit, charges
+/// them to the count of unfinished bytes instead. Returns the bytes charged as unfinished. Call this before the pieces
+/// are claimed, because the claims stay even if the object cannot be completed.
 pub(super) async fn count_object(
     objects: &LargeObjects,
     id: ObjectId,

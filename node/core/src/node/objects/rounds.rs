@@ -151,8 +151,9 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             }
             Ok(page) => {
                 last = page.last;
-                // The round is incomplete if the holders for this page differ from those at the start of the round.
-                // They may change back before the round ends, and then nothing else would start a new round.
+                // The round is incomplete if the holders for this page differ from those at the start of the round. The
+                // holders may change back before the round ends. Then only this check notices, and causes another
+                // round.
                 is_complete &= page.is_complete && page.holders == holders;
                 if let Some(claim) = last.as_deref().and_then(read_claim) {
                     node.transfers.copies.round.lock().passed(claim.piece.token());

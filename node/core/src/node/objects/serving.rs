@@ -36,10 +36,10 @@ pub(in crate::node) fn asked(node: &Node, from: NodeId, number: u64, question: Q
 
 /// Reads offered pieces, and returns those of which this node has no intact copy.
 ///
-/// If this node confirms a piece, an upload does not send it, and a node that is not a holder deletes its own copy. So
-/// in both cases, this node reads the piece before it answers. The holders of a piece also offer it to each other every
-/// hour, but they keep their copies. So this node skips the read if the offer comes from a holder and the claim is
-/// already stored here. If such a piece is lost, the scrubber detects that.
+/// The offering node relies on the answer: an upload does not send a confirmed piece, and a node that is not a holder
+/// deletes its own copy. So this node reads each piece before it confirms it. The exception is an offer from a holder
+/// whose claim is already stored here. Holders offer their pieces to each other every hour and keep their copies, so
+/// that read is skipped. If such a piece is lost here, the scrubber detects that.
 fn unreadable(node: &Node, from: NodeId, claims: &[Claim]) -> BTreeSet<Piece> {
     let is_known = |claim: &Claim| {
         places(node, &claim.piece).holders.contains(&from)

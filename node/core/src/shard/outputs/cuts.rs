@@ -104,8 +104,8 @@ impl PlannedCuts {
     }
 
     /// Ends the planning for an actor, and adds the collected steps to `command`. Returns false if the plan was
-    /// discarded. Also returns false if the cut would leave the last copy of an object in a step that may still be
-    /// refused.
+    /// discarded. Also returns false if the cut is unsafe: afterwards, the only copy of some object would be in the
+    /// pack of a step that is not committed yet and may still be refused.
     pub(in crate::shard) fn end(
         &mut self,
         actor: &ActorKey,
