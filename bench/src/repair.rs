@@ -131,7 +131,7 @@ async fn call(client: &Node, number: usize) -> Result<()> {
     }
 }
 
-/// The 99th percentile of the calls that were due in a period.
+/// The 99th percentile of the latencies of the calls that were due in a period.
 fn p99_us(ended: &[Ended], from: Instant, to: Instant) -> f64 {
     let due = ended.iter().filter(|call| (from..to).contains(&call.due));
     let mut latencies: Vec<u64> = due.map(|call| call.took.as_nanos() as u64).collect();

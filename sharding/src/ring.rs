@@ -171,7 +171,7 @@ impl Iterator for Walk<'_> {
     }
 }
 
-/// Members with a weight, sorted, each node once.
+/// The members whose weight is not zero, sorted by node id, one per node.
 fn distinct(members: impl IntoIterator<Item = RingMember>) -> Vec<RingMember> {
     let mut sorted: Vec<RingMember> = members.into_iter().filter(|member| member.weight > 0).collect();
     sorted.sort_unstable();

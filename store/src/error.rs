@@ -71,7 +71,7 @@ pub enum ObjectError {
         /// The largest number of levels.
         limit: usize,
     },
-    /// An object contains a reference that is not allowed, for example from a node to a node of the same level.
+    /// An object contains a reference that is not allowed, for example from a tree node to another of the same level.
     #[error("{what} refers to an object that is not allowed there")]
     BrokenLink {
         /// The object that contains the reference.

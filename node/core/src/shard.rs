@@ -186,7 +186,7 @@ impl Shard {
 
     /// Calls `on_commit` when a linearizable read would be possible, like a ReadIndex request in Raft.
     pub(crate) fn observe(&mut self, on_commit: OnCommit, context: &mut Context<'_>) {
-        // A read needs no room on the disk.
+        // Unlike `commit`, this does not check for free disk space, because a read writes nothing.
         if let Some(failure) = self.refusal(context) {
             return notify(Some(on_commit), Err(failure), context.out);
         }

@@ -88,7 +88,7 @@ impl ShardStateError {
         matches!(self, Self::NewerFormat { .. } | Self::UnknownCommand { .. })
     }
 
-    /// Converts the error for callers of an actor that cannot be loaded.
+    /// Converts the error into the failure that callers get if the actor cannot be loaded.
     pub fn into_failure(self) -> Failure {
         let code = match &self {
             Self::TooLarge { .. } => FailureCode::TooLarge,

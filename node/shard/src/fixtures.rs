@@ -82,7 +82,7 @@ pub(crate) struct Node {
     pub(crate) damages: Mutex<Vec<Damage>>,
     pub(crate) now: AtomicU64,
     pub(crate) has_lease: AtomicBool,
-    /// How often the leader has changed. Each change raises the epoch.
+    /// The number of leader changes. This fake adds it to the epoch, so that each leader has another epoch.
     pub(crate) elections: AtomicU64,
     /// The callbacks that wait for earlier proposals. If this is `None`, each callback is called immediately.
     pub(crate) observers: Mutex<Option<Vec<OnCommit>>>,

@@ -1,4 +1,4 @@
-//! Draws when faults begin and end.
+//! Chooses random start and end times for the faults of a run, from its seed.
 
 use std::time::Duration;
 

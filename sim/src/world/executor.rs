@@ -250,7 +250,7 @@ impl Shared {
         }
     }
 
-    /// Runs code of a node outside of the lock. A panic becomes a finding.
+    /// Runs a node's code, and records a panic as a finding. The caller must not hold the world's lock.
     pub(crate) fn guarded(&self, node: NodeIndex, run: impl FnOnce()) {
         if let Err(payload) = catch_unwind(AssertUnwindSafe(run)) {
             self.lock().record_panic(node, &*payload);

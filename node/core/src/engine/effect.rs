@@ -97,7 +97,7 @@ impl From<Outbound> for Effect {
 pub(crate) enum Run {
     /// Run an administrative call, for example a query about an actor's history.
     Administer { shard: ShardId, envelope: Envelope },
-    /// Do work that takes long.
+    /// Run work that would block the engine for too long.
     Bulk(Box<BulkTask>),
     /// Notify a caller that its step is committed, or that it failed.
     Notify { on_commit: OnCommit, result: Result<(), Failure> },

@@ -136,7 +136,7 @@ impl Builds {
         known.kept_from_here.get(&shard).is_some_and(|asked| now < *asked + self.limits.kept_heard_for)
     }
 
-    /// The work for which this node keeps a shard.
+    /// If this node keeps leading the shard because only its build can run some work, returns that work.
     pub(super) fn kept_for(&self, now: Instant, shard: ShardId) -> Option<Work> {
         let known = self.known.lock();
         known.kept.get(&shard).filter(|(until, _)| now < *until).map(|(_, work)| work.clone())

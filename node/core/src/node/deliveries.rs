@@ -1,4 +1,4 @@
-//! Delivers messages of committed steps, and reminders. Each shard learns the outcome of its deliveries.
+//! Delivers reminders and the messages of committed steps, and reports each outcome to its shard.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -100,7 +100,7 @@ impl OperatorLog {
         self.refusals.lock().notes(self.clock.now())
     }
 
-    /// Passes an event to the detection of outages, and logs the outages that begin, last or end.
+    /// Passes an event to the outage detector, and logs the outages that begin, continue or end.
     pub(super) fn observe(&self, event: Event<'_>) {
         let mut records = Vec::new();
         self.outages.lock().handle(self.clock.now(), event, &mut records);

@@ -160,7 +160,7 @@ impl Shard {
             if result.is_ok() {
                 context.out.extend(volatile.into_iter().map(Run::Forward).map(Effect::Run));
             }
-            // A follower has no callbacks, so its list needs no memory.
+            // Skips outcomes without a callback, so that `opened` never allocates on a follower.
             if on_commit.is_some() {
                 opened.push((on_commit, result));
             }

@@ -72,7 +72,7 @@ impl Outputs {
         self.delivery.why_full(sender, to, &self.limits)
     }
 
-    /// See [`Delivery::released_at`]. `None` while the outbox is not read completely.
+    /// See [`Delivery::released_at`]. `None` until the whole outbox has been read from the disk.
     pub(crate) fn released_at(&self, pair: &PairName) -> Option<u64> {
         self.delivery.released_at(pair).filter(|_| !self.unread.as_ref().is_some_and(Unread::has_pairs))
     }

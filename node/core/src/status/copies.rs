@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 pub struct CopyStatus {
     /// The number of replicas that other nodes lack, fully or in part, of the shards that the node leads.
     pub replicas: u64,
-    /// The estimated size of what is left of these replicas. Nodes that have a part of them need less.
+    /// The estimated bytes still to send for these replicas. Fewer are sent if a receiver already has some of them.
     pub replica_bytes: u64,
     /// The estimated number of copies of pieces of large objects that the node must still send.
     pub pieces: u64,
