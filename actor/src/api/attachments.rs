@@ -298,7 +298,7 @@ impl Attachments {
             return Err(AttachmentError::TooMany);
         }
         let access = self.access()?;
-        let committed = turn.begin_call(self.host.as_ref(), false)?.committed;
+        let committed = turn.begin_call(self.host.as_ref(), None)?.committed;
         let stopped = || Failure::new(FailureCode::NotDelivered, "the node stopped");
         committed.await.unwrap_or_else(|oneshot::Canceled| Err(stopped()))?;
         Ok((Arc::clone(access), Arc::clone(turn)))

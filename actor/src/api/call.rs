@@ -156,7 +156,7 @@ impl<A: Handler<M>, M: Message> CallFuture<'_, A, M> {
                     let mut request = request.take().expect("a call starts once");
                     match this.reference.turn() {
                         None => start(this.reference, request, cx),
-                        Some(turn) => match record_call(this.reference, turn, &mut request.key, M::QUERY) {
+                        Some(turn) => match record_call(this.reference, turn, &mut request) {
                             Ok(committed) => {
                                 this.retry = RefusalRetry::of(turn, &request);
                                 this.stage = Stage::Committing(Some(request), committed);
@@ -214,16 +214,16 @@ impl RefusalRetry {
 
 /// Records the call of a durable handler. The call then waits until all earlier steps of the handler's actor are
 /// committed. If a call to a durable actor has no idempotency key, it gets a key derived from the handler's run.
-fn record_call<A: Actor>(
+fn record_call<A: Actor, M: Message>(
     reference: &ActorRef<A>,
     turn: &TurnContext,
-    key: &mut Option<Arc<[u8]>>,
-    is_query: bool,
+    request: &mut CallRequest<M>,
 ) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
-    reference.check_chain(A::DURABLE && is_query)?;
-    let PendingCall { key: own, committed } = turn.begin_call(reference.host().as_ref(), A::DURABLE)?;
-    if key.is_none() {
-        *key = own;
+    reference.check_chain(A::DURABLE && M::QUERY)?;
+    let durable = A::DURABLE.then_some((reference.address(), M::METHOD));
+    let PendingCall { key, committed } = turn.begin_call(reference.host().as_ref(), durable)?;
+    if request.key.is_none() {
+        request.key = key;
     }
     Ok(committed)
 }

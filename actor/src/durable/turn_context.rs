@@ -51,8 +51,8 @@ pub(crate) struct TurnEffects {
     /// The points that the handler has used, see [`Draft::cost`](crate::Draft::cost).
     pub(crate) cost: u64,
     query: bool,
-    /// The number of calls that the handler has made.
-    calls: u32,
+    /// The number of calls that the handler has made to each method of each durable actor, by the prefix of their keys.
+    calls: BTreeMap<[u8; 32], u32>,
     /// All reminders of the actor, including the handler's changes. Read when they are first needed.
     listed: Option<BTreeMap<String, ReminderInfo>>,
     /// The attachments of the actor, including the handler's changes. Opened when they are first needed.
@@ -86,7 +86,7 @@ impl TurnContext {
             failure: None,
             cost: 0,
             query,
-            calls: 0,
+            calls: BTreeMap::new(),
             listed: None,
             attachments: None,
         };
@@ -155,12 +155,27 @@ impl TurnContext {
         Ok(())
     }
 
-    /// Starts a call. `durable` says whether the receiver is durable.
-    pub(crate) fn begin_call(&self, host: &dyn Host, durable: bool) -> Result<PendingCall, Failure> {
+    /// Starts a call. `durable` is the receiver and its method, if the receiver is durable.
+    ///
+    /// A retry of the handler must give the call the same key, even if it skips or adds other calls. So the key counts
+    /// only the calls to this method of this receiver.
+    pub(crate) fn begin_call(
+        &self,
+        host: &dyn Host,
+        durable: Option<(&ActorAddress, &str)>,
+    ) -> Result<PendingCall, Failure> {
         let mut effects = self.effects.lock();
         let effects = effects.as_mut().ok_or_else(ended)?;
-        let key = durable.then(|| [&self.invocation(host)[..], &effects.calls.to_le_bytes()].concat().into());
-        effects.calls += 1;
+        let key = durable.map(|(receiver, method)| {
+            let mut hasher = blake3::Hasher::new();
+            // An id has no zero byte, so this byte separates it from the method.
+            hasher.update(self.invocation(host)).update(receiver.as_key().as_bytes()).update(&[0]);
+            let prefix = *hasher.update(method.as_bytes()).finalize().as_bytes();
+            let calls = effects.calls.entry(prefix).or_default();
+            let key = [&prefix[..], &calls.to_le_bytes()].concat();
+            *calls += 1;
+            key.into()
+        });
         let (sender, committed) = oneshot::channel();
         // Sending fails if the handler was dropped.
         effects.state.commit(None, Box::new(|result| drop(sender.send(result))));

@@ -64,7 +64,8 @@ impl CallOperation {
         let is_durable = self.message.is_durable;
         self.reference.check_chain(is_durable && self.is_query)?;
         let Some(turn) = self.reference.turn().cloned() else { return Ok(0) };
-        let PendingCall { key, committed } = turn.begin_call(self.reference.host().as_ref(), is_durable)?;
+        let durable = is_durable.then_some((self.reference.address(), self.message.method.as_str()));
+        let PendingCall { key, committed } = turn.begin_call(self.reference.host().as_ref(), durable)?;
         if self.key.is_none() {
             self.key = key;
         }

@@ -166,6 +166,25 @@ fn a_retried_handler_repeats_only_its_refused_calls() {
 }
 
 #[test]
+fn a_retried_handler_that_skips_a_call_does_not_get_its_answer_for_the_next_one() {
+    let (world, host) = world();
+    let deliver = |refusals| {
+        let mut answer = submit(&host, "ledger/a", "open_and_take", &("b",), tried(1, refusals));
+        world.settle();
+        taken(&mut answer).unwrap()
+    };
+    for refusals in 0..2 {
+        let refused = deliver(refusals).expect_err("the other ledger has too little");
+        assert_eq!(refused.code, FailureCode::ActorError);
+    }
+    let other = host.actor::<Ledger>("b");
+    world.block_on(async move { other.add(6).await }).unwrap();
+    assert_eq!(deliver(2), Ok(vec![]));
+    let other = host.actor::<Ledger>("b");
+    assert_eq!(world.block_on(async move { other.total().await }), Ok(2));
+}
+
+#[test]
 fn a_message_whose_handler_panics_is_retried() {
     let (_, host) = world();
     for attempt in 1..=3 {

@@ -87,6 +87,20 @@ impl Ledger {
         Ok(self.total)
     }
 
+    /// Makes another number of calls in a retry, because the first try has changed the other ledger.
+    pub(crate) async fn open_and_take(
+        &mut self,
+        from: String,
+        ctx: &mut Context<'_>,
+    ) -> Result<u64, Refused> {
+        let other = ctx.actor::<Self>(&from);
+        if other.total().await.map_err(Refused::call)? == 0 {
+            other.add(1).await.map_err(Refused::call)?;
+        }
+        self.total += other.take(5).await.map_err(Refused::call)?;
+        Ok(self.total)
+    }
+
     pub(crate) async fn slow(&mut self, number: u64, ms: u64, ctx: &mut Context<'_>) -> u64 {
         ctx.sleep(Duration::from_millis(ms)).await;
         self.total += number;
