@@ -58,6 +58,9 @@ pub struct Contents {
     values: ValueCodec,
     /// The name under which the entries are stored.
     name: &'static str,
+    /// True while the actor's state is encoded, if this collection is one of the actor's own fields. A collection that
+    /// a handler has moved anywhere else is not saved, so it must not be encoded.
+    pub(super) is_saved: bool,
     /// Makes collections the only types of a state that are not `Unpin`. `#[actor]` uses this property to detect a
     /// collection inside another value.
     _pinned: PhantomPinned,
@@ -361,13 +364,17 @@ fn empty(stored: &mut dyn Collection) -> Result<(), Failure> {
 /// crate.
 impl Serialize for Contents {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.entries.lock().backing {
-            Backing::Memory(entries) if !entries.is_empty() => Err(serde::ser::Error::custom(
+        let would_lose_entries = match &self.entries.lock().backing {
+            Backing::Memory(entries) => !entries.is_empty(),
+            Backing::Stored(_) => !self.is_saved,
+        };
+        if would_lose_entries {
+            return Err(serde::ser::Error::custom(
                 "a `Map`, `List`, `Value` or `Blob` is stored only as a field of the durable actor itself, not of \
                  a value inside it",
-            )),
-            _ => serializer.serialize_unit(),
+            ));
         }
+        serializer.serialize_unit()
     }
 }
 

@@ -68,7 +68,7 @@ impl<A> StateCell<A> {
                         Ok(())
                     })?;
                 }
-                let initial = codec.encode(&state, durable.oldest_value);
+                let initial = encode_fields(codec, &mut state, durable.oldest_value);
                 durable.initial = Some(initial.map_err(|reason| mismatch(&reason))?);
             }
         }
@@ -325,10 +325,10 @@ impl DurableState {
     fn encode<A>(
         &self,
         codec: &StateCodec<A>,
-        state: &A,
+        state: &mut A,
         stored: Option<&[u8]>,
     ) -> Result<Vec<u8>, SaveError> {
-        let encoded = codec.encode(state, self.oldest_value).map_err(SaveError::Code)?;
+        let encoded = encode_fields(codec, state, self.oldest_value).map_err(SaveError::Code)?;
         Ok(match stored.filter(|_| self.has_unknown) {
             Some(stored) => codec.unknown(stored).add_to(encoded),
             None => encoded,
@@ -375,6 +375,20 @@ impl DurableState {
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));
         Ok(StateChanges { state, collections, blobs })
     }
+}
+
+/// Encodes the plain fields. Fails if one of them holds a collection that a handler has moved there.
+fn encode_fields<A>(codec: &StateCodec<A>, state: &mut A, oldest_value: u32) -> Result<Vec<u8>, String> {
+    let mark = |state: &mut A, is_saved| {
+        let _never_fails = codec.visit(state, &mut |_, contents| {
+            contents.is_saved = is_saved;
+            Ok(())
+        });
+    };
+    mark(state, true);
+    let encoded = codec.encode(state, oldest_value);
+    mark(state, false);
+    encoded
 }
 
 /// The first store failure during the handler, even if the handler ignored the error.

@@ -208,3 +208,31 @@ fn a_handler_may_wait_for_another_thread() {
     let mut till = TestActor::<Till>::new("1").with_state(Till { cents: 42 });
     assert_eq!(till.call(|till| till.count()), Ok(42));
 }
+
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Journal {
+    open: Map<u8, u8>,
+    closed: std::collections::BTreeMap<u8, Map<u8, u8>>,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Journal {
+    fn write(&mut self, key: u8) -> Result<(), StateError> {
+        self.open.insert(&key, &1)
+    }
+
+    fn archive(&mut self) {
+        self.closed.insert(0, std::mem::take(&mut self.open));
+    }
+}
+
+#[test]
+fn a_stored_collection_cannot_move_into_a_plain_field() {
+    let mut journal = TestActor::<Journal>::new("a");
+    assert_eq!(journal.call(|journal| journal.write(1)), Ok(()));
+    let refused = journal.call(|journal| journal.archive()).expect_err("the entries would be lost");
+    assert!(refused.to_string().contains("only as a field"), "{refused}");
+    assert_eq!(journal.call(|journal| journal.write(2)), Ok(()));
+    assert_eq!((journal.state().open.len(), journal.state().closed.len()), (2, 0));
+}

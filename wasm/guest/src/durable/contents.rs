@@ -50,6 +50,9 @@ pub(crate) mod sealed {
 pub struct Contents {
     backing: Backing,
     values: ValueCodec,
+    /// True while the actor's state is encoded, if this collection is one of the actor's own fields. A collection that
+    /// a handler has moved anywhere else is not saved, so it must not be encoded.
+    pub(super) is_saved: bool,
     /// Makes collections the only types in a state that are not `Unpin`. `#[actor]` uses this property to
     /// detect a collection inside another value.
     _pinned: PhantomPinned,
@@ -243,13 +246,17 @@ fn stored_name(names: &'static [&'static str]) -> Result<&'static str, Failure> 
 /// only this check finds a collection in them.
 impl Serialize for Contents {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.backing {
-            Backing::Memory(entries) if !entries.is_empty() => Err(serde::ser::Error::custom(
-                "a `Map`, `List`, `Value` or `Blob` is stored only as a field of the durable actor itself, not of a \
-                 value inside it",
-            )),
-            _ => serializer.serialize_unit(),
+        let would_lose_entries = match &self.backing {
+            Backing::Memory(entries) => !entries.is_empty(),
+            Backing::Stored(_) => !self.is_saved,
+        };
+        if would_lose_entries {
+            return Err(serde::ser::Error::custom(
+                "a `Map`, `List`, `Value` or `Blob` is stored only as a field of the durable actor itself, not of \
+                 a value inside it",
+            ));
         }
+        serializer.serialize_unit()
     }
 }
 

@@ -210,7 +210,16 @@ impl<A> StateCodec<A> {
         self.visit(state, &mut |collection, contents| {
             contents.store(collection.names, &|| self.values_of(collection), moved.next().flatten())
         })?;
-        let encoded = (self.encode)(state).map_err(|reason| mismatch(&reason.to_string()))?;
+        let mark = |state: &mut A, is_saved| {
+            self.visit(state, &mut |_, contents| {
+                contents.is_saved = is_saved;
+                Ok(())
+            })
+        };
+        mark(state, true)?;
+        let encoded = (self.encode)(state);
+        mark(state, false)?;
+        let encoded = encoded.map_err(|reason| mismatch(&reason.to_string()))?;
         let structs = Structs::listed_by(self.structs);
         // The node preserves unknown top-level fields, so this code handles only those of nested structs.
         Ok(match stored.filter(|stored| !structs.is_empty() && **stored != encoded[..]) {
