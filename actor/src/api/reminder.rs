@@ -106,7 +106,7 @@ impl Context<'_> {
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
             return Err(ReminderError::BadName { bytes: name.len() });
         }
-        if RetriedFiring::read(name).is_some() {
+        if RetriedFiring::read(name).is_some() || name.starts_with('\0') {
             return Err(ReminderError::ReservedName { name: name.to_owned() });
         }
         let every_ms = schedule.every.map(milliseconds);

@@ -27,8 +27,8 @@ pub enum ReminderError {
         /// The length of the name in bytes.
         bytes: usize,
     },
-    /// The name has the form of the names that nodes give to retried firings.
-    #[error("the name `{name}` is reserved for the retry of another reminder")]
+    /// The name begins with a zero byte, or has the form of the names that nodes give to retried firings.
+    #[error("the name {name:?} is reserved: nodes use it for their own records of reminders")]
     ReservedName {
         /// The reserved name that the handler has chosen.
         name: String,

@@ -80,6 +80,7 @@ impl Strict {
             ctx.remind(&"x".repeat(256), soon, this.misuse()),
             ctx.remind("x", soon.every(Duration::from_micros(999)), this.misuse()),
             ctx.remind("x (retry 5+0)", soon, this.misuse()),
+            ctx.remind("\0x", soon, this.misuse()),
         ];
         ctx.remind("x", soon.every(Duration::MAX).misfire(MisfirePolicy::CatchUp), this.misuse()).unwrap();
         refused.into_iter().filter_map(Result::err).collect()
@@ -122,7 +123,8 @@ fn misuse_is_refused_with_a_reason() {
             "the name of a reminder has 1 to 255 bytes, not 0",
             "the name of a reminder has 1 to 255 bytes, not 256",
             "a reminder cannot be due more often than every millisecond",
-            "the name `x (retry 5+0)` is reserved for the retry of another reminder",
+            r#"the name "x (retry 5+0)" is reserved: nodes use it for their own records of reminders"#,
+            r#"the name "\0x" is reserved: nodes use it for their own records of reminders"#,
         ]
     );
     assert_eq!(deadlock, "deadlock: strict/a -> strict/a");
