@@ -135,7 +135,7 @@ impl Vault {
         amount: u64,
         ctx: &mut Context<'_>,
     ) -> Result<Answer, Refusal> {
-        // The handler makes two calls to the same vault, which must not mistake the second for a duplicate of
+        // The handler calls two methods of the same vault, which must not mistake the second call for a duplicate of
         // the first.
         let half = amount / 2;
         ctx.actor::<Self>(&from).draw(number, half).await?;

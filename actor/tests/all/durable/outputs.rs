@@ -113,10 +113,10 @@ fn a_repeated_handler_gets_the_recorded_answers_of_its_calls() {
     let mut asked = submit(&host, "ledger/a", "ask", &("b",), message(1));
     assert_eq!(taken(&mut asked), Some(Ok(vec![])));
     let head = host.store().committed("ledger/b");
-    // A key consists of the identifier of the caller's invocation and the number of the call.
+    // A key consists of a hash of the caller's invocation, the receiver and the method, and the number of the call.
     let keys: Vec<_> = head.answers.keys().map(|key| key.split_last_chunk::<4>().unwrap()).collect();
-    let [(invocation, first), (same_invocation, second)] = keys[..] else { panic!("{keys:?}") };
-    assert_eq!((invocation, first, second), (same_invocation, &0u32.to_le_bytes(), &1u32.to_le_bytes()));
+    let [(hash, first), (same_hash, second)] = keys[..] else { panic!("{keys:?}") };
+    assert_eq!((hash, first, second), (same_hash, &0u32.to_le_bytes(), &1u32.to_le_bytes()));
     // This simulates a crash of the caller before its step was committed.
     host.store().put_state("ledger/a", &codec::encode(&Ledger::default()).unwrap());
     host.activation("ledger/a").unwrap().roll_back();
