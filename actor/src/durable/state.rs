@@ -1,5 +1,7 @@
 //! The state of an actor in memory, and how a durable actor loads and saves it.
 
+mod migrate;
+
 use std::sync::Arc;
 
 use gritmesh_runtime::{Failure, FailureCode};
@@ -8,16 +10,14 @@ use crate::activation::host::collection::{Collection, Flushed};
 use crate::activation::host::objects::ATTACHMENTS;
 use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
-use crate::activation::panics::catch_panic;
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::StoredCollection;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched};
-use crate::durable::migration_budget::MigrationBudget;
 use crate::durable::state_codec::{CollectionInfo, StateCodec, mismatch};
 use crate::durable::value_codec::ValueCodec;
-use crate::durable::version::{Version, stored_version};
+use crate::durable::version::Version;
 
 /// The state of an actor, which its activation gives to one turn at a time. While a handler of a durable
 /// actor runs, its [`TurnContext`](crate::durable::turn_context::TurnContext) holds the [`DurableState`].
@@ -243,82 +243,6 @@ impl DurableState {
             true => Watched::Everything,
         };
         Ok(StoredCollection { name, stored, values, blobs: BlobWatch::new(watched) })
-    }
-
-    /// Migrates the stored state. Returns its version after the migration, and the changes to write. There
-    /// are no changes if the stored state has the version of this build or a later one. If not everything fits
-    /// into one step, only a part is migrated, and the old version is returned.
-    pub(crate) fn migrate<A>(
-        &mut self,
-        codec: &StateCodec<A>,
-        state: &mut A,
-    ) -> Result<(u32, Option<StateChanges>), SaveError> {
-        let own = codec.version().number;
-        let stored = self.persistence.load();
-        let version = stored.as_deref().map_or(self.oldest_value, stored_version);
-        if version >= own {
-            return Ok((version, None));
-        }
-        // Clearing `initial` makes the first step store the plain fields, even if they still have their initial values.
-        self.initial = None;
-        let fields = self.encode(codec, state, stored.as_deref())?;
-        let has_changed_fields = stored.as_deref() != Some(&fields[..]);
-        let mut budget = MigrationBudget::default();
-        if has_changed_fields {
-            budget.add_bytes(fields.len());
-        }
-        let is_last_value = self.migrate_values(codec, state, &mut budget).map_err(SaveError::Store)?;
-        // After the last value, raise `oldest_value` to this build's version. It is stored with the plain fields, so
-        // they must fit into this step. If they do not, the next step raises it.
-        if is_last_value && (has_changed_fields || budget.add_bytes(fields.len())) {
-            self.oldest_value = own;
-        }
-        let changes = self.save(codec, state)?;
-        Ok((self.oldest_value, Some(changes)))
-    }
-
-    /// Migrates the next values in the collections, as many as fit into the step. Returns true if all values are now
-    /// migrated.
-    fn migrate_values<A>(
-        &mut self,
-        codec: &StateCodec<A>,
-        state: &mut A,
-        budget: &mut MigrationBudget,
-    ) -> Result<bool, Failure> {
-        if self.oldest_value == codec.version().number {
-            return Ok(true);
-        }
-        if !codec.migrates_values() {
-            let detail = format!(
-                "its collections contain values of version {}, and this build has no `#[migrate]` for them",
-                self.oldest_value
-            );
-            return Err(mismatch(&detail));
-        }
-        let (first, key) = std::mem::take(&mut self.next_value);
-        let (mut number, mut next) = (0, None);
-        codec.visit(state, &mut |collection, contents| {
-            let this = number;
-            number += 1;
-            if this < first || next.is_some() || contents.values().migrate.is_none() {
-                return Ok(());
-            }
-            let from = if this == first { &key[..] } else { &[] };
-            let migrated = catch_panic(|| contents.migrate_values(from, budget))
-                .and_then(|migrated| migrated.map_err(|error| error.to_string()));
-            let after = migrated.map_err(|reason| {
-                let detail = format!("a value in `{}` cannot be migrated: {reason}", collection.name());
-                contents.take_failure().unwrap_or_else(|| mismatch(&detail))
-            })?;
-            next = after.map(|key| (this, key));
-            Ok(())
-        })?;
-        if let Some(next) = next {
-            self.next_value = next;
-            return Ok(false);
-        }
-        self.next_value = (number, Vec::new());
-        Ok(true)
     }
 
     /// Encodes the plain fields, together with the stored ones that this build does not know.
