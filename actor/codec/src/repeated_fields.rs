@@ -24,6 +24,12 @@ pub fn decode_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     })
 }
 
+/// Whether an encoded struct has an empty field with one of these names. A collection is encoded as such a field.
+pub fn has_empty_field(bytes: &[u8], names: &[&str]) -> bool {
+    let fields = encoded_fields(bytes).unwrap_or_default();
+    fields.iter().any(|field| field.value() == NOTHING && names.contains(&field.name()))
+}
+
 /// Encodes a struct again without repeated empty fields. If an empty field occurs under several of its names,
 /// only the first occurrence stays. `None` if no field has to be removed.
 fn without_repeated(of: KnownFields, bytes: &[u8]) -> Option<Vec<u8>> {

@@ -12,8 +12,9 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
+use crate::call::codec::has_empty_field;
 use crate::call::invocation_source::InvocationSource;
-use crate::durable::contents::StoredCollection;
+use crate::durable::contents::{Contents, StoredCollection};
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched};
 use crate::durable::state_codec::{CollectionInfo, StateCodec, mismatch};
 use crate::durable::value_codec::ValueCodec;
@@ -196,6 +197,9 @@ impl DurableState {
     pub(crate) fn restore<A>(&self, codec: &StateCodec<A>) -> Result<A, Failure> {
         let stored = self.persistence.load();
         let mut state = codec.decode(stored.as_deref())?;
+        if let Some(stored) = &stored {
+            remove_initial_entries(codec, &mut state, stored)?;
+        }
         codec.visit(&mut state, &mut |collection, contents| {
             contents.attach(self.open(codec, collection, stored.as_deref())?);
             Ok(())
@@ -299,6 +303,23 @@ impl DurableState {
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));
         Ok(StateChanges { state, collections, blobs })
     }
+}
+
+/// Removes the entries of `Default` from the collections that the stored actor already has. A migration or an older form
+/// leaves collections at their `Default`, which would fill a collection again that the actor has emptied.
+fn remove_initial_entries<A>(codec: &StateCodec<A>, state: &mut A, stored: &[u8]) -> Result<(), Failure> {
+    codec.visit(state, &mut |collection, contents| {
+        if contents.len() == 0 || !has_empty_field(stored, collection.names) {
+            return Ok(());
+        }
+        let entries = contents.range(&[], None, usize::MAX).ok();
+        codec.visit(&mut codec.decode(None)?, &mut |other, initial| {
+            if other.names == collection.names && initial.range(&[], None, usize::MAX).ok() == entries {
+                *contents = Contents::default();
+            }
+            Ok(())
+        })
+    })
 }
 
 /// Encodes the plain fields. Fails if one of them holds a collection that a handler has moved there.

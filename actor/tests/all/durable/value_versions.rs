@@ -287,3 +287,44 @@ fn values_that_move_to_another_collection_are_migrated_exactly_once() {
     world.block_on(async move { (changing.archive(7).await.unwrap(), changing.swap().await.unwrap()) });
     assert_eq!(world.block_on(async move { reading.both().await }), Ok((vec![7], vec![0, 100, 200])));
 }
+
+/// A show whose `Default` has a free seat.
+mod stocked {
+    use super::*;
+
+    #[actor(name = "show", version = 1, crate = gritmesh_actor)]
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Show {
+        free: List<u32>,
+    }
+
+    impl Default for Show {
+        fn default() -> Self {
+            let mut free = List::default();
+            free.push(&7).unwrap();
+            Self { free }
+        }
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Show {
+        fn migrate(_from: u32, _old: StoredState<'_>) -> Result<Self, StateError> {
+            Ok(Self::default())
+        }
+
+        fn sell(&mut self) -> Result<Option<u32>, StateError> {
+            self.free.pop()
+        }
+    }
+}
+
+#[test]
+fn a_migration_fills_a_new_collection_but_not_an_emptied_one() {
+    for (stored, sold) in [(serde_json::json!({ "free": null }), None), (serde_json::json!({}), Some(7))] {
+        let (world, store) = (World::default(), MemoryStore::default());
+        store.put_state("show/a", &codec::encode(&stored).unwrap());
+        let host = host::<stocked::Show>(&world, &store);
+        let show = host.actor::<stocked::Show>("a");
+        assert_eq!(world.block_on(async move { show.sell().await }), Ok(sold), "{stored}");
+    }
+}

@@ -177,10 +177,30 @@ impl<A> StateCodec<A> {
             }
             (Some(stored), _) => (self.decode)(stored).map_err(|reason| mismatch(&reason.to_string()))?,
         };
+        if let Some(stored) = stored {
+            self.remove_initial_entries(&mut state, stored)?;
+        }
         self.visit(&mut state, &mut |collection, contents| {
             contents.attach(collection.names, self.values_of(collection), is_query)
         })?;
         Ok(state)
+    }
+
+    /// Removes the entries of `Default` from the collections that the stored actor already has. A migration leaves
+    /// collections at their `Default`, which would fill a collection again that the actor has emptied.
+    fn remove_initial_entries(&self, state: &mut A, stored: &[u8]) -> Result<(), Failure> {
+        self.visit(state, &mut |collection, contents| {
+            if contents.len() == 0 || !codec::has_empty_field(stored, collection.names) {
+                return Ok(());
+            }
+            let entries = contents.range(&[], None, usize::MAX).ok();
+            self.visit(&mut (self.start)(), &mut |other, initial| {
+                if other.names == collection.names && initial.range(&[], None, usize::MAX).ok() == entries {
+                    *contents = Contents::default();
+                }
+                Ok(())
+            })
+        })
     }
 
     /// Encodes the initial values of the plain fields. The node need not store fields that still have these values.
