@@ -12,7 +12,7 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
-use crate::call::codec::has_empty_field;
+use crate::call::codec::{has_empty_field, header};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::{Contents, StoredCollection};
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched};
@@ -271,12 +271,13 @@ impl DurableState {
     ) -> Result<StateChanges, SaveError> {
         // Collections must be flushed first. If a handler has assigned a new collection to a field, the flush
         // attaches it to the store, and serde can encode only attached collections.
-        let (mut collections, mut blobs) = (Vec::new(), Vec::new());
+        let (mut collections, mut blobs, mut collection_fields) = (Vec::new(), Vec::new(), 0);
         let stored = self.persistence.load();
         let flushed = codec.visit(state, &mut |collection, contents| {
             let open = || self.open(codec, collection, stored.as_deref());
             collections.extend(contents.flush(collection.names, &open)?);
             blobs.extend(contents.take_blobs());
+            collection_fields += 1;
             Ok(())
         });
         flushed.map_err(SaveError::Store)?;
@@ -293,12 +294,14 @@ impl DurableState {
             self.initial = None;
         }
         let known = stored.as_deref().or(self.initial.as_deref());
-        // Plain fields that still have their initial values are normally not stored. There are two exceptions. If a
-        // collection of a versioned type changes, older builds must see the new version, which is stored with the
-        // fields. If a collection is emptied, the stored fields show that the actor is not new, so that the next load
-        // does not fill the collection from `Default` again.
+        // A state that still has its initial value is stored with the first change of a collection, if it says anything.
+        // A later build may have other defaults for the plain fields, and older builds must see the version. If a
+        // collection is emptied, the state shows that the actor is not new, so that `Default` does not fill it again.
+        let has_plain_fields = header(&encoded).is_none_or(|(fields, _)| fields > collection_fields);
         let needs_fields = stored.is_none()
-            && collections.iter().any(|(_, flushed)| codec.version().number > 0 || flushed.entries == 0);
+            && collections
+                .iter()
+                .any(|(_, flushed)| has_plain_fields || codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));
         Ok(StateChanges { state, collections, blobs })

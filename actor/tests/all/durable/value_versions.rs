@@ -328,3 +328,38 @@ fn a_migration_fills_a_new_collection_but_not_an_emptied_one() {
         assert_eq!(world.block_on(async move { show.sell().await }), Ok(sold), "{stored}");
     }
 }
+
+mod generous {
+    use super::*;
+
+    #[actor(name = "account", crate = gritmesh_actor)]
+    #[derive(Serialize, Deserialize)]
+    pub(super) struct Account {
+        overdraft: u64,
+        log: List<u64>,
+    }
+
+    impl Default for Account {
+        fn default() -> Self {
+            Self { overdraft: 100, log: List::default() }
+        }
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Account {
+        fn grant(&mut self, overdraft: u64) -> Result<(), StateError> {
+            self.overdraft = overdraft;
+            self.log.push(&overdraft)
+        }
+    }
+}
+
+#[test]
+fn plain_fields_are_stored_with_the_first_entries() {
+    let (world, store) = (World::default(), MemoryStore::default());
+    let host = host::<generous::Account>(&world, &store);
+    let account = host.actor::<generous::Account>("a");
+    world.block_on(async move { account.grant(100).await }).unwrap();
+    let state = store.committed("account/a").state.expect("a later build may have another `Default`");
+    assert_eq!(codec::to_json(&state).unwrap()["overdraft"], 100);
+}
