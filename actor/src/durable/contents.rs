@@ -61,6 +61,9 @@ pub struct Contents {
     /// True while the actor's state is encoded, if this collection is one of the actor's own fields. A collection that
     /// a handler has moved anywhere else is not saved, so it must not be encoded.
     pub(super) is_saved: bool,
+    /// How often the state had been saved when this collection was last in one of the actor's stored fields.
+    /// `None` if it has never been in one.
+    pub(super) saves: Option<u64>,
     /// Makes collections the only types of a state that are not `Unpin`. `#[actor]` uses this property to detect a
     /// collection inside another value.
     _pinned: PhantomPinned,

@@ -47,6 +47,7 @@ impl<A> StateCell<A> {
             has_unknown: false,
             oldest_value: own,
             next_value: (0, Vec::new()),
+            saves: 0,
         };
         let mut state = durable.restore(codec)?;
         match durable.persistence.load() {
@@ -117,6 +118,8 @@ pub(crate) struct DurableState {
     oldest_value: u32,
     /// Where the migration of the values continues: the index of the collection, and a key in it.
     next_value: (usize, Vec<u8>),
+    /// How often this activation has saved its state.
+    saves: u64,
 }
 
 /// The changes of a turn that have to be written.
@@ -180,6 +183,7 @@ impl DurableState {
             has_unknown: false,
             oldest_value: self.oldest_value,
             next_value: (0, Vec::new()),
+            saves: 0,
         })
     }
 
@@ -202,6 +206,7 @@ impl DurableState {
         }
         codec.visit(&mut state, &mut |collection, contents| {
             contents.attach(self.open(codec, collection, stored.as_deref())?);
+            contents.saves = Some(self.saves);
             Ok(())
         })?;
         Ok(state)
@@ -263,6 +268,19 @@ impl DurableState {
         })
     }
 
+    /// Refuses a collection that has missed a save, for example in a `#[serde(skip)]` field. The store has replaced its
+    /// entries since.
+    fn count_save<A>(&mut self, codec: &StateCodec<A>, state: &mut A) -> Result<(), SaveError> {
+        let (before, mut has_missed) = (self.saves, false);
+        self.saves += 1;
+        let _never_fails = codec.visit(state, &mut |_, contents| {
+            has_missed |= contents.saves.replace(before + 1).is_some_and(|saves| saves != before);
+            Ok(())
+        });
+        let reason = "a collection that an earlier step has replaced cannot return: copy its entries";
+        if has_missed { Err(SaveError::Code(reason.to_owned())) } else { Ok(()) }
+    }
+
     /// Returns the differences between the state and the newest step.
     pub(crate) fn save<A>(
         &mut self,
@@ -273,6 +291,7 @@ impl DurableState {
         // attaches it to the store, and serde can encode only attached collections.
         let (mut collections, mut blobs, mut collection_fields) = (Vec::new(), Vec::new(), 0);
         let stored = self.persistence.load();
+        self.count_save(codec, state)?;
         let flushed = codec.visit(state, &mut |collection, contents| {
             let open = || self.open(codec, collection, stored.as_deref());
             collections.extend(contents.flush(collection.names, &open)?);

@@ -237,3 +237,36 @@ fn two_methods_cannot_share_a_name() {
     let refused = Registry::new().register::<Till>();
     assert_eq!(refused, Err(RegistryError::TwoMethods { name: "till".into(), method: "charge" }));
 }
+
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Basket {
+    items: Map<u8, u8>,
+    #[serde(skip)]
+    aside: Map<u8, u8>,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Basket {
+    fn add(&mut self, item: u8) {
+        self.items.insert(&item, &0).unwrap();
+    }
+
+    fn exchange(&mut self) {
+        std::mem::swap(&mut self.items, &mut self.aside);
+    }
+}
+
+#[test]
+fn a_collection_cannot_return_from_a_skipped_field() {
+    let (world, store) = (World::default(), MemoryStore::default());
+    let host = host::<Basket>(&world, &store);
+    let basket = host.actor::<Basket>("a");
+    let returned = world.block_on(async move {
+        basket.add(1).await.unwrap();
+        basket.exchange().await.unwrap();
+        basket.exchange().await
+    });
+    let refused = returned.expect_err("the store no longer has the entries");
+    assert!(refused.to_string().contains("cannot return"), "{refused}");
+}
