@@ -145,4 +145,18 @@ mod tests {
         assert!(decode::<u8>(&[1, 2]).is_err());
         assert!(decode::<String>(b"a\0").is_err());
     }
+
+    #[test]
+    fn a_key_cannot_omit_a_field() {
+        #[derive(Serialize)]
+        struct Owner {
+            #[serde(skip_serializing_if = "Option::is_none")]
+            user: Option<u64>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            team: Option<u64>,
+        }
+        assert!(encode(&Owner { user: Some(7), team: None }).is_err());
+        assert!(encode(&Owner { user: None, team: Some(7) }).is_err());
+        assert!(encode(&Owner { user: Some(7), team: Some(7) }).is_ok());
+    }
 }

@@ -7,7 +7,7 @@ use syn::{Attribute, Data, DeriveInput, Error, Fields, Path, Type, parse_quote};
 
 use crate::arguments::ActorArguments;
 use crate::fields::{list_structs, refuse_collections, refuse_inner_collections};
-use crate::stored_field::{StoredField, check_names, is_stored, stored_fields};
+use crate::stored_field::{StoredField, check_names, check_omissions, is_stored, stored_fields};
 use crate::tokens::{conditions, generated_at, mentions, message_of, plain, reference_of, snake_case};
 
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> TokenStream {
@@ -47,6 +47,7 @@ fn check_stored(arguments: &ActorArguments, input: &DeriveInput) -> syn::Result<
     }
     if !arguments.volatile {
         check_names(input)?;
+        check_omissions(input)?;
     }
     let (Some(version), wrong) = (arguments.version, |reason| Err(Error::new_spanned(&input.ident, reason)))
     else {

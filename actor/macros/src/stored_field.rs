@@ -57,6 +57,23 @@ pub(crate) fn check_names(input: &DeriveInput) -> Result<()> {
     Ok(())
 }
 
+/// Refuses a field that serde may omit, if the actor's `Default` is written by hand. The omitted field would be loaded
+/// with its value in that `Default`, instead of the value that it had.
+pub(crate) fn check_omissions(input: &DeriveInput) -> Result<()> {
+    let Data::Struct(data) = &input.data else { return Ok(()) };
+    let derives = |name| input.attrs.iter().any(|it| it.path().is_ident("derive") && mentions(it, name));
+    if derives("Default") || !derives("Deserialize") {
+        return Ok(());
+    }
+    let is_lost = |field: &&Field| {
+        let has = |name| field.attrs.iter().any(|it| it.path().is_ident("serde") && mentions(it, name));
+        has("skip_serializing_if") && !has("default")
+    };
+    let reason = "an omitted field would be loaded with its value in the actor's `Default`: remove \
+                  `skip_serializing_if`, or put `#[serde(default)]` on the field";
+    data.fields.iter().find(is_lost).map_or(Ok(()), |field| Err(Error::new_spanned(field, reason)))
+}
+
 /// Whether serde stores a field or a variant with these attributes through the `Serialize` of its own type. False if
 /// serde skips it or uses a custom function.
 pub(crate) fn is_stored(attributes: &[Attribute]) -> bool {
@@ -237,5 +254,16 @@ mod tests {
         assert!(refused("struct Hall { #[serde(default, flatten)] venue: Venue }"));
         assert!(refused("struct Hall { #[cfg_attr(test, serde(skip))] seats: u8 }"));
         assert!(!refused("struct Hall { #[cfg(test)] #[cfg_attr(test, doc = \"a\")] seats: u8 }"));
+    }
+
+    #[test]
+    fn an_omitted_field_cannot_get_its_value_from_a_handwritten_default() {
+        let refused = |derived: &str, arguments: &str| {
+            let item = format!("#[derive({derived})] struct Cart {{ #[serde({arguments})] voucher: u8 }}");
+            check_omissions(&syn::parse_str(&item).unwrap()).is_err()
+        };
+        assert!(refused("Deserialize", r#"skip_serializing_if = "is_zero""#));
+        assert!(!refused("Deserialize", r#"default, skip_serializing_if = "is_zero""#));
+        assert!(!refused("Default, Deserialize", r#"skip_serializing_if = "is_zero""#));
     }
 }

@@ -205,6 +205,11 @@ macro_rules! parts {
                 value.serialize(&mut **self)
             }
 
+            // Fields have no names in a key, so two keys that omit different fields could be equal.
+            $(fn skip_field(&mut self, $key: &'static str) -> Result<(), CodecError> {
+                Err(CodecError::new(format!("a key cannot omit its field `{}`: remove `skip_serializing_if`", $key)))
+            })?
+
             fn end(self) -> Result<(), CodecError> {
                 Ok(())
             }
