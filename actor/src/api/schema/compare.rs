@@ -294,4 +294,31 @@ mod tests {
         let [Finding { impact: Impact::Note, detail, .. }] = &findings[..] else { panic!("{findings:?}") };
         assert!(detail.contains("`let stored: Self = old.read()?`"), "{detail}");
     }
+
+    #[test]
+    fn a_migration_of_values_covers_neither_keys_nor_the_old_build() {
+        let entries = |keys| Shape::Entries(Box::new(keys), Box::new(Shape::Text));
+        let migrated = |it: &mut TypeSchema| {
+            (it.version, it.migrated_collections) = (2, vec!["address".into()]);
+        };
+        let found = found_in(entries(Shape::U32), entries(Shape::U64), migrated);
+        assert_eq!(found[0], (Impact::Breaks, "order.address".to_owned()));
+        let first = |it: &mut TypeSchema| {
+            it.version = 1;
+            it.state.insert("address".into(), entries(Shape::U32));
+        };
+        let next = schema(|it| {
+            first(it);
+            migrated(it);
+            it.readable_from = 1;
+        });
+        let findings = schema(first).compare(&next);
+        assert!(findings.iter().any(|it| it.detail.contains("migrated again")), "{findings:?}");
+    }
+
+    #[test]
+    fn a_plain_field_of_any_shape_cannot_become_a_collection() {
+        let value = Shape::Value(Box::new(Shape::Any));
+        assert_eq!(found_in(Shape::Any, value, |_| {}), one(Impact::Breaks, "order.address"));
+    }
 }

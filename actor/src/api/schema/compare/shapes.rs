@@ -52,7 +52,7 @@ fn of_fields(old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>) -> Op
 
 /// Whether two types encode the keys of a map in the same way. An enum may have more variants at its end. The
 /// shapes do not show the order of fields and variants, so a changed order is not noticed.
-fn are_same_keys(was: &Shape, is: &Shape) -> bool {
+pub(super) fn are_same_keys(was: &Shape, is: &Shape) -> bool {
     match (was.value(), is.value()) {
         (Shape::Any, _) | (_, Shape::Any) => true,
         (Shape::Optional(was), Shape::Optional(is)) | (Shape::List(was), Shape::List(is)) => {

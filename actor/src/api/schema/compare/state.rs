@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::findings::{Findings, Impact};
-use super::shapes::{ignored_field, incompatibility, lost_field};
+use super::shapes::{are_same_keys, ignored_field, incompatibility, lost_field};
 use crate::api::schema::{Shape, TypeSchema};
 
 /// A durable type in the old and in the new build.
@@ -54,6 +54,7 @@ impl Findings<'_> {
         }
         self.of_newer_version(builds);
         self.of_lost_migrations(builds);
+        self.of_migrated_collections(builds);
         if old.older_form.is_some()
             && new.older_form.is_none()
             && (1..=old.readable_from).contains(&new.readable_from)
@@ -114,6 +115,25 @@ impl Findings<'_> {
             let detail = "the new field has no default, so stored data without it does not load. Add \
                           `#[serde(default)]` to the field or its struct";
             self.add(Impact::Breaks, name, detail);
+        }
+    }
+
+    /// Checks what a migration of values does not cover: the keys, and the steps of the old build.
+    fn of_migrated_collections(&mut self, builds: Builds<'_>) {
+        for (name, was) in builds.old.state.iter().filter(|(name, _)| builds.migrates(name)) {
+            let is = builds.new.state.get(name).map(Shape::value);
+            let (Shape::Entries(was, _), Some(Shape::Entries(is, _))) = (was.value(), is) else { continue };
+            if !are_same_keys(was, is) {
+                let detail = format!(
+                    "the keys were {was} and are now {is}, and `#[migrate]` converts only values: copy the entries to a \
+                     new collection"
+                );
+                self.add(Impact::Breaks, name, detail);
+            } else if builds.share_states() && builds.new.older_form.is_none() {
+                let detail = "the old build reads migrated values as its own, and those that it changes are migrated \
+                              again: remove `readable_from`, unless both are harmless";
+                self.add(Impact::Note, name, detail);
+            }
         }
     }
 
@@ -189,6 +209,13 @@ impl Findings<'_> {
 
     /// Compares a field that both builds have.
     fn of_field(&mut self, builds: Builds<'_>, name: &str, (was, is): (&Shape, &Shape)) {
+        if was.value().is_collection() != is.value().is_collection() {
+            let detail = format!(
+                "{was} became {is}, but collections and plain fields are stored apart, so the content is lost: copy it \
+                 to a field with another name"
+            );
+            return self.add(Impact::Breaks, name, detail);
+        }
         let old_keeps_fields = lists_fields_of(name, &builds.old.state);
         let new_keeps_fields = lists_fields_of(name, &builds.new.state);
         let (was, is) = match old_keeps_fields && new_keeps_fields {
