@@ -11,6 +11,7 @@ mod shape;
 mod show;
 mod shrink;
 mod sweep;
+mod worlds;
 
 use std::io;
 
@@ -55,6 +56,11 @@ enum Command {
         after_help = "Examples:\n  gritmesh sim sweep --seeds 1000\n  gritmesh sim sweep --seeds 1000 --nodes 3 --jobs 4"
     )]
     Sweep(sweep::Arguments),
+    /// Runs only the small worlds, which test single machines in milliseconds
+    #[command(
+        after_help = "Examples:\n  gritmesh sim worlds\n  gritmesh sim worlds replicas --seeds 10000\n  gritmesh sim worlds replicas --from 4711 --seeds 1"
+    )]
+    Worlds(worlds::Arguments),
     /// Measures the behaviour of clusters of up to thousands of members
     Scale(scale::ScaleArgs),
 }
@@ -70,6 +76,7 @@ impl SimArgs {
             Command::Replay(arguments) => replay::replay(&arguments, context),
             Command::Shrink(arguments) => shrink::shrink_run(&arguments, context),
             Command::Sweep(arguments) => sweep::sweep(&arguments, context),
+            Command::Worlds(arguments) => worlds::play(&arguments, context),
             Command::Scale(arguments) => scale::scale(&arguments, context),
         };
         match ended {

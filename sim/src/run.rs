@@ -18,7 +18,7 @@
 
 mod ageing;
 mod aiming;
-mod alone;
+pub(crate) mod alone;
 mod blackout;
 mod bursts;
 mod carts;

@@ -43,6 +43,15 @@ fn a_run_tells_its_verdict_and_the_speed_apart_from_it() {
 }
 
 #[test]
+fn the_named_worlds_run_without_a_cluster() {
+    let (code, out, log) = sim(&format!("worlds holder delivery --from {} --seeds 2", u64::MAX));
+    assert_eq!((code, out.as_str()), (0, "delivery     2 run, 0 failed\nholder       2 run, 0 failed\n"));
+    assert!(log.contains("500.0 ms for each seed"), "{log}");
+    let unknown = Program::try_parse_from(["sim", "worlds", "nothing"]).unwrap_err().to_string();
+    assert!(unknown.contains("replicas"), "{unknown}");
+}
+
+#[test]
 fn a_replay_prints_the_plan_and_writes_the_trace() {
     let path = std::env::temp_dir().join(format!("gritmesh-replay-{}", std::process::id()));
     let (code, out, log) = sim(&format!("replay --seed 9 --nodes 2 --seconds 1 --trace {}", path.display()));

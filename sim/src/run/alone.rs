@@ -17,47 +17,63 @@ use gritmesh_runtime::{Seed, panic_message};
 /// The name of the invariant under which a run reports violations in the small simulations of single machines.
 pub(crate) const CODE: &str = "machines_alone";
 
-/// A small simulation of a single machine: its name, its number of runs for each seed, and the function that performs
-/// one run. All these simulations together take a fifth of the time that the cluster takes.
-struct World {
-    name: &'static str,
+/// A small simulation of a single machine.
+#[derive(Debug)]
+pub(crate) struct SmallWorld {
+    pub(crate) name: &'static str,
+    /// The number of its runs for each seed of a cluster.
     runs: u32,
+    /// Performs one run. It reports a violation as an error or by a panic.
     play: fn(u64) -> Result<(), String>,
 }
 
-const WORLDS: [World; 9] = [
-    World { name: "replicas", runs: 8, play: gritmesh_sharding::worlds::play_replicas },
-    World {
+/// All small worlds, from the bottom layer up.
+pub(crate) const WORLDS: &[SmallWorld] = &[
+    SmallWorld { name: "members", runs: 1, play: |seed| passed(gritmesh_membership::worlds::play, seed) },
+    SmallWorld { name: "replicas", runs: 8, play: gritmesh_sharding::worlds::play_replicas },
+    SmallWorld {
         name: "placement",
         runs: 1,
-        play: |seed| caught(gritmesh_sharding::worlds::play_placement, seed),
+        play: |seed| passed(gritmesh_sharding::worlds::play_placement, seed),
     },
-    World { name: "members", runs: 1, play: |seed| caught(gritmesh_membership::worlds::play, seed) },
-    World { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
-    World { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
-    World { name: "exchange", runs: 2, play: gritmesh_store::worlds::play_exchange },
-    World { name: "holder", runs: 2, play: gritmesh_core::worlds::play_holder },
-    World { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },
-    World { name: "deployments", runs: 4, play: deployments::play },
+    SmallWorld { name: "exchange", runs: 2, play: gritmesh_store::worlds::play_exchange },
+    SmallWorld { name: "deployments", runs: 4, play: deployments::play },
+    SmallWorld { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
+    SmallWorld { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
+    SmallWorld { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },
+    SmallWorld { name: "holder", runs: 2, play: gritmesh_core::worlds::play_holder },
 ];
 
-/// Runs all small simulations of single machines. Returns the first violation of each, with the seed of the failed run.
+/// Runs all small worlds. Returns the first violation of each, with the command that repeats it.
 pub(super) fn play(seed: &Seed) -> Vec<String> {
-    let mut found = Vec::new();
-    for World { name, runs, play } in &WORLDS {
-        let mut rng = seed.child(name).rng();
-        let wrong = (0..*runs).find_map(|_| {
-            let seed = rng.next_u64();
-            play(seed).err().map(|wrong| format!("{name} alone, their seed {seed}: {wrong}"))
-        });
-        found.extend(wrong);
-    }
-    found
+    let first_violation = |world: &SmallWorld| {
+        let mut rng = seed.child(world.name).rng();
+        (0..world.runs).find_map(|_| world.run(rng.next_u64()).err())
+    };
+    WORLDS.iter().filter_map(first_violation).collect()
 }
 
-/// Runs a small simulation that reports a violation by a panic, and converts the panic to an error.
-fn caught(play: fn(u64), seed: u64) -> Result<(), String> {
-    catch_unwind(|| play(seed)).map_err(|panic| panic_message(panic.as_ref()))
+impl SmallWorld {
+    /// Performs one run.
+    ///
+    /// # Errors
+    /// The violation, and the command that repeats the run.
+    pub(crate) fn run(&self, seed: u64) -> Result<(), String> {
+        let Self { name, play, .. } = self;
+        let ended = catch_unwind(|| play(seed)).unwrap_or_else(|panic| Err(panic_message(panic.as_ref())));
+        ended.map_err(|wrong| {
+            format!(
+                "{name} alone: {wrong}; repeat it with `gritmesh sim worlds {name} --from {seed} --seeds 1`"
+            )
+        })
+    }
+}
+
+/// Runs a world that reports violations only by panics.
+#[expect(clippy::unnecessary_wraps, reason = "it has the signature of the other worlds")]
+fn passed(play: fn(u64), seed: u64) -> Result<(), String> {
+    play(seed);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -65,10 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_promise_is_told_with_its_words() {
-        assert_eq!(caught(|_| (), 7), Ok(()));
-        assert_eq!(caught(|seed| panic!("wrong with {seed}"), 7), Err("wrong with 7".to_owned()));
-        assert_eq!(caught(|_| panic!("wrong"), 7), Err("wrong".to_owned()));
+    fn a_violation_names_its_cause_and_the_command_that_repeats_it() {
+        let run = |play| SmallWorld { name: "toy", runs: 1, play }.run(7);
+        let told = "toy alone: wrong with 7; repeat it with `gritmesh sim worlds toy --from 7 --seeds 1`";
+        assert_eq!(run(|_| Ok(())), Ok(()));
+        assert_eq!(run(|seed| Err(format!("wrong with {seed}"))), Err(told.to_owned()));
+        assert_eq!(run(|seed| panic!("wrong with {seed}")), Err(told.to_owned()));
     }
 
     #[test]
