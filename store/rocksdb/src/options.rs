@@ -49,9 +49,9 @@ const MEMTABLE_BYTES_SMALL: usize = 4 << 20;
 /// a scan reads them faster.
 const BLOB_BYTES_MIN: u64 = 1024;
 
-/// The fraction of the blob files whose values RocksDB's garbage collection may copy in one pass, oldest file first.
-/// Copying frees the space of deleted values, but first needs free space for the copies.
-const COPIED_PART: f64 = 0.1;
+/// The size at which a blob file ends. To free a part of a file, RocksDB must first copy the rest, so a few files must
+/// fit into the reserve of a full disk.
+pub(crate) const BLOB_FILE_BYTES: u64 = 8 << 20;
 
 /// The threshold `(window, deletes)` for compacting deleted pieces. RocksDB compacts a file if `window` consecutive
 /// keys contain `deletes` deletions, or if half of all its keys are deletions. Only a compaction finds out which values
@@ -138,12 +138,12 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             (memtable, arena_block) = LARGE_VALUES_BYTES;
             options.set_enable_blob_files(true);
             options.set_min_blob_size(BLOB_BYTES_MIN);
+            options.set_blob_file_size(BLOB_FILE_BYTES);
             let (window, deletes) = PIECE_DELETES;
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
             // The module `reclaimer` enables the garbage collection of blob files when it is worth its cost. The
             // threshold of 0 then makes it start immediately, even if the oldest files contain little garbage.
             options.set_enable_blob_gc(false);
-            options.set_blob_gc_age_cutoff(COPIED_PART);
             options.set_blob_gc_force_threshold(0.0);
         }
         AccessPattern::Scans => {}

@@ -6,8 +6,8 @@
 //! nearly all keys: an upload of 64 MiB would copy a fixed fraction of everything that is stored.
 //!
 //! **Design.** A thread measures the share of deleted pieces in the blob files. It lets the database copy pieces only
-//! while this share is large. The database then compacts even without new writes. It copies only a small fraction
-//! of the files at a time, oldest first, so the copies need little free space.
+//! while this share is large, or while the disk is full. The database then compacts even without new writes. It copies
+//! the oldest files first, and only as many at a time as fit into the free space.
 //!
 //! The database notices deleted pieces only after their deletions were flushed. Deletions are too small to fill a
 //! memtable, and a full disk gets no other writes. So the thread flushes them.
@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use gritmesh_runtime::{AccessPattern, Table};
+use gritmesh_runtime::{AccessPattern, DiskSpace, Table};
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, FlushOptions};
 
 use crate::journal::Journal;
+use crate::options::BLOB_FILE_BYTES;
 use crate::snapshot::{SEPARATE_BYTES, family};
 use crate::space::{Space, WriteKind};
 
@@ -33,12 +34,21 @@ const MEASURED_EVERY: Duration = Duration::from_secs(10);
 /// at the second. To free one byte, the database copies about four bytes.
 const GARBAGE_PERCENT: (u64, u64) = (20, 10);
 
+/// The same limit while the disk is full. Copying fifty bytes to free one is still better than refusing all changes.
+const GARBAGE_PERCENT_FULL: u64 = 2;
+
+/// The database copies at most one of this many blob files at a time. It must finish them before it can stop.
+const COPIED_PART: u64 = 10;
+
 /// A table is flushed when it has one unflushed deletion for this many keys. With fewer deletions, it is flushed only
 /// if the disk is full, because a flush may cause a compaction of all keys.
 const FLUSHED_PART: u64 = 20;
 
 /// The RocksDB property with the size of the deleted values in a table's blob files.
 const GARBAGE_BYTES: &str = "rocksdb.live-blob-file-garbage-size";
+
+/// The RocksDB property with the number of a table's blob files.
+const BLOB_FILES: &str = "rocksdb.num-blob-files";
 
 /// The thread that lets the database free the space of deleted pieces, when they take a large part of the
 /// files. It runs until the disk is closed.
@@ -70,9 +80,9 @@ impl Reclaimer {
                 journal.shorten(&database);
                 for (table, is_copying) in &mut copying {
                     flush_deletions(&database, *table, &space);
-                    let should_copy = should_copy(*is_copying, garbage(&database, *table));
-                    if should_copy != *is_copying && copy(&database, *table, should_copy).is_ok() {
-                        *is_copying = should_copy;
+                    let share = BlobFiles::of(&database, *table).share_to_copy(*is_copying, space.now());
+                    if (share.is_some() || *is_copying) && copy(&database, *table, share).is_ok() {
+                        *is_copying = share.is_some();
                     }
                 }
             }
@@ -127,31 +137,69 @@ fn property(database: &DB, table: Table, name: &str) -> u64 {
     database.property_int_value_cf(family(database, table), name).ok().flatten().unwrap_or(0)
 }
 
-/// The size of a table's deleted large values, and of all its blob files.
-fn garbage(database: &DB, table: Table) -> (u64, u64) {
-    (property(database, table, GARBAGE_BYTES), property(database, table, SEPARATE_BYTES))
+/// Lets the database copy this share of a table's blob files at a time, or none.
+fn copy(database: &DB, table: Table, share: Option<f64>) -> Result<(), rocksdb::Error> {
+    let (is_enabled, share) = (share.is_some().to_string(), format!("{:.12}", share.unwrap_or(0.0)));
+    let options =
+        [("enable_blob_garbage_collection", &*is_enabled), ("blob_garbage_collection_age_cutoff", &*share)];
+    database.set_options_cf(family(database, table), &options)
 }
 
-fn should_copy(is_copying: bool, (garbage, all): (u64, u64)) -> bool {
-    let (begin, end) = GARBAGE_PERCENT;
-    let percent = if is_copying { end } else { begin };
-    u128::from(garbage) * 100 > u128::from(all) * u128::from(percent)
+/// The blob files of one table.
+#[derive(Clone, Copy)]
+struct BlobFiles {
+    count: u64,
+    bytes: u64,
+    /// The size of the deleted values in them.
+    garbage_bytes: u64,
 }
 
-fn copy(database: &DB, table: Table, is_copying: bool) -> Result<(), rocksdb::Error> {
-    let value = if is_copying { "true" } else { "false" };
-    database.set_options_cf(family(database, table), &[("enable_blob_garbage_collection", value)])
+impl BlobFiles {
+    fn of(database: &DB, table: Table) -> Self {
+        let [count, bytes, garbage_bytes] =
+            [BLOB_FILES, SEPARATE_BYTES, GARBAGE_BYTES].map(|name| property(database, table, name));
+        Self { count, bytes, garbage_bytes }
+    }
+
+    /// The share of the files that the database should copy at a time. `None` if copying is not worth its cost, or if
+    /// no file fits.
+    fn share_to_copy(self, is_copying: bool, space: DiskSpace) -> Option<f64> {
+        let (begin, end) = GARBAGE_PERCENT;
+        let percent = match (space.is_full(), is_copying) {
+            (true, _) => GARBAGE_PERCENT_FULL,
+            (false, true) => end,
+            (false, false) => begin,
+        };
+        let is_worth_it = u128::from(self.garbage_bytes) * 100 > u128::from(self.bytes) * u128::from(percent);
+        // Other writes get the other half.
+        let room_bytes = space.free_bytes.saturating_sub(WriteKind::Removal.leaves(space.reserve_bytes)) / 2;
+        let copied = (room_bytes / BLOB_FILE_BYTES).min(self.count / COPIED_PART);
+        // RocksDB multiplies the share by the number of files, and rounds down.
+        (is_worth_it && copied > 0).then(|| (copied as f64 + 0.5) / self.count as f64)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// How many of 1,000 files are copied at a time, with a reserve of 128 MiB.
+    fn copied(garbage_percent: u64, is_copying: bool, free_mib: u64) -> u64 {
+        let bytes = 1_000 * BLOB_FILE_BYTES;
+        let files = BlobFiles { count: 1_000, bytes, garbage_bytes: bytes / 100 * garbage_percent };
+        let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: 128 << 20 };
+        files.share_to_copy(is_copying, space).map_or(0, |share| (share * 1_000.0) as u64)
+    }
+
     #[test]
     fn pieces_are_copied_from_a_fifth_of_garbage_down_to_a_tenth() {
-        assert!(!should_copy(false, (0, 0)) && !should_copy(true, (0, 0)));
-        assert!(!should_copy(false, (20, 100)) && should_copy(false, (21, 100)));
-        assert!(should_copy(true, (11, 100)) && !should_copy(true, (10, 100)));
-        assert!(should_copy(false, (u64::MAX / 2, u64::MAX)));
+        assert_eq!([20, 21].map(|percent| copied(percent, false, 10_000)), [0, 100]);
+        assert_eq!([11, 10].map(|percent| copied(percent, true, 10_000)), [100, 0]);
+    }
+
+    #[test]
+    fn a_full_disk_copies_for_little_garbage_and_only_what_fits() {
+        assert_eq!([2, 3].map(|percent| copied(percent, false, 112)), [0, 5]);
+        assert_eq!([0, 47, 48, 192].map(|free_mib| copied(50, true, free_mib)), [0, 0, 1, 10]);
     }
 }

@@ -25,9 +25,13 @@ struct Mount {
 
 impl Mount {
     fn new() -> Option<Self> {
+        Self::of_size(SYSTEM_MIB)
+    }
+
+    fn of_size(size_mib: usize) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={SYSTEM_MIB}m"), "tmpfs"])
+            .args(["-t", "tmpfs", "-o", &format!("size={size_mib}m"), "tmpfs"])
             .arg(folder.path())
             .output();
         match mounted {
@@ -145,6 +149,36 @@ fn deleted_large_values_free_a_full_disk_without_further_writes() {
     let disk = open_with_reserve(&mount.data(), 96 << 20);
     let deletions = (0..VALUES).map(|number| Change::delete(tables::LARGE, number.to_be_bytes()));
     write(&disk, Batch::synced(deletions.collect())).unwrap();
+    wait_for_room(&disk);
+}
+
+/// A tenth of the files is much more than the free space, and each file has only a few deleted values.
+#[test]
+fn scattered_deletions_free_a_large_full_disk() {
+    const VALUES: u32 = 2400;
+    const FREE_BYTES: u64 = 32 << 20;
+    let Some(mount) = Mount::of_size(800) else { return };
+    // Like hashes, these keys have another order than the writes.
+    let key = |number: u32| number.reverse_bits().to_be_bytes();
+    let (disk, value) = (open_with_reserve(&mount.data(), FREE_BYTES), object(0));
+    for number in 0..VALUES {
+        write(&disk, Batch::synced(vec![put(tables::LARGE, &key(number), &value)])).unwrap();
+    }
+    drop(disk);
+    let disk = open_with_reserve(&mount.data(), FREE_BYTES + (8 << 20));
+    let ballast_bytes = disk.space().unwrap().free_bytes - FREE_BYTES;
+    fs::write(mount.ballast(), vec![1; ballast_bytes as usize]).unwrap();
+    let (deleted, kept): (Vec<u32>, Vec<u32>) = (0..VALUES).partition(|number| number % 4 == 0);
+    let deletions = deleted.into_iter().map(|number| Change::delete(tables::LARGE, key(number)));
+    write(&disk, Batch::synced(deletions.collect())).unwrap();
+    wait_for_room(&disk);
+    for number in kept {
+        assert!(disk.get(tables::LARGE, &key(number)).unwrap().as_ref() == Some(&value), "value {number}");
+    }
+}
+
+/// Waits until a full disk has room again.
+fn wait_for_room(disk: &RocksDisk) {
     assert!(!disk.has_room());
     let since = Instant::now();
     while !disk.has_room() {
