@@ -223,7 +223,8 @@ impl Shard {
 
     /// Advances the shard's clock. Must be called every second.
     pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
-        let note = self.time.store_if_due(context.now, self.id, wall_ms, context.shared.options.answers_kept);
+        let (kept, disk) = (context.shared.options.answers_kept, &context.shared.options.disk);
+        let note = self.time.store_if_due(context.now, self.id, wall_ms, kept, || disk.has_room());
         context.shared.writer.write_soon(context.now, note);
         self.raise_level(context);
         rebalance(self, context);

@@ -50,6 +50,10 @@ const STORES: u32 = 24;
 /// expire, and steps may have a much shorter retention period than answers.
 const UNSTORED_MS: u64 = 10_000;
 
+/// The interval between two writes of the time while the disk is full, in milliseconds. These writes use the disk's
+/// reserve, and at the usual interval they would use it up within days.
+const UNSTORED_FULL_MS: u64 = 60 * 60 * 1_000;
+
 /// A shard's clock that starts from the wall clock may be wrong. So for up to this many milliseconds after such a
 /// start, no step is deleted because of its age.
 const DOUBTED_MS: u128 = 60 * 60 * 1_000;
@@ -185,9 +189,12 @@ impl ShardTime {
         shard: ShardId,
         wall_ms: u64,
         answers_kept: Duration,
+        has_room: impl FnOnce() -> bool,
     ) -> Option<Change> {
         let time = self.advance(now, wall_ms)?;
-        (time.abs_diff(self.stored_ms) >= pause_ms(answers_kept)).then(|| self.store(shard, time))
+        let unstored_ms = time.abs_diff(self.stored_ms);
+        let is_due = unstored_ms >= pause_ms(answers_kept) && (unstored_ms >= UNSTORED_FULL_MS || has_room());
+        is_due.then(|| self.store(shard, time))
     }
 }
 
@@ -243,6 +250,19 @@ mod tests {
         let is_doubted = |now_s: u64, age_s| time.is_doubted(at(now_s * 1_000), Duration::from_secs(age_s));
         assert_eq!([is_doubted(59, 60), is_doubted(60, 60)], [true, false]);
         assert_eq!([is_doubted(3_599, 86_400), is_doubted(3_600, 86_400)], [true, false]);
+    }
+
+    #[test]
+    fn a_full_disk_stores_the_time_once_an_hour() {
+        let writes_in_a_day = |has_room| {
+            let mut time = ShardTime { stored_ms: 5_000, ..time(5_000) };
+            let is_stored = |second: &u64| {
+                let (now, kept) = (at(second * 1_000), Duration::from_secs(86_400));
+                time.store_if_due(now, ShardId(0), u64::MAX, kept, || has_room).is_some()
+            };
+            (1..=86_400).filter(is_stored).count()
+        };
+        assert_eq!([writes_in_a_day(true), writes_in_a_day(false)], [8_640, 24]);
     }
 
     #[test]
