@@ -7,12 +7,15 @@ use std::sync::Arc;
 use gritmesh_runtime::DiskError;
 use rocksdb::ErrorKind;
 
-/// RocksDB's texts for the errors ENOSPC and EDQUOT. The Rust binding does not provide the error codes.
-const NO_SPACE: [&str; 2] = ["No space left on device", "Disk quota exceeded"];
+/// RocksDB's text for the error ENOSPC. The Rust binding does not provide the error codes.
+///
+/// An exceeded quota (EDQUOT) does not count. RocksDB resumes by itself only after ENOSPC, so a write that has hit a
+/// quota would be retried forever.
+const NO_SPACE: &str = "No space left on device";
 
 pub(crate) fn is_no_space(error: &rocksdb::Error) -> bool {
     let text: &str = error.as_ref();
-    NO_SPACE.iter().any(|words| text.contains(words))
+    text.contains(NO_SPACE)
 }
 
 /// Converts an error of an operation on an open database.
