@@ -95,8 +95,6 @@ pub struct RunOptions {
     pub limits: LimitChoice,
     /// The number of calls, in percent of the usual load; 0 for a test of a user's actors, which makes its own calls.
     pub load_percent: u32,
-    /// Whether the seed also runs the small worlds of single machines. They are independent of the cluster.
-    pub has_small_worlds: bool,
     /// The planned faults; `None` if the seed draws them.
     pub plan: Option<Plan>,
     /// The file that the options were read from, for the command that repeats the run.
@@ -141,7 +139,6 @@ impl RunOptions {
             shards: SHARDS,
             limits: LimitChoice::Drawn,
             load_percent: 100,
-            has_small_worlds: false,
             plan: None,
             file: None,
             trace: TraceOptions::default(),
@@ -282,10 +279,8 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     check::all(&history.lock(), &mut |code, at, detail| {
         sim.world_mut().report_past_finding(at, code, detail);
     });
-    if options.has_small_worlds {
-        for wrong in alone::play(&parse_seed(&options.seed).child("machines alone")) {
-            sim.world_mut().report_past_finding(Instant::ZERO, alone::CODE, wrong);
-        }
+    for wrong in alone::play(&parse_seed(&options.seed).child("machines alone")) {
+        sim.world_mut().report_past_finding(Instant::ZERO, alone::CODE, wrong);
     }
     finish_trace(&mut sim);
     let states = sim.take_captured_states();

@@ -102,7 +102,6 @@ fn regressions_stay_fixed() {
             duration: Duration::from_secs(regression.seconds),
             engines: regression.engines,
             shards: regression.shards,
-            has_small_worlds: regression.found == "machines_alone",
             ..RunOptions::of_seed(regression.seed.clone())
         };
         options.plan = Some(regression.plan(plan(&options)));

@@ -60,7 +60,6 @@ impl Shape {
             engines: self.engines.map_or(drawn.engines, usize::from),
             shards: self.shards.unwrap_or(drawn.shards),
             limits: self.chosen().map_or(LimitChoice::Drawn, LimitChoice::Chosen),
-            has_small_worlds: true,
             ..drawn
         }
     }
