@@ -198,6 +198,15 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_table_is_not_copied_and_no_size_overflows() {
+        let space = DiskSpace { free_bytes: u64::MAX, reserve_bytes: 0 };
+        let empty = BlobFiles { count: 0, bytes: 0, garbage_bytes: 0 };
+        assert_eq!([false, true].map(|is_copying| empty.share_to_copy(is_copying, space)), [None, None]);
+        let huge = BlobFiles { count: 1_000, bytes: u64::MAX, garbage_bytes: u64::MAX / 2 };
+        assert!(huge.share_to_copy(false, space).is_some());
+    }
+
+    #[test]
     fn a_full_disk_copies_for_little_garbage_and_only_what_fits() {
         assert_eq!([2, 3].map(|percent| copied(percent, false, 112)), [0, 5]);
         assert_eq!([0, 47, 48, 192].map(|free_mib| copied(50, true, free_mib)), [0, 0, 1, 10]);
