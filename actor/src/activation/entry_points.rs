@@ -32,7 +32,8 @@ impl<S: Send + 'static> Activation<S> {
         let entered = self.enter(&mut || job.take_boxed());
         match entered {
             Entered::Queued => {}
-            Entered::Took(state) if here => {
+            // A rerouted call may arrive after its deadline. It then takes the next branch, whose task refuses it.
+            Entered::Took(state) if here && self.info.host.clock().now() < job.header().deadline => {
                 let turn = job.begin(state, self);
                 self.run_here(turn, turns, &mut TaskContext::from_waker(Waker::noop()));
             }

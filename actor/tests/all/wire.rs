@@ -67,6 +67,21 @@ fn invalid_calls_are_refused_and_leave_no_actor_in_memory() {
 }
 
 #[test]
+fn a_call_that_arrives_after_its_deadline_does_not_run_on_an_idle_actor() {
+    let (world, host) = world();
+    call(&host, "note", "1").unwrap();
+    let header = host.header("probe/a", "note");
+    world.advance(host.default_deadline);
+    let (sender, mut answer) = oneshot::channel();
+    let arguments = codec::encode(&(2,)).unwrap();
+    let payload = EncodedPayload::new(arguments, ReplyTo::Local(sender), Arc::clone(&host) as Arc<dyn Host>);
+    Arc::clone(&host).submit(Envelope { header, payload: Box::new(payload) });
+    world.settle();
+    assert_eq!(call(&host, "seen", "").unwrap(), serde_json::json!([1]));
+    assert_eq!(answer.try_recv().unwrap().unwrap().unwrap_err().code, FailureCode::NotDelivered);
+}
+
+#[test]
 fn a_panic_of_application_code_fails_only_its_call() {
     let (_, host) = world();
     let mut answer = submit(&host, "holder/a", "hold", codec::encode(&(666u64,)).unwrap());
