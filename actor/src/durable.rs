@@ -42,6 +42,7 @@ pub(crate) mod stored_state;
 pub(crate) mod turn;
 pub(crate) mod turn_context;
 pub(crate) mod turn_outcome;
+mod turn_without_handler;
 pub(crate) mod unhandled;
 pub(crate) mod value_codec;
 pub(crate) mod version;

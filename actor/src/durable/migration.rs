@@ -8,9 +8,8 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::task::{Context as TaskContext, Poll};
 
-use gritmesh_runtime::{Failure, FailureCode, Instant};
+use gritmesh_runtime::{Failure, FailureCode};
 
 use crate::activation::Activation;
 use crate::activation::behaviour::{Job, Turn, TurnEnd};
@@ -29,6 +28,7 @@ use crate::durable::attachments::AttachmentList;
 use crate::durable::pending_reply::submit;
 use crate::durable::state::{DurableState, SaveError, StateCell, StateChanges};
 use crate::durable::state_codec::StateCodec;
+use crate::durable::turn_without_handler::TurnWithoutHandler;
 
 /// The method that stores an actor's migrated state. It has no arguments. Its answer is a pair: whether the
 /// call has migrated anything, and the version of the stored state. If that version is still older than this
@@ -82,7 +82,7 @@ impl<A: Send + 'static> Job<StateCell<A>> for Envelope<Migration<A>> {
         cell: Box<StateCell<A>>,
         activation: &Arc<Activation<StateCell<A>>>,
     ) -> Box<dyn Turn<StateCell<A>>> {
-        Box::new(MigrationTurn { activation: activation.owner(), work: Some((self, cell)) })
+        Box::new(TurnWithoutHandler::new(activation, self, cell, run))
     }
 
     fn begin_boxed(
@@ -98,66 +98,49 @@ impl<A: Send + 'static> Job<StateCell<A>> for Envelope<Migration<A>> {
     }
 }
 
-struct MigrationTurn<A> {
-    activation: Arc<dyn TurnOwner>,
-    /// `None` after the turn has finished.
-    work: Option<MigrationWork<A>>,
-}
-
-type MigrationWork<A> = (Envelope<Migration<A>>, Box<StateCell<A>>);
-
-impl<A: Send + 'static> Turn<StateCell<A>> for MigrationTurn<A> {
-    fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<TurnEnd<StateCell<A>>> {
-        let (call, mut cell) = self.work.take().expect("a finished turn is not polled again");
-        let limits = self.activation.details().host.limits();
-        if cell.commits().is_full(limits.outstanding, cx.waker()) {
-            self.work = Some((call, cell));
-            return Poll::Pending;
+/// Runs a method that every durable actor has.
+fn run<A>(
+    activation: &Arc<dyn TurnOwner>,
+    call: Envelope<Migration<A>>,
+    mut cell: Box<StateCell<A>>,
+) -> TurnEnd<StateCell<A>> {
+    let Envelope { header, payload: Migration { payload, codec } } = call;
+    if header.method == DELETE {
+        if !delete(activation, &header, payload, cell.durable()) {
+            return TurnEnd::State(cell);
         }
-        let Envelope { header, payload: Migration { payload, codec } } = call;
-        if header.method == DELETE {
-            if !delete(&self.activation, &header, payload, cell.durable()) {
-                return Poll::Ready(TurnEnd::State(cell));
-            }
-            let _ = catch_panic(|| drop(cell));
-            // Nothing has panicked: `Panicked` only closes the activation. The next call loads an empty actor.
-            return Poll::Ready(TurnEnd::Panicked);
-        }
-        if header.method == ATTACHMENTS {
-            list_attachments(&self.activation, &header, payload, cell.durable());
-            return Poll::Ready(TurnEnd::State(cell));
-        }
-        let mut durable = cell.take_durable();
-        let migrated = durable.migrate(&codec, &mut cell.state).and_then(|(version, changes)| {
-            let step = changes.map(|changes| step_of(&self.activation, &durable, changes)).transpose()?;
-            Ok((version, step))
-        });
-        match migrated {
-            Err(error) => {
-                payload.answer(Err(failure_of(error)));
-                // Some collections may be flushed already, and no later step would contain their changes. So
-                // the state is dropped, and the next call loads the actor again.
-                let _ = catch_panic(|| drop((cell, durable)));
-                return Poll::Ready(TurnEnd::Panicked);
-            }
-            Ok((version, step)) => {
-                let is_complete = version == codec.version().number;
-                if store(&self.activation, &header, payload, &mut durable, (version, step)) && is_complete {
-                    // The actor leaves memory right after its migration. Otherwise an operator who migrates
-                    // all actors of a type would load all of them into memory.
-                    Arc::clone(&self.activation).close(None);
-                }
-            }
-        }
-        cell.put_durable(durable);
-        Poll::Ready(TurnEnd::State(cell))
+        let _ = catch_panic(|| drop(cell));
+        // Nothing has panicked: `Panicked` only closes the activation. The next call loads an empty actor.
+        return TurnEnd::Panicked;
     }
-
-    fn deadline(&self) -> Option<Instant> {
-        None
+    if header.method == ATTACHMENTS {
+        list_attachments(activation, &header, payload, cell.durable());
+        return TurnEnd::State(cell);
     }
-
-    fn expire(&mut self) {}
+    let mut durable = cell.take_durable();
+    let migrated = durable.migrate(&codec, &mut cell.state).and_then(|(version, changes)| {
+        let step = changes.map(|changes| step_of(activation, &durable, changes)).transpose()?;
+        Ok((version, step))
+    });
+    match migrated {
+        Err(error) => {
+            payload.answer(Err(failure_of(error)));
+            // Some collections may be flushed already, and no later step would contain their changes. So
+            // the state is dropped, and the next call loads the actor again.
+            let _ = catch_panic(|| drop((cell, durable)));
+            return TurnEnd::Panicked;
+        }
+        Ok((version, step)) => {
+            let is_complete = version == codec.version().number;
+            if store(activation, &header, payload, &mut durable, (version, step)) && is_complete {
+                // The actor leaves memory right after its migration. Otherwise an operator who migrates
+                // all actors of a type would load all of them into memory.
+                Arc::clone(activation).close(None);
+            }
+        }
+    }
+    cell.put_durable(durable);
+    TurnEnd::State(cell)
 }
 
 /// The step that stores a migrated state.

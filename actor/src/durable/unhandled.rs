@@ -6,9 +6,8 @@
 //! A reminder that is too late to run takes a turn, too. Its step moves the reminder to the next due time.
 
 use std::sync::Arc;
-use std::task::{Context as TaskContext, Poll};
 
-use gritmesh_runtime::{Failure, FailureCode, Instant};
+use gritmesh_runtime::{Failure, FailureCode};
 
 use crate::activation::Activation;
 use crate::activation::behaviour::{Job, Turn, TurnEnd};
@@ -21,6 +20,7 @@ use crate::call::envelope::{EncodedCall, Envelope, Payload};
 use crate::call::header::Header;
 use crate::durable::pending_reply::{EarlyReply, submit};
 use crate::durable::state::{DurableState, StateCell};
+use crate::durable::turn_without_handler::TurnWithoutHandler;
 
 /// Returns a failure if an operator has skipped this message to a durable actor, so that the message must not run.
 pub(crate) fn why_skipped<A>(activation: &Activation<StateCell<A>>, message: &Header) -> Option<Failure> {
@@ -93,7 +93,10 @@ impl<A: Send + 'static> Job<StateCell<A>> for Envelope<UnhandledMessage> {
         cell: Box<StateCell<A>>,
         activation: &Arc<Activation<StateCell<A>>>,
     ) -> Box<dyn Turn<StateCell<A>>> {
-        Box::new(UnhandledTurn { activation: activation.owner(), work: Some((self, cell)) })
+        Box::new(TurnWithoutHandler::new(activation, self, cell, |activation, message, mut cell| {
+            process(activation, message, cell.durable());
+            TurnEnd::State(cell)
+        }))
     }
 
     fn begin_boxed(
@@ -107,30 +110,6 @@ impl<A: Send + 'static> Job<StateCell<A>> for Envelope<UnhandledMessage> {
     fn into_envelope(self: Box<Self>) -> Envelope {
         Envelope { header: self.header, payload: self.payload.payload }
     }
-}
-
-struct UnhandledTurn<A> {
-    activation: Arc<dyn TurnOwner>,
-    work: Option<(Envelope<UnhandledMessage>, Box<StateCell<A>>)>,
-}
-
-impl<A: Send + 'static> Turn<StateCell<A>> for UnhandledTurn<A> {
-    fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<TurnEnd<StateCell<A>>> {
-        let (message, mut cell) = self.work.take().expect("a finished turn is not polled again");
-        let limits = self.activation.details().host.limits();
-        if cell.commits().is_full(limits.outstanding, cx.waker()) {
-            self.work = Some((message, cell));
-            return Poll::Pending;
-        }
-        process(&self.activation, message, cell.durable());
-        Poll::Ready(TurnEnd::State(cell))
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        None
-    }
-
-    fn expire(&mut self) {}
 }
 
 /// Makes a step for a message whose handler does not run. Makes no step if another build has already processed the

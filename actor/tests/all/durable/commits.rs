@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use gritmesh_actor::{CallError, InvocationSource, codec};
+use gritmesh_actor::{ActorLimits, CallError, DELETE, InvocationSource, MIGRATE, Registry, codec};
 use gritmesh_runtime::FailureCode;
 
-use super::ledger::{Ledger, Refused, submit, taken, world};
+use super::ledger::{Ledger, Refused, message, submit, taken, world};
+use crate::host::LocalHost;
+use crate::virtual_time::World;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -219,6 +221,40 @@ fn after_a_process_was_suspended_expired_calls_do_not_run() {
     );
     assert_eq!(host.store().steps("ledger/a"), 1_000);
     assert_eq!(calls[0].take(), Some(Ok(1)));
+}
+
+#[test]
+fn a_turn_without_a_handler_expires_while_it_waits_for_commits() {
+    let turns =
+        [(DELETE, InvocationSource::Call), (MIGRATE, InvocationSource::Call), ("unknown", message(1))];
+    for (method, origin) in turns {
+        for is_suspended in [false, true] {
+            let (world, limits) =
+                (World::default(), ActorLimits { outstanding: 1, ..ActorLimits::PRODUCTION });
+            let registry = Registry::new().with::<Ledger>();
+            let host = LocalHost::with_limits(world.clone(), world.clone(), registry, limits);
+            host.attach_store();
+            host.store().hold();
+            let _pending = submit(&host, "ledger/a", "add", &(1u64,), InvocationSource::Call);
+            let mut late = submit(&host, "ledger/a", method, &(), origin.clone());
+            world.settle();
+            if is_suspended {
+                // The earlier step is committed before any task reads the clock.
+                world.stand_still(host.default_deadline);
+                host.store().release();
+                world.settle();
+            } else {
+                world.advance(host.default_deadline);
+            }
+            let code = taken(&mut late).map(|answer| answer.map_err(|failure| failure.code));
+            assert_eq!(code, Some(Err(FailureCode::NotDelivered)), "{method} {is_suspended}");
+            if !is_suspended {
+                host.store().release();
+            }
+            let ledger = host.actor::<Ledger>("a");
+            assert_eq!(world.block_on(async move { ledger.total().await }), Ok(1));
+        }
+    }
 }
 
 #[test]
