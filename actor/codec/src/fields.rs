@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::error::CodecError;
-use super::value::{DEPTH_MAX, decode};
+use super::value::{DEPTH_MAX, decode, encode};
 
 /// A field of an encoded struct.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +82,12 @@ fn mismatch(bytes: &[u8], refusal: fn(&[u8]) -> Option<CodecError>) -> Option<Co
 }
 
 impl EncodedField {
+    /// Creates a field whose value is already encoded.
+    pub(super) fn new(name: &str, value: &[u8]) -> Self {
+        let encoded = encode(name).expect("a string can be encoded");
+        Self { name: name.to_owned(), bytes: [&encoded[..], value].concat(), value: encoded.len() }
+    }
+
     pub(super) fn name(&self) -> &str {
         &self.name
     }
@@ -98,7 +104,6 @@ impl EncodedField {
 
 #[cfg(test)]
 mod tests {
-    use super::super::encode;
     use super::*;
 
     #[derive(Debug, Deserialize)]

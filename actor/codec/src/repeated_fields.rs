@@ -1,13 +1,13 @@
 //! Decodes a struct that contains a field twice, under its name and under an alias.
 //!
 //! Serde refuses such a struct, because it does not know which value counts. But if both values are empty, the
-//! choice does not matter. A renamed collection causes this case: its entries are stored separately, and the old
-//! and the new build each write an empty field under the name that they know.
+//! choice does not matter. A renamed collection causes this case: its entries are stored separately, and the state
+//! has an empty field in its place. A build that knows only one of the names preserves a field with the other name.
 
 use serde::de::DeserializeOwned;
 
 use super::error::CodecError;
-use super::fields::{decode_fields, encode_fields, encoded_fields};
+use super::fields::{EncodedField, decode_fields, encode_fields, encoded_fields};
 use super::unknown_fields::{KnownFields, Structs};
 
 /// The value of an empty field in MessagePack.
@@ -28,6 +28,24 @@ pub fn decode_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 pub fn has_empty_field(bytes: &[u8], names: &[&str]) -> bool {
     let fields = encoded_fields(bytes).unwrap_or_default();
     fields.iter().any(|field| field.value() == NOTHING && names.contains(&field.name()))
+}
+
+/// Gives an encoded struct an empty field for each collection. Each element of `collections` has the names of one
+/// collection. The field gets the first name, and replaces empty fields with the other names. If the struct already has
+/// a field with the first name, that field stays.
+pub fn with_empty_fields(bytes: Vec<u8>, collections: &[&[&str]]) -> Vec<u8> {
+    if collections.is_empty() {
+        // In this common case, the struct need not be decoded again.
+        return bytes;
+    }
+    let Some(mut fields) = encoded_fields(&bytes) else { return bytes };
+    for (first, others) in collections.iter().filter_map(|names| names.split_first()) {
+        fields.retain(|field| field.value() != NOTHING || !others.contains(&field.name()));
+        if fields.iter().all(|field| field.name() != *first) {
+            fields.push(EncodedField::new(first, &NOTHING));
+        }
+    }
+    encode_fields(&fields).unwrap_or(bytes)
 }
 
 /// Encodes a struct again without repeated empty fields. If an empty field occurs under several of its names,
@@ -75,6 +93,13 @@ mod tests {
         let expected = Hall { places: None, rows: Some(2) };
         let stored = json!({ "seats": null, "rows": 2, "places": null, "chairs": null, "new": null });
         assert_eq!(read(&stored), Ok(expected));
+    }
+
+    #[test]
+    fn a_collection_gets_one_empty_field_and_replaces_no_value() {
+        let stored = encode(&json!({ "places": null, "rows": 2 })).unwrap();
+        let changed = with_empty_fields(stored, &[&["seats", "places"], &["rows"], &["doors"]]);
+        assert_eq!(decode_stored(&changed), Ok(json!({ "seats": null, "rows": 2, "doors": null })));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
-use crate::call::codec::{has_empty_field, header};
+use crate::call::codec::{has_empty_field, header, with_empty_fields};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::{Contents, StoredCollection};
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched};
@@ -71,7 +71,8 @@ impl<A> StateCell<A> {
                     })?;
                 }
                 let initial = encode_fields(codec, &mut state, durable.oldest_value);
-                durable.initial = Some(initial.map_err(|reason| mismatch(&reason))?);
+                let initial = initial.map_err(|reason| mismatch(&reason))?;
+                durable.initial = (!has_initial_entries(codec)?).then_some(initial);
             }
         }
         Ok(Self { state, durable: Some(Box::new(durable)) })
@@ -109,7 +110,7 @@ pub(crate) struct DurableState {
     persistence: Box<dyn Persistence>,
     commits: Arc<PendingCommits>,
     /// The encoded initial state, if the plain fields were never stored. While the plain fields equal this value, a
-    /// step need not store them.
+    /// step need not store them. `None` if `Default` fills a collection: only stored fields keep it from doing so again.
     initial: Option<Vec<u8>>,
     /// Whether a newer build wrote plain fields that this build does not know. Each step preserves them.
     has_unknown: bool,
@@ -327,6 +328,16 @@ impl DurableState {
     }
 }
 
+/// Whether `Default` puts entries into a collection.
+fn has_initial_entries<A>(codec: &StateCodec<A>) -> Result<bool, Failure> {
+    let mut has_entries = false;
+    codec.visit(&mut codec.decode(None)?, &mut |_, contents| {
+        has_entries |= contents.len() > 0;
+        Ok(())
+    })?;
+    Ok(has_entries)
+}
+
 /// Removes the entries of `Default` from the collections that the stored actor already has. A migration or an older form
 /// leaves collections at their `Default`, which would fill a collection again that the actor has emptied.
 fn remove_initial_entries<A>(codec: &StateCodec<A>, state: &mut A, stored: &[u8]) -> Result<(), Failure> {
@@ -346,16 +357,19 @@ fn remove_initial_entries<A>(codec: &StateCodec<A>, state: &mut A, stored: &[u8]
 
 /// Encodes the plain fields. Fails if one of them holds a collection that a handler has moved there.
 fn encode_fields<A>(codec: &StateCodec<A>, state: &mut A, oldest_value: u32) -> Result<Vec<u8>, String> {
-    let mark = |state: &mut A, is_saved| {
-        let _never_fails = codec.visit(state, &mut |_, contents| {
+    let mut renamed = Vec::new();
+    let mut mark = |state: &mut A, is_saved| {
+        let _never_fails = codec.visit(state, &mut |collection, contents| {
             contents.is_saved = is_saved;
+            renamed.extend((is_saved && collection.names.len() > 1).then_some(collection.names));
             Ok(())
         });
     };
     mark(state, true);
     let encoded = codec.encode(state, oldest_value);
     mark(state, false);
-    encoded
+    // A build that knows only the former name must find the collection, or it fills the collection from `Default`.
+    Ok(with_empty_fields(encoded?, &renamed))
 }
 
 /// The first store failure during the handler, even if the handler ignored the error.

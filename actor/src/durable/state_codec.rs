@@ -231,8 +231,10 @@ impl<A> StateCodec<A> {
         let encoded = match catch_panic(|| migrate_back(Some(state)).encoded)? {
             None => encoded,
             Some(older) => {
-                let older =
-                    Version::new(version.readable_from, 0).put(older.map_err(|error| error.to_string())?);
+                // The old build keeps only this form. A collection that it lacks would be filled from `Default` again.
+                let names: Vec<_> = self.collection_fields().iter().map(|field| field.names).collect();
+                let older = codec::with_empty_fields(older.map_err(|error| error.to_string())?, &names);
+                let older = Version::new(version.readable_from, 0).put(older);
                 older_form::put(&older, &encoded)
                     .ok_or("`migrate_back` must return a struct with named fields")?
             }

@@ -7,6 +7,7 @@ mod commits;
 mod delivery;
 mod endless_migrations;
 mod fields;
+mod initial_entries;
 pub(crate) mod ledger;
 mod letters;
 mod older_forms;
