@@ -77,6 +77,9 @@ impl StuckPage {
     }
 
     /// The position after which the next page begins. `None` if this is the last page.
+    ///
+    /// Only paused actors and dead letters keep their positions. Other stuck work may move between two requests, so its
+    /// pages may skip or repeat an entry.
     pub fn next(&self) -> Option<StuckPosition> {
         self.stuck.last().filter(|_| (self.stuck.len() as u64) < self.total).map(StuckStatus::position)
     }
