@@ -94,6 +94,30 @@ impl Warehouse {
     fn thank(&mut self) {}
 }
 
+/// Begins with a price. An earlier build called the collection `prices`.
+#[actor]
+#[derive(Serialize, Deserialize)]
+struct Tariff {
+    #[serde(alias = "prices")]
+    rates: Map<String, u32>,
+}
+
+impl Default for Tariff {
+    fn default() -> Self {
+        let mut rates = Map::default();
+        rates.insert("tea", &1).unwrap();
+        Self { rates }
+    }
+}
+
+#[handlers]
+impl Tariff {
+    /// Replaces the collection, and returns how many entries it had.
+    fn reset(&mut self) -> u64 {
+        std::mem::take(&mut self.rates).len()
+    }
+}
+
 /// A volatile actor with a state.
 #[actor(volatile)]
 #[derive(Default, Serialize, Deserialize)]
@@ -125,12 +149,13 @@ impl Echo {
     }
 }
 
-crate::export!(Shop, Warehouse, Visits, Echo);
+crate::export!(Shop, Warehouse, Tariff, Visits, Echo);
 
 fn offer(invocation: &mut Invocation<'_>) {
     invocation.begin::<Shop>(None);
     invocation.begin::<Visits>(FieldType::<Visits>::VALUE.volatile_codec());
     invocation.begin::<Echo>(None);
+    invocation.begin::<Tariff>(None);
 }
 
 /// The frame that begins an invocation.
@@ -258,6 +283,16 @@ fn a_collection_moves_to_another_field() {
     call("shop.clear", &(), None).unwrap();
     assert_eq!((entries("stock"), entries("former")), (0, 1));
     assert_eq!(node::get("former", &codec::key::encode("tea").unwrap()), Ok(Some(vec![3])));
+}
+
+#[test]
+fn default_fills_a_collection_only_once() {
+    node::reset();
+    let first = call("tariff.reset", &(), None).unwrap();
+    let second = call("tariff.reset", &(), first.state.as_deref()).unwrap();
+    assert_eq!((answer::<u64>(&first), answer::<u64>(&second), second.state), (1, 0, None));
+    let state = codec::to_json(&first.state.unwrap()).unwrap();
+    assert_eq!(state, serde_json::json!({ "prices": null }), "the earlier build must find the collection");
 }
 
 #[test]

@@ -230,9 +230,11 @@ impl<A> StateCodec<A> {
         self.visit(state, &mut |collection, contents| {
             contents.store(collection.names, &|| self.values_of(collection), moved.next().flatten())
         })?;
-        let mark = |state: &mut A, is_saved| {
-            self.visit(state, &mut |_, contents| {
+        let mut renamed = Vec::new();
+        let mut mark = |state: &mut A, is_saved| {
+            self.visit(state, &mut |collection, contents| {
                 contents.is_saved = is_saved;
+                renamed.extend((is_saved && collection.names.len() > 1).then_some(collection.names));
                 Ok(())
             })
         };
@@ -240,6 +242,8 @@ impl<A> StateCodec<A> {
         let encoded = (self.encode)(state);
         mark(state, false)?;
         let encoded = encoded.map_err(|reason| mismatch(&reason.to_string()))?;
+        // A build that knows only the former name must find the collection, or it fills the collection from `Default`.
+        let encoded = codec::with_empty_fields(encoded, &renamed);
         let structs = Structs::listed_by(self.structs);
         // The node preserves unknown top-level fields, so this code handles only those of nested structs.
         Ok(match stored.filter(|stored| !structs.is_empty() && **stored != encoded[..]) {
