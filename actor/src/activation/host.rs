@@ -54,7 +54,7 @@ pub trait Host: Send + Sync + 'static {
     /// 64 random bits.
     fn random(&self) -> u64;
 
-    /// Seconds since the node started. The value is updated only about once a second, so reading it is cheap.
+    /// The monotonic time in seconds. The value is updated only about once a second, so reading it is cheap.
     fn coarse_seconds(&self) -> u32;
 
     /// The timeout of a call whose caller set no deadline.
