@@ -274,11 +274,15 @@ impl Shard {
         }
     }
 
-    /// Handles damaged records. A sole voter keeps running despite the damage, because no replica could replace it.
+    /// Handles damaged records. A voter that no replica could replace keeps running despite the damage. That is safe,
+    /// because its log and its vote are intact in memory. A later read finds the damage again.
     pub(crate) fn handle_records_damaged(&self, why: String, out: &mut Effects) -> Result<(), ShardError> {
-        if self.config.is_sole_voter(self.replica.id()) {
+        if self.config.depends_on(self.replica.id()) {
             let shard = self.id;
-            tracing::error!(%shard, why, "records of the only replica of a shard are damaged: restore a backup");
+            tracing::error!(
+                %shard, why,
+                "records of the only voter of a shard are damaged: restore a backup, unless the shard gets more voters"
+            );
             out.push(Effect::Count(Metric::Damaged));
             return Ok(());
         }

@@ -123,6 +123,13 @@ impl Config {
             && self.voters().count() == 1
     }
 
+    /// Whether no quorum is possible without a replica, even if it is in quarantine: it is the only voter, or the only
+    /// old or the only new voter of a joint configuration.
+    pub fn depends_on(&self, replica: ReplicaId) -> bool {
+        let id = |member: &ShardMember| member.replica;
+        self.voters().map(id).eq([replica]) || self.outgoing().map(id).eq([replica])
+    }
+
     /// The greatest value that a majority has reached. In a joint configuration, majorities of both sets of voters must
     /// have reached it. Quarantined voters do not count. If a set with an even number of voters has a quarantined
     /// voter, half of that set is enough. The module `consensus::reduced_quorum` explains why this is safe.

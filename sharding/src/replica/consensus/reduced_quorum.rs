@@ -20,7 +20,8 @@
 //! entry, this module passes the same answers to the library on behalf of the quarantined voters.
 //!
 //! **Deliberately absent.** Recovery if two of three voters are damaged, or a sole voter is: the damaged
-//! disks may have had the only copy of an acknowledged entry.
+//! disks may have had the only copy of an acknowledged entry. The same holds for the only old voter of a joint
+//! configuration. It commits alone until it has applied that configuration, so it may have committed later entries too.
 
 use std::collections::BTreeSet;
 

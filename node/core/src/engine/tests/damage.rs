@@ -239,6 +239,52 @@ fn a_sole_voter_continues_with_damaged_records() {
     assert!(!quarantined(&world, 0) && world.leader() == Some(0));
 }
 
+/// A shard that grows from one voter to three. All have applied the joint configuration, and further writes wait.
+fn growing() -> World {
+    let mut world = World::new(3, 1);
+    world.found();
+    world.commit(0, &mut world.writer(0, "alice"), b"1");
+    world.writes = false;
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters: ALL.to_vec(), leader: ME })]);
+    while !(0..3).all(|site| world.replica(site).is_some_and(|status| status.config.joint)) {
+        match world.sites.iter().rposition(|site| !site.writes.is_empty()) {
+            Some(site) => world.finish(site),
+            None => world.advance_ms(10),
+        }
+    }
+    world
+}
+
+#[test]
+fn the_only_old_voter_continues_with_damaged_records_until_others_can_replace_it() {
+    let mut world = growing();
+    let before = id(&world, 0).unwrap();
+    let damage = || [Event::Shard(ZERO, ShardEvent::RecordsDamaged("a head".into()))];
+    world.feed(0, damage());
+    world.writes = true;
+    world.advance_ms(3_000);
+    assert_eq!(world.leader(), Some(0));
+    world.feed(0, damage());
+    world.advance_ms(3_000);
+    world.want(&ALL, OTHER);
+    assert!(id(&world, 0).is_some_and(|id| id != before), "it is a new replica");
+    assert_eq!(world.steps(0, "alice"), 1);
+}
+
+/// The old voter has committed alone until it applied the joint configuration. The others cannot know that they
+/// have all these entries.
+#[test]
+fn new_voters_do_not_continue_without_the_only_old_voter() {
+    let mut world = growing();
+    world.crash(0);
+    world.sites[0].disk.damage(is_log);
+    let before = rows(&world, 0);
+    world.writes = true;
+    world.restart(0);
+    world.advance_ms(10_000);
+    assert_eq!((world.leader(), rows(&world, 0)), (None, before));
+}
+
 #[test]
 fn no_records_are_removed_if_all_replicas_are_damaged() {
     let (mut world, _) = written();
