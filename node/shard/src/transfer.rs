@@ -28,7 +28,7 @@
 //! some rows are old and others are from the snapshot. That is harmless, as in ZooKeeper's fuzzy snapshots (Hunt et
 //! al., 2010, section 4.3). A row differs only if a committed entry that the replica has not applied changes it. No
 //! command reads these rows, so that entry has the same effect as on every other replica. And a replica applies all
-//! committed entries before it serves its shard or sends a snapshot.
+//! committed entries before it serves its shard. If it sends a snapshot earlier, the same holds for the receiver.
 //!
 //! The replica may still have steps that the leader has [cut](crate::Horizon) meanwhile. It then gets the
 //! actor's whole history again, including the loose objects, and deletes the actor's outdated rows at the

@@ -186,6 +186,7 @@ impl Shard {
         let Role::Leader { .. } = role else { return self.stop_leading(context) };
         let mark = if self.config.joint { Mark::LeadsInJoint } else { Mark::Leads };
         context.out.extend([Effect::Count(Metric::Led), Effect::Reach(self.id, mark)]);
+        self.snapshots.clear();
         self.serving.start_leading(self.tables.applied_to());
         self.describe(context);
         self.try_activate(context);
@@ -299,13 +300,17 @@ impl Shard {
 
     /// Takes a snapshot of the disk for a follower that needs entries which the log no longer contains.
     fn offer_snapshot(&mut self, to: NodeId, context: &mut Context<'_>) -> Result<(), ShardError> {
+        let Self { serving, snapshots, replica, tables, .. } = self;
+        let is_readable = match serving.leads() {
+            true => serving.is_readable(tables.persisted_to()),
+            false => snapshots.may_offer_early(replica.status().term, tables.is_persisted(), context),
+        };
         let options = &context.shared.options;
         let until = context.now + options.limits.pulls.kept;
         let needing = || {
             let followers = self.replica.status().followers.into_iter();
             followers.filter(|follower| follower.needs_snapshot).map(|follower| follower.node).collect()
         };
-        let is_readable = self.serving.is_readable(self.tables.persisted_to());
         if !is_readable || !self.snapshots.make_room(to, options.limits.pulls.views, needing) {
             self.replica.handle_snapshot_failed(to);
             return Ok(());
@@ -341,7 +346,7 @@ impl Shard {
     ) {
         let (shard, applied) = (self.id, self.tables.applied_to());
         let Some(tokens) = context.shared.tokens(shard) else { return };
-        if !receivers.is_receiving(shard) && self.tables.persisted_to() < applied {
+        if !receivers.is_receiving(shard) && !self.tables.is_persisted() {
             // The transfer sends only the difference to the state on the disk, so the changes of all applied
             // entries must be written first. The leader repeats its offer.
             return context.shared.writer.flush_soon();

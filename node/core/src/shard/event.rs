@@ -198,7 +198,7 @@ fn begin_cut(shard: &mut Shard, cut: DueCut, wall_ms: u64, on_full: OnCommit, co
 /// here.
 fn flush_for_cut(shard: &mut Shard, on_written: OnCommit, context: &mut Context<'_>) {
     let Some(outputs) = &mut shard.outputs else { return };
-    if shard.tables.persisted_to() >= shard.tables.applied_to() {
+    if shard.tables.is_persisted() {
         return notify(Some(on_written), Ok(()), context.out);
     }
     outputs.cuts().wait_for_disk(shard.tables.applied_to(), on_written);

@@ -26,6 +26,8 @@ pub(crate) struct Snapshots {
     unsent: BTreeMap<NodeId, Option<(Table, Token)>>,
     /// Whether an object was unreadable. Others may be damaged too, so new snapshots check the hashes of objects.
     objects_damaged: bool,
+    /// The last term in which a follower needed a snapshot before this leader had committed an entry, and since when.
+    needed_early: Option<(u64, Instant)>,
 }
 
 /// A snapshot of the disk for a follower.
@@ -96,7 +98,26 @@ impl Snapshots {
             senders: BTreeMap::new(),
             unsent: BTreeMap::new(),
             objects_damaged: false,
+            needed_early: None,
         }
+    }
+
+    /// Whether a leader that has not yet committed an entry of its term may offer a snapshot. Its state may list steps
+    /// whose packs are gone, because it does not know yet that their cut is committed. So it waits for its first
+    /// commit. But that commit may need the follower, so the wait ends after one election timeout. Such a snapshot is
+    /// dropped at the first commit: if it lacks a pack, the follower would otherwise fetch and refuse it forever.
+    pub(super) fn may_offer_early(
+        &mut self,
+        term: u64,
+        is_persisted: bool,
+        context: &mut Context<'_>,
+    ) -> bool {
+        self.needed_early.take_if(|(of, _)| *of != term);
+        let (_, since) = *self.needed_early.get_or_insert((term, context.now));
+        if !is_persisted {
+            context.shared.writer.flush_soon();
+        }
+        is_persisted && context.now >= since + context.shared.options.replicas.election_timeout()
     }
 
     /// Makes room to keep a snapshot for the follower `to`, and returns whether there is room. A snapshot is kept for a
@@ -216,7 +237,7 @@ impl Snapshots {
         std::mem::take(&mut self.views).into_keys()
     }
 
-    /// Drops all snapshots, because this node no longer leads.
+    /// Drops all snapshots, because this node begins or ceases to lead.
     pub(super) fn clear(&mut self) {
         self.views.clear();
         self.senders.clear();

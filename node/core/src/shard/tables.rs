@@ -154,6 +154,11 @@ impl Tables {
         self.installing != Installing::No
     }
 
+    /// Whether the changes of all applied entries are on the disk.
+    pub(super) const fn is_persisted(&self) -> bool {
+        self.persisted_to >= self.applied_to
+    }
+
     pub(super) const fn applied_to(&self) -> u64 {
         self.applied_to
     }

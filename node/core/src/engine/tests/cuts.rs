@@ -7,7 +7,7 @@ use gritmesh_actor::KeptHistory;
 use gritmesh_shard::{ActorKey, verify_actor};
 use gritmesh_sharding::ReplicaLimits;
 
-use super::world::{ActorWriter, World, ZERO};
+use super::world::{ActorWriter, FOURTH, ME, OTHER, THIRD, World, ZERO};
 use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::{DueCut, ShardEvent};
@@ -119,4 +119,88 @@ fn a_replica_that_was_away_gets_a_snapshot_after_the_cut() {
     world.restart(2);
     world.advance_ms(4_000);
     assert_cut(&world, &writer);
+}
+
+/// Four nodes, of which the last is an isolated learner without any state. The second node has just crashed. Its tables
+/// list steps that it got without their packs, because they were cut. The cut is only in its log.
+fn with_unapplied_cut() -> (World, ActorWriter) {
+    let limits = ReplicaLimits { message_bytes: 1, inflight: 1, ..ReplicaLimits::default() };
+    let mut world = World::with(4, 1, limits);
+    world.found();
+    world.want(&[ME, OTHER, THIRD], ME);
+    world.isolate(3);
+    let voters = vec![ME, OTHER, THIRD, FOURTH];
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters, leader: ME })]);
+    world.advance_ms(700);
+    world.crash(1);
+    let mut writer = world.writer(0, "alice");
+    write(&mut world, &mut writer, 0..5);
+    cut(&mut world, &writer);
+    // After a restart, the packs of cut steps are no longer in memory.
+    world.restart(0);
+    world.restart(2);
+    world.advance_ms(3_000);
+    world.writes = false;
+    world.restart(1);
+    while world.steps(1, "alice") == 0 {
+        world.advance_ms(500);
+        world.finish(1);
+    }
+    // Without a pause, the rest of the log arrives before the tables are written again.
+    world.writes = true;
+    world.settle();
+    world.crash(1);
+    assert!(verify_actor(&world.sites[1].disk, &writer.address, u64::MAX).is_err(), "a pack is missing");
+    (world, writer)
+}
+
+/// Makes the second node win an election in place of the first. Writes wait from then on, so it has committed nothing.
+fn elect_second(world: &mut World) {
+    world.crash(0);
+    world.restart(1);
+    world.restart(2);
+    world.heal();
+    world.writes = false;
+    while world.replica(1).is_some_and(|status| status.leader != Some(OTHER)) {
+        if let Some(site) = [1, 2].into_iter().find(|site| !world.sites[*site].writes.is_empty()) {
+            world.finish(site);
+        } else {
+            world.now += Duration::from_millis(50);
+            world.feed(1, [Event::Tick]);
+        }
+    }
+}
+
+/// Keeps the new leader from committing for a while: the disk of the third node stalls.
+fn delay_first_commit(world: &mut World, ms: u64) {
+    for _ in 0..ms / 10 {
+        world.advance_ms(10);
+        while let Some(site) = [1, 3].into_iter().find(|site| !world.sites[*site].writes.is_empty()) {
+            world.finish(site);
+        }
+    }
+    assert!(!world.leads(1));
+    world.writes = true;
+}
+
+#[test]
+fn a_new_leader_offers_no_snapshot_that_lacks_the_packs_of_cut_steps() {
+    let (mut world, writer) = with_unapplied_cut();
+    elect_second(&mut world);
+    delay_first_commit(&mut world, 300);
+    assert_eq!(world.replica(1).unwrap().offered, None);
+    world.advance_ms(500);
+    assert_eq!(world.steps(3, "alice"), 5);
+    assert_eq!(verify_actor(&world.sites[3].disk, &writer.address, u64::MAX).unwrap().steps, 2);
+}
+
+#[test]
+fn a_snapshot_from_before_the_first_commit_of_a_leader_is_replaced() {
+    let (mut world, writer) = with_unapplied_cut();
+    elect_second(&mut world);
+    delay_first_commit(&mut world, 2_000);
+    assert!(world.replica(1).unwrap().offered.is_some());
+    world.advance_ms(3_000);
+    assert_eq!(world.steps(3, "alice"), 5);
+    assert_eq!(verify_actor(&world.sites[3].disk, &writer.address, u64::MAX).unwrap().steps, 2);
 }

@@ -38,13 +38,14 @@ use crate::wire::{Bulk, LogMessages, ShardLocation};
 pub(super) const ME: NodeId = NodeId([1; 32]);
 pub(super) const OTHER: NodeId = NodeId([2; 32]);
 pub(super) const THIRD: NodeId = NodeId([3; 32]);
+pub(super) const FOURTH: NodeId = NodeId([4; 32]);
 pub(super) const ZERO: ShardId = ShardId(0);
 
 /// The retention period of answers.
 pub(super) const ANSWERS_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) const LETTERS_KEPT: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-const NODES: [NodeId; 3] = [ME, OTHER, THIRD];
+const NODES: [NodeId; 4] = [ME, OTHER, THIRD, FOURTH];
 /// The duration of each step of time. It is shorter than the interval between two ticks of a replica.
 const STEP: Duration = Duration::from_millis(10);
 
@@ -354,7 +355,7 @@ impl World {
     pub(super) fn routes(&self) -> Arc<Routes> {
         let host =
             |node| RoutingMember { node, weight: 1, alive: true, types: Some(Arc::from(["t".to_owned()])) };
-        let routing = Routing::new(&self.table, Arc::new(Hosting::new(NODES.map(host))));
+        let routing = Routing::new(&self.table, Arc::new(Hosting::new([ME, OTHER, THIRD].map(host))));
         Arc::new(Routes {
             routing,
             table: self.table.clone(),
