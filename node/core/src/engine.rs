@@ -203,6 +203,7 @@ impl Engine {
                 deadlines.into_iter().flatten().for_each(|due| self.shared.agenda.wake_by(due));
             }
         }
+        self.receivers.resume(&mut Context { now, shared: &mut self.shared, out });
         for (to, messages) in frames {
             let bodies = LogMessages::frames(messages, !self.shared.options.disk.has_room());
             out.extend(bodies.map(|body| Effect::Send(Outbound::Consensus { to, body })));
@@ -217,8 +218,7 @@ impl Engine {
         let Some(write) = self.shared.writer.begin(now) else { return };
         if self.shared.options.sabotage.acknowledges_before_sync() {
             let numbers = self.shared.writer.acknowledge_early();
-            let mut context = Context { now, shared: &mut self.shared, out };
-            log_persisted(&mut self.shards, numbers, &mut context);
+            log_persisted(&mut self.shards, numbers, &mut Context { now, shared: &mut self.shared, out });
         }
         out.persist(write);
     }

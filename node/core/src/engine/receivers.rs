@@ -46,6 +46,8 @@ pub(crate) struct SnapshotReceivers {
     pulls: u64,
     /// The number of chunk streams requested so far.
     streams: u64,
+    /// Whether a transfer has requested no more chunks, because all transfers together hold too many bytes.
+    waits_for_room: bool,
 }
 
 impl SnapshotReceivers {
@@ -141,7 +143,7 @@ impl SnapshotReceivers {
     /// all transfers together, hold too many bytes in memory.
     fn load(&mut self, shard: ShardId, all: bool, context: &mut Context<'_>) {
         let limits = &context.shared.options.limits.pulls;
-        let is_full = self.held_bytes() >= limits.held_bytes;
+        let is_full = self.is_full(context);
         let Some(receiver) = self.shards.get_mut(&shard) else { return };
         if !all && !is_full && !receiver.has_newer() && receiver.held_bytes() < limits.load_bytes {
             return;
@@ -155,10 +157,11 @@ impl SnapshotReceivers {
         }
     }
 
-    /// The bytes of objects and rows in memory that are not on the disk yet. Heads have a separate
+    /// Whether too many bytes of objects and rows are in memory and not on the disk yet. Heads have a separate
     /// limit, and do not count.
-    fn held_bytes(&self) -> usize {
-        self.shards.values().map(SnapshotReceiver::held_bytes).sum::<usize>() + self.loads.bytes()
+    fn is_full(&self, context: &Context<'_>) -> bool {
+        let held = self.shards.values().map(SnapshotReceiver::held_bytes).sum::<usize>() + self.loads.bytes();
+        held >= context.shared.options.limits.pulls.held_bytes
     }
 
     /// Requests a new stream of chunks.
@@ -173,9 +176,19 @@ impl SnapshotReceivers {
 
     /// Requests as many more chunks as there is room for.
     fn ask_more(&mut self, shard: ShardId, context: &mut Context<'_>) {
-        let is_full = self.held_bytes() >= context.shared.options.limits.pulls.held_bytes;
-        if let Some(receiver) = self.shards.get_mut(&shard).filter(|_| !is_full) {
+        if self.is_full(context) {
+            self.waits_for_room = true;
+        } else if let Some(receiver) = self.shards.get_mut(&shard) {
             receiver.ask_more(context);
+        }
+    }
+
+    /// Continues the transfers that wait for memory, if there is room again. The engine calls this after each batch of
+    /// events, because many events free memory: a part is written, or a transfer is installed, restarted or cancelled.
+    pub(super) fn resume(&mut self, context: &mut Context<'_>) {
+        if self.waits_for_room && !self.is_full(context) {
+            self.waits_for_room = false;
+            self.shards.values_mut().for_each(|receiver| receiver.ask_more(context));
         }
     }
 
@@ -192,23 +205,19 @@ impl SnapshotReceivers {
         let Some(load) = self.loads.take(number) else { return Ok(Loaded::Unknown) };
         let (shard, pull) = (load.shard(), load.pull());
         let receiver = self.shards.get_mut(&shard).filter(|receiver| receiver.is_of(pull));
-        let loaded = match (result, receiver) {
+        match (result, receiver) {
             (Ok(()), Some(receiver)) => {
                 receiver.handle_loaded();
                 receiver.begin_newer(context);
-                Loaded::Fetching(shard)
+                Ok(Loaded::Fetching(shard))
             }
-            (Ok(()) | Err(DiskError::Full | DiskError::Overloaded), None) => Loaded::Abandoned(shard),
+            (Ok(()) | Err(DiskError::Full | DiskError::Overloaded), None) => Ok(Loaded::Abandoned(shard)),
             (Err(DiskError::Full | DiskError::Overloaded), Some(_)) => {
                 self.loads.postpone(number, load, context);
-                return Ok(Loaded::Unknown);
+                Ok(Loaded::Unknown)
             }
-            (Err(error), _) => return Err(error),
-        };
-        for shard in self.shards.keys().copied().collect::<Vec<_>>() {
-            self.ask_more(shard, context);
+            (Err(error), _) => Err(error),
         }
-        Ok(loaded)
     }
 
     /// Takes the snapshot of a shard if it is complete and its objects are on the disk.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use gritmesh_actor::{Draft, InvocationSource};
-use gritmesh_runtime::{Batch, Change, DiskError, ShardId, Table};
+use gritmesh_runtime::{ActorAddress, Batch, Change, DiskError, ShardId, Table};
 use gritmesh_shard::{Cursor, TransferRequest};
 use gritmesh_sharding::ReplicaLimits;
 
@@ -211,19 +211,26 @@ const LOAD_BYTES: usize = 100_000;
 fn lagging_with_answers() -> World {
     let mut world = World::three_with(ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() });
     world.crash(2);
-    for actor in 0..ACTORS {
-        let source = InvocationSource::Keyed { key: b"key".as_slice().into(), request: None };
-        let answer = Some(Ok(vec![actor as u8; STATE_BYTES]));
-        let draft = Draft { answer, state: Some(vec![1]), ..Draft::new("set".into(), source) };
-        let (commit, results) = world.writer(0, &format!("a{actor}")).draft(draft);
-        world.feed(0, [Event::Shard(ZERO, ShardEvent::Commit(commit))]);
-        assert_eq!(*results.lock(), [Ok(())]);
-    }
+    (0..ACTORS).for_each(|actor| commit_answer(&mut world, actor));
     world.advance_ms(700);
     (world.limits.pulls.load_bytes, world.limits.pulls.held_bytes) = (LOAD_BYTES, LOAD_BYTES);
     world.writes = false;
     world.restart(2);
     world
+}
+
+fn shard_of(world: &World, actor: usize) -> ShardId {
+    world.table.shard_of(ActorAddress::new("t", &format!("a{actor}")).unwrap().token()).id
+}
+
+/// Commits a step whose large answer is kept for an idempotency key.
+fn commit_answer(world: &mut World, actor: usize) {
+    let source = InvocationSource::Keyed { key: b"key".as_slice().into(), request: None };
+    let answer = Some(Ok(vec![actor as u8; STATE_BYTES]));
+    let draft = Draft { answer, state: Some(vec![1]), ..Draft::new("set".into(), source) };
+    let (commit, results) = world.writer(0, &format!("a{actor}")).draft(draft);
+    world.feed(0, [Event::Shard(shard_of(world, actor), ShardEvent::Commit(commit))]);
+    assert_eq!(*results.lock(), [Ok(())]);
 }
 
 fn answers_in(batch: &Batch) -> usize {
@@ -312,4 +319,51 @@ fn a_lost_chunk_of_rows_is_sent_again() {
     world.lost_chunk = Some(chunks - 6);
     assert_arrived(&mut world);
     assert_eq!(world.lost_chunk, None, "the chunk was lost");
+}
+
+#[test]
+fn a_transfer_continues_when_the_installation_of_another_snapshot_frees_memory() {
+    let mut world =
+        World::with(3, 2, ReplicaLimits { kept_entries: 1, cut_entries: 1, ..ReplicaLimits::default() });
+    world.found();
+    let target = || ShardEvent::SetTarget { voters: vec![ME, OTHER, THIRD], leader: ME };
+    world.feed(0, [ZERO, ShardId(1)].map(|shard| Event::Shard(shard, target())));
+    world.advance_ms(2_000);
+    world.crash(2);
+    // The snapshot of shard 0 is one chunk. Its rows stay in memory until it is installed, and exceed the limit.
+    let (few, many): (Vec<_>, Vec<_>) = (0..ACTORS).partition(|actor| shard_of(&world, *actor) == ZERO);
+    few[..4].iter().chain(&many).for_each(|actor| commit_answer(&mut world, *actor));
+    world.advance_ms(700);
+    world.limits.pulls.held_bytes = 3 * STATE_BYTES;
+    world.writes = false;
+    world.restart(2);
+    let mut first_load = None;
+    for _ in 0..100 {
+        world.advance_ms(10);
+        while let Some(site) = world.sites.iter().position(|site| !site.writes.is_empty()) {
+            match site == 2 && first_load.is_none() && is_load(&world) {
+                true => first_load = world.sites[2].writes.pop_front(),
+                false => world.finish(site),
+            }
+        }
+    }
+    let is_fetching =
+        |world: &World| world.sites[2].engine.replicas().into_iter().map(|it| it.pull.is_some());
+    assert!(is_fetching(&world).eq([true, true]));
+    world.sites[2].writes.extend(first_load);
+    world.writes = true;
+    world.settle();
+    assert!(is_fetching(&world).eq([false, false]), "no transfer waits for a timeout");
+    assert_eq!(rows(&world, 0), rows(&world, 2));
+}
+
+/// The new leader cannot commit its first entry before the follower has the snapshot.
+#[test]
+fn a_new_leader_sends_a_snapshot_to_a_voter_that_its_majority_needs() {
+    let mut world = lagging();
+    world.crash(0);
+    world.restart(2);
+    world.advance_ms(4_000);
+    assert_eq!(world.leader(), Some(1));
+    assert_eq!(rows(&world, 1), rows(&world, 2));
 }
