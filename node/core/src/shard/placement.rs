@@ -24,16 +24,25 @@ pub(super) struct Rebalancer {
     repeated_at: Instant,
     /// Since when the shard has had a learner but no target placement.
     learner_since: Option<Instant>,
+    /// What the move last waited for, and since when. The time is `None` once the wait is logged.
+    wait: Option<(&'static str, Option<Instant>)>,
 }
 
 impl Rebalancer {
     /// Creates a rebalancer without a target.
     pub(super) const fn new() -> Self {
-        Self { target: None, repeated_at: Instant::ZERO, learner_since: None }
+        Self { target: None, repeated_at: Instant::ZERO, learner_since: None, wait: None }
     }
 
     pub(super) fn set(&mut self, now: Instant, target: TargetPlacement) {
-        *self = Self { target: Some(target), repeated_at: now, learner_since: None };
+        *self = Self { target: Some(target), repeated_at: now, learner_since: None, wait: self.wait };
+    }
+
+    /// Records what the move waits for. Returns true once, when it has waited for the same thing for `patience`.
+    pub(super) fn handle_wait(&mut self, now: Instant, waits_for: &'static str, patience: Duration) -> bool {
+        self.wait.take_if(|(before, _)| *before != waits_for);
+        let (_, since) = self.wait.get_or_insert((waits_for, Some(now)));
+        since.take_if(|since| now.saturating_since(*since) >= patience).is_some()
     }
 
     pub(super) fn clear(&mut self) {
@@ -48,6 +57,7 @@ impl Rebalancer {
         if let Some(target) = &self.target {
             return Goal::Reach(target);
         }
+        self.wait = None;
         if !config.members.iter().any(|member| member.role == MemberRole::Learner) {
             self.learner_since = None;
             return Goal::Stay;

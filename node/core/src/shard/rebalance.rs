@@ -15,6 +15,8 @@ use crate::engine::effect::{Effect, Report};
 enum Action {
     /// No action is possible now.
     None,
+    /// The move waits. The text says for what.
+    Wait(&'static str),
     /// A configuration change was proposed.
     Proposed,
     /// The leadership must first move to the given node.
@@ -37,8 +39,13 @@ pub(super) fn rebalance(shard: &mut Shard, context: &mut Context<'_>) {
         true => remove_lost(now, replica, config),
         false => pursue_goal(now, me, rebalancer, replica, config),
     };
+    // Shorter waits are normal, and are not logged.
+    let patience = context.shared.options.limits.engine.hand_over;
     match action {
-        Action::None | Action::Arrived => {}
+        Action::Wait(waits_for) if rebalancer.handle_wait(now, waits_for, patience) => {
+            tracing::info!(shard = %shard.id, waits_for, "the move of a shard waits");
+        }
+        Action::None | Action::Wait(_) | Action::Arrived => {}
         Action::Proposed => context.shared.agenda.advance(shard.id),
         Action::AskForTarget => context.out.push(Effect::Report(Report::HasLearner(shard.id))),
         Action::HandOver(successor) => shard.hand_over(successor, context),
@@ -74,23 +81,25 @@ fn approach(
     replica: &mut Replica,
     config: &Config,
 ) -> Action {
-    if !target.has_voters_of(config) {
-        // A leader never removes itself. It transfers the leadership first.
-        match replica.reconfigure(now, target.voters()) {
-            Ok(Reconfigured::Proposed) => return Action::Proposed,
-            Ok(Reconfigured::Waiting | Reconfigured::CatchingUp(_)) => return Action::None,
-            Ok(Reconfigured::Done | Reconfigured::TransferFirst) => {}
-            Err(error) => {
-                tracing::debug!(shard = %replica.shard(), %error, "a shard cannot be moved now");
-                return Action::None;
-            }
+    // The replica is asked even if `config` matches the target, because a change for an earlier target may not be
+    // applied yet. A leader never removes itself. It transfers the leadership first.
+    match replica.reconfigure(now, target.voters()) {
+        Ok(Reconfigured::Proposed) => return Action::Proposed,
+        Ok(Reconfigured::Waiting) => {
+            return Action::Wait("answers of a majority of the old and the new voters");
+        }
+        Ok(Reconfigured::CatchingUp(_)) => return Action::Wait("new replicas to catch up"),
+        Ok(Reconfigured::Done | Reconfigured::TransferFirst) => {}
+        Err(error) => {
+            tracing::debug!(shard = %replica.shard(), %error, "a shard cannot be moved now");
+            return Action::None;
         }
     }
     if target.wants_other_leader(me, config) {
         // An unreachable or lagging node is never chosen as the next leader, because the shard would not be served
         // until the transfer timed out.
         let successor = target.successors(me).find(|node| replica.can_transfer_to(now, *node));
-        return successor.map_or(Action::None, Action::HandOver);
+        return successor.map_or(Action::Wait("the next leader to answer and catch up"), Action::HandOver);
     }
     if target.has_voters_of(config) { Action::Arrived } else { Action::None }
 }
@@ -183,6 +192,18 @@ mod tests {
         let config = bench.replica.status().config;
         let mut action = || pursue_goal(bench.now, ME, &mut bench.rebalancer, &mut bench.replica, &config);
         assert_eq!([action(), action()], [Action::AskForTarget, Action::None]);
+    }
+
+    #[test]
+    fn a_long_wait_is_logged_once() {
+        let mut rebalancer = Rebalancer::new();
+        let waits = [(0, "a"), (2, "b"), (4, "b"), (5, "b"), (9, "b")];
+        let logged = waits.map(|(second, waits_for)| {
+            let now = Instant::ZERO + Duration::from_secs(second);
+            rebalancer.set(now, TargetPlacement::new(vec![ME, OTHER], ME, ME, false));
+            rebalancer.handle_wait(now, waits_for, Duration::from_secs(3))
+        });
+        assert_eq!(logged, [false, false, false, true, false]);
     }
 
     #[test]

@@ -50,6 +50,22 @@ fn a_new_leader_reports_the_learner_of_an_unfinished_move() {
     assert_eq!(world.take(0).iter().filter(|seen| **seen == Seen::HasLearner(ZERO)).count(), 1);
 }
 
+/// Control does not repeat a target that the voters match. So a learner that is left over would stay for a long
+/// time, and delay the drain of its node.
+#[test]
+fn a_move_that_is_cancelled_while_its_learner_is_proposed_leaves_no_learner() {
+    for leader in [ME, OTHER] {
+        let mut world = World::new(3, 1);
+        world.found();
+        world.want(&[ME, OTHER], ME);
+        let target = |voters| Event::Shard(ZERO, ShardEvent::SetTarget { voters, leader });
+        world.feed(0, [target(vec![ME, OTHER, THIRD]), target(vec![ME, OTHER])]);
+        world.advance_ms(1_000);
+        let status = world.replica(0).unwrap();
+        assert_eq!((status.config.members.len(), status.leader), (2, Some(leader)));
+    }
+}
+
 #[test]
 fn a_leader_reports_the_old_voters_or_the_new_ones_and_never_only_those_that_stay() {
     let mut world = World::three();
