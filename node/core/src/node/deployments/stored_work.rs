@@ -83,6 +83,7 @@ async fn find_state(
     actor_type: &str,
     versions: RangeInclusive<u32>,
 ) -> Result<Option<String>, NodeRequestError> {
+    wait_for_tables(node).await;
     let expression = format!("version >= {} && version <= {}", versions.start(), versions.end());
     let expression = Expression::parse(&expression).expect("the expression is valid");
     // A page also lists actors for which the node could not evaluate the expression, so versions are checked again.
@@ -101,6 +102,13 @@ async fn find_state(
         }
     }
     why_incomplete(node, members).await
+}
+
+/// Waits until the tables, which lag behind the log, contain the steps that are committed now. A search of the stored
+/// states would miss these steps before.
+pub(super) async fn wait_for_tables(node: &Node) {
+    let written_by = node.environment.clock.now() + node.options.tables_lag();
+    node.environment.spawn.sleep_until(written_by).await;
 }
 
 /// Returns a reason to keep the build if some shard has no leader, because the search has then missed the shard's

@@ -127,9 +127,7 @@ pub(super) async fn unreadable(
 
 /// Counts the actors of a type whose state has a newer version.
 async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, NodeRequestError> {
-    // The tables lag behind the log, so the count waits until they contain the newest steps.
-    let written_by = node.environment.clock.now() + node.options.tables_lag();
-    node.environment.spawn.sleep_until(written_by).await;
+    stored_work::wait_for_tables(node).await;
     let expression = Expression::parse(&format!("state[\"#version\"] > {version}"));
     let expression = expression.expect("the expression is valid");
     let members: Vec<NodeId> = node.view().active().map(|(member, _)| *member).collect();
