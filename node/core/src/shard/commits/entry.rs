@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use gritmesh_actor::{OnCommit, Outgoing};
-use gritmesh_shard::{ActorKey, Command};
+use gritmesh_shard::{ActorKey, Command, ReminderEntry, ReminderRow};
 use gritmesh_store::ObjectId;
 
 /// A command to commit to a shard's log, with the messages to send and the callback to call after the commit.
@@ -101,6 +101,7 @@ pub(super) fn stepping(command: &Command) -> Option<&ActorKey> {
         Command::Purge(purge) => Some(&purge.actor),
         Command::Pause { actor, .. } | Command::Resume { actor } => Some(actor),
         Command::DropDeadLetter { receiver, .. } => Some(receiver),
+        Command::OutsideMessage { actor, message } if may_change_letter(message) => Some(actor),
         Command::Acknowledged { .. }
         | Command::ExpireIdempotencyRecords { .. }
         | Command::SetLevel { .. }
@@ -109,7 +110,35 @@ pub(super) fn stepping(command: &Command) -> Option<&ActorKey> {
     }
 }
 
+/// Whether the row of a message from outside becomes a dead letter, or is deleted and may have been one. Queries and
+/// replays read such letters from the disk.
+fn may_change_letter(message: &ReminderEntry) -> bool {
+    let is_letter = |row| ReminderRow::decode(row).is_ok_and(|row| row.is_dead_letter(&message.name));
+    message.row.clone().is_none_or(is_letter)
+}
+
 /// The number of messages that a command adds to the outbox.
 pub(super) fn messages_of(command: &Command) -> u64 {
     if let Command::Step(step) = command { step.outbox.len() as u64 } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use gritmesh_runtime::{Failure, FailureCode};
+    use gritmesh_shard::OutsideMessage;
+
+    use super::*;
+
+    #[test]
+    fn calls_wait_for_changes_of_letters_from_outside_but_not_for_new_messages() {
+        let actor = ActorKey::of(&"account/alice".parse().unwrap());
+        let (key, method, arguments) = ("invoice".into(), "pay".into(), Bytes::new());
+        let keep = OutsideMessage { arrived_ns: 7, key, delay_ms: 0, method, arguments }.keep(actor.clone());
+        let Command::OutsideMessage { message, .. } = &keep else { panic!("{keep:?}") };
+        let message = message.pending(&actor).unwrap().unwrap();
+        assert_eq!(stepping(&keep), None);
+        let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), 9);
+        assert_eq!(stepping(&letter), Some(&actor));
+        assert_eq!(stepping(&message.removal_of_outside_message().unwrap()), Some(&actor));
+    }
 }
