@@ -47,7 +47,7 @@ mod routes;
 pub(crate) mod slot;
 #[cfg(test)]
 mod tests;
-mod write_behind;
+pub(crate) mod write_behind;
 mod writer;
 
 use std::ops::Bound;

@@ -35,7 +35,6 @@ mod serving;
 mod snapshots;
 mod tables;
 mod time;
-mod unread;
 
 use std::collections::BTreeMap;
 

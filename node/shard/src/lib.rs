@@ -23,7 +23,8 @@
 //! * `cut_planner` chooses old steps to delete. A `horizon` stands for the deleted steps, and `loose_object` keeps
 //!   those of their objects that the kept steps still need. `purge` removes the last step of a deleted actor.
 //! * `delivery` sends the messages of committed steps, and `reminders` fires their reminders. Both retry
-//!   until they succeed. `replay` names the dead letter that a call runs again.
+//!   until they succeed. `unread` reads their rows for a new leader. `replay` names the dead letter that a call runs
+//!   again.
 //! * `transfer` copies the leader's state to a lagging replica. `queries` answers operators and tools. `scrub` finds damaged
 //!   rows before a reader needs them.
 //!
@@ -67,6 +68,7 @@ mod scrub;
 mod state;
 mod step_index;
 mod transfer;
+mod unread;
 #[cfg(any(test, feature = "worlds"))]
 #[doc(hidden)]
 pub mod worlds;
@@ -118,3 +120,4 @@ pub use transfer::{
     CHUNK_BYTES_LIMIT, Chunk, Cursor, HEADS_BYTES_MAX, KnownHistory, NextPack, SnapshotAssembly,
     TransferLimits, TransferRequest, WINDOW_HEADS_MAX, next_chunk,
 };
+pub use unread::{Unread, UnreadPage};

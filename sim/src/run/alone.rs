@@ -41,6 +41,8 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     SmallWorld { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
     SmallWorld { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
     SmallWorld { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },
+    SmallWorld { name: "purges", runs: 1, play: gritmesh_shard::worlds::play_purges },
+    SmallWorld { name: "write-behind", runs: 1, play: gritmesh_core::worlds::play_write_behind },
     SmallWorld { name: "holder", runs: 2, play: gritmesh_core::worlds::play_holder },
 ];
 

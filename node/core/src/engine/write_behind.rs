@@ -11,7 +11,11 @@
 //! **Deliberately absent.** Single delayed rows cannot be read. Code that needs one keeps it in memory, or
 //! requests an early write. Only lists for operators combine the delayed rows with those on the disk.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,6 +91,8 @@ impl WriteBehind {
         for range in ranges {
             if let Change::DeleteRange { table, from, to } = range {
                 self.forget_rows(*table, from, to);
+                // A deletion that stayed would hit the old state on the disk, or the rows of a later snapshot.
+                self.ranges.retain(|delayed| !is_within(delayed, *table, from..to));
             }
         }
     }
@@ -130,6 +136,11 @@ impl WriteBehind {
         changes.extend(records.into_values().map(AppliedRecord::change));
         applied
     }
+}
+
+/// Whether a change deletes a range that lies within these keys.
+fn is_within(change: &Change, of: Table, keys: Range<&Vec<u8>>) -> bool {
+    matches!(change, Change::DeleteRange { table, from, to } if *table == of && keys.start <= from && to <= keys.end)
 }
 
 fn row_key(table: Table, key: Vec<u8>) -> RowKey {
@@ -210,7 +221,9 @@ mod tests {
     #[test]
     fn changes_of_a_replaced_shard_are_dropped() {
         let mut behind = WriteBehind::new(PAUSE, 100);
-        behind.add(vec![put(1, 1), put(2, 1)]);
+        let range =
+            |key| Change::DeleteRange { table: disk_tables::HEAD, from: vec![key, 0], to: vec![key, 9] };
+        behind.add(vec![put(1, 1), put(2, 1), range(1), range(2)]);
         for shard in [1, 2] {
             behind.record(NOW, record(shard, 6));
             behind.note_applied(ShardId(shard), 6);
@@ -221,7 +234,7 @@ mod tests {
         );
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(2), 6)]));
-        assert_eq!(changes, [put(2, 1), record(2, 6).change()]);
+        assert_eq!(changes, [range(2), put(2, 1), record(2, 6).change()]);
     }
 
     #[test]

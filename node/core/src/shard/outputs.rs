@@ -7,11 +7,10 @@ mod cuts;
 use gritmesh_runtime::{ActorAddress, Failure, Instant, ShardId};
 use gritmesh_shard::{
     ActorKey, Command, Delivery, OutboxLimits, PairName, PendingMessage, PendingReminder, RefusedReminder,
-    ReminderEntry, ReminderName, Reminders, ShardStateError, StepCommand, StoredDeadLetter, WaitingMessage,
-    WallClock,
+    ReminderEntry, ReminderName, Reminders, ShardStateError, StepCommand, StoredDeadLetter, Unread,
+    UnreadPage, WaitingMessage, WallClock,
 };
 
-use super::unread::{Page, Unread};
 use crate::engine::context::Context;
 use crate::engine::recovery::rows_worth;
 use cuts::PlannedCuts;
@@ -159,11 +158,11 @@ impl Outputs {
         };
         let (limit, limits) = (shared.options.limits.engine.portion, &shared.options.limits.shard.read);
         match unread.read(&*shared.options.disk, tokens, limit, limits)? {
-            Page::Pairs(pairs) => {
+            UnreadPage::Pairs(pairs) => {
                 shared.recovery.spend(pairs.len());
                 self.delivery.add_backlog(now, pairs, &mut shared.deliveries);
             }
-            Page::Reminders { rows, are_last } => {
+            UnreadPage::Reminders { rows, are_last } => {
                 shared.recovery.spend(rows.iter().map(|it| rows_worth(it.row.arguments.len())).sum());
                 if !rows.is_empty() {
                     shared.recovery.read_reminders(shard);

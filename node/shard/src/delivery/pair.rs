@@ -134,15 +134,16 @@ impl Pair {
         rows: Vec<PendingMessage>,
         budget: &mut Budget,
     ) -> bool {
-        let expected = self.bodies_end();
+        let is_needed = loading.from == self.bodies_end() && loading.from < self.end;
+        let is_found = rows.first().is_some_and(|row| row.sequence == loading.from);
+        // Rows that do not fit into memory are not missing. They are read again when there is room.
         for row in rows {
             let fits = self.bodies.is_empty() || budget.has_room();
             if row.sequence == self.bodies_end() && row.sequence < self.end && fits {
                 self.keep_body(now, row, budget);
             }
         }
-        let asked = (loading.from..loading.from.saturating_add(loading.limit as u64)).contains(&expected);
-        !asked || expected >= self.end || self.bodies_end() > expected
+        is_found || !is_needed
     }
 
     fn keep_body(&mut self, now: Instant, message: PendingMessage, budget: &mut Budget) {
@@ -326,7 +327,7 @@ impl Pair {
         let on_disk = self.end - self.bodies_end();
         let (enough, most) =
             if self.probing { (1, 1) } else { (limits.window / 2 + 1, limits.bodies_per_pair) };
-        let needs = on_disk > 0 && self.wait == Wait::No && self.bodies.len() < enough;
+        let needs = on_disk > 0 && self.wait == Wait::No && self.bodies.len() < enough.min(most);
         let limit = (most - self.bodies.len().min(most)).min(usize::try_from(on_disk).unwrap_or(usize::MAX));
         (needs && self.loading.is_none()).then(|| Loading { from: self.bodies_end(), limit })
     }

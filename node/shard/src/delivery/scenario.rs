@@ -1,30 +1,32 @@
-//! A simulated world from one seed: two nodes with outboxes, a lossy link, and receivers with cursors.
+//! A simulated world from one seed: the leaders of one shard, its outbox, a lossy link, and receivers with cursors.
+//!
+//! The seed chooses the limits, and how bad the link and the disk are. A run has several rounds with faults. After each
+//! round, all messages must be processed once and in order, and nothing may be left on the disk or in memory. In
+//! between, `leader` compares every reaction of the machine with what it has been given.
 
-mod leaders;
-mod receiver;
+mod leader;
+mod pair_model;
+mod receivers;
+mod room_model;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Failure, Instant, Rng, Seed, ShardId};
+use gritmesh_runtime::{ActorAddress, Failure, Instant, Rng, Seed};
 use gritmesh_testkit::{SimulatedWorld, Timeline};
 
-use super::{Delivery, DeliveryEffect, DeliveryLimits, PairName, PendingMessage};
+use super::{DeliveryEffect, PairName, PendingMessage};
+use crate::limits::ShardLimits;
+use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::violation::{Checked, demand, same};
+use leader::{Input, Leader};
+use receivers::Receivers;
 
-const NODES: usize = 2;
-const SHARDS: u32 = 2;
-/// Duration of the fault injection.
-const CHAOS: Duration = Duration::from_secs(40);
+const ROUNDS: usize = 4;
+/// The longest duration of the faults in one round.
+const CHAOS: Duration = Duration::from_secs(8);
 /// Time limit for recovery: the longest backoff, the longest timeout, and time for the work itself.
-const HEALING: Duration = Duration::from_secs(150);
-const LIMITS: DeliveryLimits = DeliveryLimits {
-    window: 8,
-    bodies_per_pair: 16,
-    bodies_per_shard: 24,
-    body_bytes_per_shard: 400,
-    loads_per_shard: 2,
-    ..DeliveryLimits::PRODUCTION
-};
+const HEALING: Duration = Duration::from_secs(300);
 
 /// A deliberate bug in one part of the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,27 +42,23 @@ pub(super) enum Defect {
     PrunesTooMuch,
 }
 
+/// An event. `term` names the leader that has caused it.
 pub(super) enum WorldEvent {
     Commit,
     ChangeLeader,
     ChangeRoutes,
-    Arrive { node: usize, shard: ShardId, message: PendingMessage },
-    Answer { node: usize, shard: ShardId, pair: PairName, sequence: u64, answer: Result<(), Failure> },
-    Find { node: usize, shard: ShardId, pair: PairName },
-    Load { node: usize, shard: ShardId, pair: PairName, from: u64, limit: usize },
-    Prune { node: usize, shard: ShardId, pair: PairName, up_to: u64 },
+    Arrive { term: u64, message: PendingMessage },
+    Answer { term: u64, pair: PairName, sequence: u64, answer: Result<(), Failure> },
+    Find { term: u64, pair: PairName },
+    Read { term: u64, pair: PairName, from: u64, limit: usize },
+    Loaded { term: u64, pair: PairName, rows: Vec<PendingMessage> },
+    Prune { pair: PairName, up_to: u64 },
 }
 
-#[derive(Default)]
-struct Receiver {
-    cursor: u64,
-    read: Vec<u64>,
-}
-
-/// Simulates messages between two nodes over a lossy link.
+/// Simulates the delivery of one shard's messages over a lossy link.
 ///
 /// # Errors
-/// If a message is processed twice, out of order or never, or is never removed from the outbox.
+/// If a message is processed twice, out of order or never, a limit or a backoff is ignored, or anything is left over.
 pub fn play(seed: u64) -> Result<(), String> {
     World::new(seed, Defect::None).run()
 }
@@ -68,185 +66,233 @@ pub fn play(seed: u64) -> Result<(), String> {
 pub(super) struct World {
     rng: Rng,
     defect: Defect,
-    healed: bool,
+    limits: ShardLimits,
+    /// The probability of each kind of fault. It is zero while the world heals.
+    faults: f64,
+    /// By how many microseconds the delays of the link and of the disk differ.
+    jitter_us: u64,
     timeline: Timeline<WorldEvent>,
-    /// The shards that each node believes it leads.
-    nodes: Vec<BTreeMap<ShardId, Delivery>>,
-    leaders: BTreeMap<ShardId, usize>,
-    outbox: BTreeMap<(ShardId, PairName, u64), PendingMessage>,
-    sent: BTreeMap<(ShardId, PairName), u64>,
-    receivers: BTreeMap<PairName, Receiver>,
-    /// The lowest sequence number that each leader may still consider pending.
-    believed: BTreeMap<(usize, ShardId, PairName), u64>,
-    busy: BTreeSet<PairName>,
-    pub(super) trace: Vec<String>,
+    /// The leaders by their term. A former leader may not know its successor yet.
+    leaders: BTreeMap<u64, Leader>,
+    term: u64,
+    /// The index of the last log entry.
+    log_index: u64,
+    outbox: BTreeMap<(PairName, u64), PendingMessage>,
+    sent: BTreeMap<PairName, u64>,
+    receivers: Receivers,
+    pub(super) trace: Vec<(Instant, DeliveryEffect)>,
 }
 
 impl World {
     pub(super) fn new(seed: u64, defect: Defect) -> Self {
-        let mut world = Self {
-            rng: Seed::from_number(seed).rng(),
+        let mut rng = Seed::from_number(seed).rng();
+        let mut limits: ShardLimits = small_limits(&mut rng);
+        limits.delivery.window = pick(&mut rng, &[limits.delivery.window, 8]);
+        limits.delivery.bodies_per_pair = pick(&mut rng, &[limits.delivery.bodies_per_pair, 16]);
+        limits.delivery.body_bytes_per_shard = pick(&mut rng, &[limits.delivery.body_bytes_per_shard, 60]);
+        Self {
+            rng,
             defect,
-            healed: false,
+            limits,
+            faults: 0.0,
+            jitter_us: 0,
             timeline: Timeline::default(),
-            nodes: (0..NODES).map(|_| BTreeMap::new()).collect(),
             leaders: BTreeMap::new(),
+            term: 0,
+            log_index: 0,
             outbox: BTreeMap::new(),
             sent: BTreeMap::new(),
-            receivers: BTreeMap::new(),
-            believed: BTreeMap::new(),
-            busy: BTreeSet::new(),
+            receivers: Receivers::new(defect == Defect::ForgetsCursor, defect == Defect::ReadsEarly),
             trace: Vec::new(),
-        };
-        for event in [WorldEvent::Commit, WorldEvent::ChangeLeader, WorldEvent::ChangeRoutes] {
-            world.timeline.at(Instant::ZERO, event);
         }
-        world
     }
 
-    /// Runs with faults, then without, and reports the first violation.
+    /// Runs all rounds, and reports the first violation.
     pub(super) fn run(&mut self) -> Result<(), String> {
-        self.advance(CHAOS);
-        self.healed = true;
-        self.ensure_leaders();
-        self.advance(HEALING);
-        self.check_all_read()?;
-        // Some removals from the outbox may have been lost. The next leader must deliver and remove the
-        // remaining rows.
-        for shard in (0..SHARDS).map(ShardId) {
-            self.move_to(shard, 1 - self.leaders[&shard]);
-        }
-        self.advance(HEALING);
-        self.check_all_read()?;
-        match self.outbox.first_key_value() {
-            Some((key, _)) => Err(format!("{key:?} is still in the outbox")),
-            None => Ok(()),
-        }
+        self.change_leader()
+            .and_then(|()| (0..ROUNDS).try_for_each(|_| self.round()))
+            .map_err(|it| it.to_string())
     }
 
-    fn check_all_read(&self) -> Result<(), String> {
+    fn round(&mut self) -> Checked {
+        self.faults = pick(&mut self.rng, &[0.01, 0.05, 0.2]);
+        self.jitter_us = pick(&mut self.rng, &[0, 3_000, 30_000]);
+        self.timeline.after(Duration::ZERO, WorldEvent::Commit);
+        self.again(WorldEvent::ChangeLeader, 8_000);
+        self.again(WorldEvent::ChangeRoutes, 3_000);
+        let chaos = CHAOS / pick(&mut self.rng, &[1, 2, 8]);
+        self.advance(chaos);
+        (self.faults, self.jitter_us) = (0.0, 0);
+        self.leaders.retain(|term, _| *term == self.term);
+        self.advance(HEALING);
         self.timeline.result()?;
-        for ((shard, pair), sent) in &self.sent {
-            let read = self.receivers.get(pair).map_or(0, |receiver| receiver.read.len() as u64);
-            if read != *sent {
-                return Err(format!("{read} of {sent} messages of {pair:?} in shard {shard} were processed"));
+        for (pair, sent) in &self.sent {
+            same("the number of processed messages", (pair, self.receivers.processed(pair)), (pair, *sent))?;
+        }
+        same("a row that stays in the outbox", self.outbox.keys().next(), None)?;
+        self.leaders[&self.term].check_idle()
+    }
+
+    fn handle(&mut self, event: WorldEvent) -> Checked {
+        match event {
+            WorldEvent::Commit | WorldEvent::ChangeLeader | WorldEvent::ChangeRoutes
+                if self.faults == 0.0 => {}
+            WorldEvent::Commit => {
+                self.again(WorldEvent::Commit, 400);
+                self.commit()?;
             }
-        }
-        let pending = self.nodes.iter().flat_map(BTreeMap::values).map(Delivery::pending);
-        match pending.sum::<u64>() {
-            0 => Ok(()),
-            pending => Err(format!("{pending} messages are pending, although all were processed")),
-        }
-    }
-
-    /// Passes an event to a shard. A node that does not lead the shard ignores it.
-    fn on_shard(
-        &mut self,
-        node: usize,
-        shard: ShardId,
-        event: impl FnOnce(&mut Delivery, Instant, &mut Vec<DeliveryEffect>),
-    ) {
-        let mut out = Vec::new();
-        if let Some(delivery) = self.nodes[node].get_mut(&shard) {
-            event(delivery, self.timeline.now, &mut out);
-        }
-        self.effects(node, out);
-    }
-
-    fn on_all(
-        &mut self,
-        node: usize,
-        mut event: impl FnMut(&mut Delivery, Instant, &mut Vec<DeliveryEffect>),
-    ) {
-        let mut out = Vec::new();
-        self.nodes[node].values_mut().for_each(|delivery| event(delivery, self.timeline.now, &mut out));
-        self.effects(node, out);
-    }
-
-    fn effects(&mut self, node: usize, effects: Vec<DeliveryEffect>) {
-        let held = self.nodes[node].values().map(Delivery::bodies_held).max().unwrap_or(0);
-        self.timeline.demand(held <= LIMITS.bodies_per_shard, || format!("{held} bodies are in memory"));
-        for effect in effects {
-            self.effect(node, effect);
-        }
-    }
-
-    fn effect(&mut self, node: usize, effect: DeliveryEffect) {
-        self.trace.push(format!("{} {node} {effect:?}", self.timeline.now));
-        match effect {
-            DeliveryEffect::Send { shard, message, held_from, .. } => {
-                let cursor = self.receivers.get(&message.pair()).map_or(0, |receiver| receiver.cursor);
-                self.timeline.demand(held_from <= cursor + 1, || {
-                    format!("a sender holds messages only from {held_from} on, but {cursor} were processed")
+            WorldEvent::ChangeLeader => {
+                self.again(WorldEvent::ChangeLeader, 8_000);
+                self.change_leader()?;
+            }
+            WorldEvent::ChangeRoutes => {
+                self.again(WorldEvent::ChangeRoutes, 3_000);
+                self.on_leader(self.term, Leader::handle_routes)?;
+            }
+            WorldEvent::Arrive { term, message } => {
+                let (pair, sequence) = (message.pair(), message.sequence);
+                let answer = self.receivers.receive(&mut self.rng, self.faults, &pair, sequence)?;
+                self.transmit(|| WorldEvent::Answer {
+                    term,
+                    pair: pair.clone(),
+                    sequence,
+                    answer: answer.clone(),
                 });
-                let first = self.believed.get(&(node, shard, message.pair())).copied().unwrap_or(1);
-                let ahead = message.sequence.saturating_sub(first);
-                self.timeline.demand(ahead < LIMITS.window as u64, || {
-                    format!("a message is sent {ahead} positions after the first pending one")
-                });
-                for _ in 0..self.copies() {
-                    let due = self.link_delay();
-                    let message = (*message).clone();
-                    self.timeline.at(due, WorldEvent::Arrive { node, shard, message });
-                }
             }
-            DeliveryEffect::Prune { shard, pair, up_to } => {
-                let due = self.link_delay();
-                self.timeline.at(due, WorldEvent::Prune { node, shard, pair, up_to });
+            WorldEvent::Answer { term, pair, sequence, answer } => {
+                // A node may lead again when the answer for its earlier term arrives.
+                let term = if self.leaders.contains_key(&term) { term } else { self.term };
+                self.tell(term, &pair, Input::Answer(sequence, answer))?;
             }
-            DeliveryEffect::Load { shard, pair, from_sequence, limit } => {
-                let event = WorldEvent::Load { node, shard, pair, from: from_sequence, limit };
-                self.timeline.after(Duration::from_micros(self.rng.below(5_000)), event);
+            WorldEvent::Find { term, pair } => self.find(term, &pair)?,
+            WorldEvent::Read { term, pair, from, limit } => {
+                // A read may fail, or end early because its rows are large or not written yet.
+                let limit =
+                    if self.rng.chance(2.0 * self.faults) { self.rng.below(2) as usize } else { limit };
+                let rows = self.rows(&pair, from).take(limit).cloned().collect();
+                let delay = self.delay();
+                self.timeline.after(delay, WorldEvent::Loaded { term, pair, rows });
             }
-            DeliveryEffect::Failing { attempts, .. } => {
-                self.timeline.demand(attempts > 0, || "attempts are counted from 1".to_owned());
+            WorldEvent::Loaded { term, pair, rows } => self.tell(term, &pair, Input::Loaded(rows))?,
+            WorldEvent::Prune { pair, up_to } => {
+                let more = u64::from(self.defect == Defect::PrunesTooMuch);
+                self.outbox.retain(|(of, sequence), _| *sequence > up_to + more || *of != pair);
+                self.tell(self.term, &pair, Input::Pruned(up_to))?;
+                self.apply_entry();
             }
         }
+        Ok(())
     }
 
-    fn copies(&mut self) -> u64 {
-        match self.rng.below(10) {
-            0 | 1 if !self.healed => 0,
-            2 if !self.healed => 2,
-            _ => 1,
-        }
-    }
-
-    fn link_delay(&mut self) -> Instant {
-        let late = !self.healed && self.rng.chance(0.02);
-        let millis = if late { 5_000 } else { 30 };
-        self.timeline.now + Duration::from_micros(self.rng.below(millis * 1_000) + 100)
-    }
-
-    fn again(&mut self, event: WorldEvent, within_ms: u64) {
-        if !self.healed {
-            self.timeline.after(Duration::from_micros(self.rng.below(within_ms * 1_000)), event);
-        }
-    }
-
-    fn commit(&mut self) {
-        let shard = ShardId(self.rng.below(u64::from(SHARDS)) as u32);
-        let sender = address("sender", u64::from(shard.0) * 10 + self.rng.below(2));
-        let receiver = address("receiver", self.rng.below(3));
-        let pair = PairName { sender, receiver };
-        for _ in 0..=self.rng.below(if self.rng.clone().chance(0.05) { 60 } else { 3 }) {
-            let sent = self.sent.entry((shard, pair.clone())).or_default();
-            *sent += 1;
-            let sequence = *sent;
+    /// Commits a step that sends some messages to one receiver.
+    fn commit(&mut self) -> Checked {
+        let (sender, receiver) =
+            (address("sender", self.rng.below(2)), address("receiver", self.rng.below(3)));
+        let (pair, count) =
+            (PairName { sender, receiver }, pick(&mut self.rng, &[1, 1, 1, 1, 2, 2, 3, 5, 20]));
+        self.find(self.term, &pair)?;
+        let last = self.sent.insert(pair.clone(), self.sent.get(&pair).unwrap_or(&0) + count).unwrap_or(0);
+        let sequences = last + 1..=last + count;
+        let leader = self.leaders.get_mut(&self.term).expect("the shard always has a leader");
+        leader.check_room(&mut self.rng, self.timeline.now, &pair, sequences.clone())?;
+        for sequence in sequences {
             if self.defect == Defect::SkipsOne && sequence == 7 {
                 continue;
             }
-            let message = message(&pair, sequence);
-            if let Some(&node) = self.leaders.get(&shard).filter(|node| !self.knows(**node, shard, &pair)) {
-                self.find(node, shard, [pair.clone()]);
-            }
-            self.outbox.insert((shard, pair.clone(), sequence), message.clone());
-            if let Some(&node) = self.leaders.get(&shard) {
-                self.believed.entry((node, shard, pair.clone())).or_insert(sequence);
-                self.on_shard(node, shard, |delivery, now, out| delivery.handle_committed(now, message, out));
+            self.outbox.insert((pair.clone(), sequence), message(&pair, sequence));
+            // The machine must read a message from the disk if it is left out here.
+            if sequence == last + 1 || sequence == last + count || !self.rng.chance(self.faults) {
+                self.tell(self.term, &pair, Input::Committed(message(&pair, sequence)))?;
             }
         }
-        self.again(WorldEvent::Commit, 300);
+        self.apply_entry();
+        Ok(())
+    }
+
+    fn apply_entry(&mut self) {
+        self.log_index += 1;
+        self.leaders.entry(self.term).and_modify(|leader| leader.handle_applied(self.log_index));
+    }
+
+    fn change_leader(&mut self) -> Checked {
+        // Half of the time, the old leader does not learn of its successor and continues to send.
+        let stays = self.rng.chance(0.5);
+        self.leaders.retain(|term, _| stays && *term == self.term);
+        self.term += 1;
+        self.leaders.insert(self.term, Leader::new(self.limits));
+        self.apply_entry();
+        for pair in self.sent.keys().cloned().collect::<Vec<_>>() {
+            match self.rng.chance(0.5) {
+                true => self.find(self.term, &pair)?,
+                false => self.again(WorldEvent::Find { term: self.term, pair }, 500),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the backlog of a pair to a leader.
+    fn find(&mut self, term: u64, pair: &PairName) -> Checked {
+        let sequences: Vec<u64> = self.rows(pair, 0).map(|row| row.sequence).collect();
+        let (Some(first), Some(last)) = (sequences.first(), sequences.last()) else { return Ok(()) };
+        self.tell(term, pair, Input::Backlog(*first..=*last))
+    }
+
+    fn rows(&self, pair: &PairName, from: u64) -> impl Iterator<Item = &PendingMessage> {
+        self.outbox.range((pair.clone(), from)..=(pair.clone(), u64::MAX)).map(|(_, row)| row)
+    }
+
+    fn tell(&mut self, term: u64, pair: &PairName, input: Input) -> Checked {
+        self.on_leader(term, |leader, now| leader.handle(now, pair, input))
+    }
+
+    /// Passes an event to the leader of a term, if it still runs, and performs its effects.
+    fn on_leader(
+        &mut self,
+        term: u64,
+        event: impl FnOnce(&mut Leader, Instant) -> Checked<Vec<DeliveryEffect>>,
+    ) -> Checked {
+        let Some(leader) = self.leaders.get_mut(&term) else { return Ok(()) };
+        for effect in event(leader, self.timeline.now)? {
+            self.trace.push((self.timeline.now, effect.clone()));
+            match effect {
+                DeliveryEffect::Send { message: sent, .. } => {
+                    demand(*sent == message(&sent.pair(), sent.sequence), || format!("{sent:?} is no row"))?;
+                    self.transmit(|| WorldEvent::Arrive { term, message: (*sent).clone() });
+                }
+                DeliveryEffect::Prune { pair, up_to, .. } => {
+                    self.transmit(|| WorldEvent::Prune { pair: pair.clone(), up_to });
+                }
+                DeliveryEffect::Load { pair, from_sequence, limit, .. } => {
+                    let delay = self.delay();
+                    self.timeline.after(delay, WorldEvent::Read { term, pair, from: from_sequence, limit });
+                }
+                DeliveryEffect::Failing { .. } => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Schedules an event that may be lost or duplicated.
+    fn transmit(&mut self, event: impl Fn() -> WorldEvent) {
+        let copies = if self.rng.chance(self.faults) { pick(&mut self.rng, &[0, 0, 2]) } else { 1 };
+        for _ in 0..copies {
+            let delay = self.delay();
+            self.timeline.after(delay, event());
+        }
+    }
+
+    fn delay(&mut self) -> Duration {
+        let jitter_us = if self.rng.chance(self.faults / 5.0) { 3_000_000 } else { self.jitter_us };
+        Duration::from_micros(2_000 + self.rng.below(jitter_us + 1))
+    }
+
+    fn again(&mut self, event: WorldEvent, within_ms: u64) {
+        self.timeline.after(Duration::from_micros(self.rng.below(within_ms * 1_000)), event);
+    }
+
+    fn record(&mut self, result: Checked) {
+        let now = self.timeline.now;
+        self.timeline.violations.extend(result.err().map(|wrong| format!("at {now}: {wrong}")));
     }
 }
 
@@ -258,59 +304,18 @@ impl SimulatedWorld for World {
     }
 
     fn handle_event(&mut self, event: WorldEvent) {
-        match event {
-            WorldEvent::Commit | WorldEvent::ChangeLeader if self.healed => {}
-            WorldEvent::Commit => self.commit(),
-            WorldEvent::ChangeLeader => self.change_leader(),
-            WorldEvent::ChangeRoutes => {
-                let node = self.rng.below(NODES as u64) as usize;
-                let mut retried = 0;
-                self.on_all(node, |delivery, now, out| delivery.handle_routes(now, &mut retried, out));
-                self.again(WorldEvent::ChangeRoutes, 3_000);
-            }
-            WorldEvent::Arrive { node, shard, message } => {
-                let (pair, sequence) = (message.pair(), message.sequence);
-                let answer = self.read(&pair, sequence);
-                for _ in 0..self.copies() {
-                    let due = self.link_delay();
-                    let (pair, answer) = (pair.clone(), answer.clone());
-                    self.timeline.at(due, WorldEvent::Answer { node, shard, pair, sequence, answer });
-                }
-            }
-            WorldEvent::Answer { node, shard, pair, sequence, answer } => {
-                self.answer(node, shard, &pair, sequence, answer);
-            }
-            WorldEvent::Find { node, shard, pair } => self.find(node, shard, [pair]),
-            WorldEvent::Load { node, shard, pair, from, limit } => {
-                let failed = !self.healed && self.rng.chance(0.1);
-                let range = (shard, pair.clone(), from)..(shard, pair.clone(), u64::MAX);
-                let rows = self.outbox.range(range).map(|(_, row)| row.clone());
-                let rows = rows.take(if failed { 0 } else { limit }).collect();
-                self.on_shard(node, shard, |delivery, now, out| {
-                    delivery.handle_loaded(now, &pair, rows, out)
-                });
-            }
-            WorldEvent::Prune { node, shard, pair, up_to } => {
-                let lost = !self.healed && self.rng.chance(0.3);
-                if self.leaders.get(&shard) == Some(&node) && !lost {
-                    let more = u64::from(self.defect == Defect::PrunesTooMuch);
-                    self.outbox.retain(|key, _| key.0 != shard || key.1 != pair || key.2 > up_to + more);
-                    self.believe(node, shard, &pair, up_to);
-                    self.on_shard(node, shard, |delivery, now, out| {
-                        delivery.handle_pruned(now, &pair, up_to, out)
-                    });
-                }
-            }
-        }
+        let result = self.handle(event);
+        self.record(result);
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        self.nodes.iter().flat_map(BTreeMap::values).filter_map(Delivery::next_deadline).min()
+        self.leaders.values().filter_map(Leader::next_deadline).min()
     }
 
     fn finish_step(&mut self) {
-        for node in 0..NODES {
-            self.on_all(node, |delivery, now, out| delivery.handle_tick(now, out));
+        for term in self.term - 1..=self.term {
+            let result = self.on_leader(term, Leader::handle_time);
+            self.record(result);
         }
     }
 }

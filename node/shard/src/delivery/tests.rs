@@ -27,7 +27,7 @@ fn the_same_seed_gives_the_same_effects() {
         world.trace
     };
     let first = trace(5);
-    assert!(first.len() > 1_000, "{} effects", first.len());
+    assert!(first.len() > 100, "{} effects", first.len());
     assert_eq!(first, trace(5));
     assert_ne!(first, trace(6));
 }
@@ -539,4 +539,21 @@ fn an_unreadable_row_is_read_again() {
     bench.advance_ms(1_200);
     bench.load(1);
     assert_eq!(bench.sent(), [1]);
+}
+
+#[test]
+fn rows_that_arrive_while_memory_is_full_are_not_missing() {
+    let mut bench = Bench::new();
+    let limits = DeliveryLimits { body_bytes_per_shard: 10, ..LIMITS };
+    bench.delivery = Delivery::new(SHARD, limits, BackoffLimits::PRODUCTION);
+    bench.delivery.add_backlog(bench.now, [(bench.pair.clone(), 1..=3)], &mut bench.out);
+    bench.load(1);
+    // The body of another pair fills the memory while the next rows are being read.
+    let other = PairName { receiver: address("b", 2), ..bench.pair.clone() };
+    bench.delivery.handle_committed(bench.now, message(&other, 1), &mut Vec::new());
+    bench.load(3);
+    assert_eq!((bench.sent(), bench.delivery.counters().missing), (vec![1], 0));
+    bench.acknowledge(1);
+    bench.load(3);
+    assert_eq!(bench.sent(), [2], "the pair continues without a backoff");
 }

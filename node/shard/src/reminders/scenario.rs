@@ -1,4 +1,8 @@
 //! A simulated world from one seed: one shard with its rows and actors, and a wall clock that jumps.
+//!
+//! The seed chooses the limits. After each event, `model` checks limits, backoffs and the next deadline.
+
+mod model;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,9 +12,13 @@ use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Rng, Seed, S
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{SimulatedWorld, Timeline};
 
-use super::{PendingReminder, ReminderEffect, ReminderLimits, ReminderName, Reminders, WallClock, next_due};
-use crate::backoff::BackoffLimits;
+use super::{PendingReminder, ReminderEffect, ReminderName, Reminders, SKIP_AFTER_MS, WallClock, next_due};
+use crate::command::Command;
+use crate::keys::ActorKey;
+use crate::outside::OutsideMessage;
 use crate::rows::ReminderRow;
+use crate::worlds::draws::{pick, small_limits};
+use model::Model;
 
 const SHARD: ShardId = ShardId(1);
 const CHAOS: Duration = Duration::from_secs(120);
@@ -46,7 +54,7 @@ pub(super) enum WorldEvent {
 /// Simulates the reminders of a shard whose leader changes and whose clock jumps.
 ///
 /// # Errors
-/// If a reminder fires early, twice, for a wrong time, from an outdated row, or never.
+/// If a reminder fires early, twice, for a wrong time, from an outdated row, or never, or ignores a limit or a backoff.
 pub fn play(seed: u64) -> Result<(), String> {
     World::new(seed, Defect::None).run()
 }
@@ -58,13 +66,13 @@ pub(super) struct World {
     timeline: Timeline<WorldEvent>,
     /// The machine under test; `None` while another node leads.
     machine: Option<Reminders>,
+    model: Model,
     /// The last clock report to the machine.
     clock: Option<WallClock>,
     leaderships: u64,
     /// The wall-clock time minus the monotonic clock, in milliseconds.
     offset: u64,
     rows: BTreeMap<ReminderName, PendingReminder>,
-    steps: u64,
     /// The due time of each reminder's last firing. A reminder that is set again gets a new entry.
     fired: BTreeMap<(ReminderName, u64), u64>,
     /// How often each reminder was set.
@@ -75,12 +83,13 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, defect: Defect) -> Self {
-        let mut timeline = Timeline::default();
+        let (mut timeline, mut rng) = (Timeline::default(), Seed::from_number(seed).rng());
         for event in [WorldEvent::TellTime, WorldEvent::ChangeLeader, WorldEvent::Set, WorldEvent::Jump] {
             timeline.at(Instant::ZERO, event);
         }
         Self {
-            rng: Seed::from_number(seed).rng(),
+            model: Model::new(small_limits(&mut rng)),
+            rng,
             defect,
             healed: false,
             timeline,
@@ -89,7 +98,6 @@ impl World {
             leaderships: 0,
             offset: START_UNIX_MS,
             rows: BTreeMap::new(),
-            steps: 0,
             fired: BTreeMap::new(),
             settings: BTreeMap::new(),
             runs: 0,
@@ -108,7 +116,7 @@ impl World {
         self.timeline.result()?;
         // A firing may be in flight at this moment, so only a reminder that is a second overdue is a violation.
         let unix_ms = self.unix_ms();
-        match self.rows.values().find(|it| it.row.due_unix_ms + 1_000 < unix_ms) {
+        match self.rows.values().find(|it| it.row.due_unix_ms < unix_ms - 1_000) {
             Some(row) => Err(format!("{row:?} should have fired by {unix_ms}")),
             None => Ok(()),
         }
@@ -119,17 +127,15 @@ impl World {
     }
 
     fn on_machine(&mut self, event: impl FnOnce(&mut Reminders, Instant, &mut Vec<ReminderEffect>)) {
-        let mut out = Vec::new();
+        let (mut out, now, unix_ms) = (Vec::new(), self.timeline.now, self.unix_ms());
         let Some(machine) = &mut self.machine else { return };
-        event(machine, self.timeline.now, &mut out);
-        let firing = machine.firing();
-        self.timeline.demand(firing <= ReminderLimits::PRODUCTION.firings_per_shard, || {
-            format!("{firing} firings are in flight")
-        });
+        event(machine, now, &mut out);
+        let wrong = self.model.check((now, unix_ms), machine, &out).err();
+        self.timeline.violations.extend(wrong.map(|wrong| format!("at {now}: {wrong}")));
         for effect in out {
             let ReminderEffect::Fire { reminder, late_by_ms, skip, .. } = effect else { continue };
-            let unix_ms = self.unix_ms();
-            self.timeline.demand(reminder.row.due_unix_ms <= unix_ms, || {
+            let is_at_once = reminder.is_from_outside() && reminder.row.misfire == MisfirePolicy::Once;
+            self.timeline.demand(reminder.row.due_unix_ms <= unix_ms || is_at_once, || {
                 format!("{reminder:?} fires early, at {unix_ms}")
             });
             // The machine learns of each step immediately, so it must never fire an outdated row.
@@ -137,8 +143,11 @@ impl World {
             self.timeline
                 .demand(stored == Some(&*reminder), || format!("{reminder:?} fires instead of {stored:?}"));
             // The machine's clock starts at a whole millisecond, so it lags by less than one millisecond.
-            let off = unix_ms.abs_diff(reminder.row.due_unix_ms + late_by_ms);
+            let off = unix_ms.saturating_sub(reminder.row.due_unix_ms).abs_diff(late_by_ms);
             self.timeline.demand(off <= 1, || format!("late by {late_by_ms} at {unix_ms}: {reminder:?}"));
+            let is_too_late = late_by_ms > reminder.row.every_ms.unwrap_or(0).max(SKIP_AFTER_MS);
+            let must_skip = is_too_late && reminder.row.misfire == MisfirePolicy::Skip;
+            self.timeline.demand(skip == must_skip, || format!("whether {reminder:?} is skipped: {skip}"));
             for _ in 0..self.copies() {
                 let (due, reminder) = (self.soon(), (*reminder).clone());
                 self.timeline.at(due, WorldEvent::Arrive { reminder, skip });
@@ -168,11 +177,17 @@ impl World {
         let mut rows: Vec<_> = self.rows.values().skip(skipped).cloned().collect();
         // Some rows are added immediately. The rest are copied now and added later, when they may be outdated.
         let later = rows.split_off(self.rng.below(rows.len() as u64 + 1) as usize);
-        let (limits, backoff) = (ReminderLimits::PRODUCTION, BackoffLimits::PRODUCTION);
-        self.machine = Some(Reminders::new(SHARD, limits, backoff, self.clock));
+        let limits = self.model.limits;
+        self.machine = Some(Reminders::new(SHARD, limits.reminders, limits.backoff, self.clock));
+        self.model = Model::new(limits);
         self.leaderships += 1;
         let delay = Duration::from_micros(self.rng.below(2_000_000));
         self.timeline.after(delay, WorldEvent::Find { leadership: self.leaderships, rows: later });
+        self.add_rows(rows);
+    }
+
+    fn add_rows(&mut self, rows: Vec<PendingReminder>) {
+        rows.iter().for_each(|row| self.model.handle_row(&row.key(), self.rows.get(&row.key())));
         self.on_machine(|machine, now, out| machine.add_rows(now, rows, out));
     }
 
@@ -201,26 +216,48 @@ impl World {
             row.row.due_unix_ms = old.row.due_unix_ms;
         }
         if self.rng.chance(0.2) {
-            self.step(&row.key(), None);
+            let any = self.rows.keys().nth(self.rng.below(self.rows.len() as u64) as usize).cloned();
+            self.step(&any.unwrap_or_else(|| row.key()), None);
+        } else if self.rng.chance(0.2) {
+            let (arrived_ns, delay_ms) = (self.unix_ms() * 1_000_000, pick(&mut self.rng, &[0, 0, 500]));
+            for key in 0..=self.rng.below(3) {
+                let (key, method, arguments) =
+                    (key.to_string(), row.row.method.clone(), row.row.arguments.clone());
+                let message = OutsideMessage { arrived_ns, key, delay_ms, method, arguments };
+                self.apply(&message.keep(ActorKey::of(&row.actor)));
+            }
         } else {
             row.row.misfire = [MisfirePolicy::Skip, MisfirePolicy::Once, MisfirePolicy::CatchUp]
                 [self.rng.below(3) as usize];
             row.row.every_ms = self.rng.chance(0.7).then(|| 200 + self.rng.below(5_000));
             *self.settings.entry(row.key()).or_default() += 1;
-            let key = row.key();
-            self.step(&key, Some(row));
+            self.step(&row.key(), Some(row));
         }
         self.again(WorldEvent::Set, 3_000);
     }
 
     /// Commits and applies a step that changes one row.
-    fn step(&mut self, name: &ReminderName, row: Option<PendingReminder>) {
-        self.steps += 1;
+    fn step(&mut self, name: &ReminderName, mut row: Option<PendingReminder>) {
         let mut set_by = [0; 32];
-        set_by[..8].copy_from_slice(&self.steps.to_le_bytes());
+        self.rng.fill(&mut set_by);
+        row.iter_mut().for_each(|row| row.row.set_by = ObjectId::from_bytes(set_by));
+        self.change_row(name, row);
+    }
+
+    /// Applies a command that stores a message from outside, or its dead letter.
+    fn apply(&mut self, command: &Command) {
+        if let Command::OutsideMessage { actor, message } = command
+            && let Ok(Some(row)) = message.pending(actor)
+        {
+            *self.settings.entry(row.key()).or_default() += 1;
+            self.change_row(&row.key(), Some(row));
+        }
+    }
+
+    fn change_row(&mut self, name: &ReminderName, row: Option<PendingReminder>) {
+        self.model.handle_row(name, row.as_ref());
         match row {
-            Some(mut row) => {
-                row.row.set_by = ObjectId::from_bytes(set_by);
+            Some(row) => {
                 self.rows.insert(name.clone(), row.clone());
                 self.on_machine(|machine, now, out| machine.set(now, row, out));
             }
@@ -243,9 +280,11 @@ impl World {
 
     /// The actor's reaction to a firing.
     fn receive(&mut self, reminder: &PendingReminder, skip: bool) -> Result<(), Failure> {
-        const CODES: [FailureCode; 3] = [FailureCode::Overloaded, FailureCode::Panicked, FailureCode::Paused];
-        if !self.healed && self.rng.chance(0.2) {
-            return Err(Failure::new(CODES[self.rng.below(3) as usize], "chaos"));
+        use FailureCode::{ActorError, Overloaded, Panicked, Paused};
+        if !self.healed && self.rng.chance(0.3) {
+            let code = pick(&mut self.rng, &[ActorError, Overloaded, Panicked, Paused]);
+            let retry_after_ms = pick(&mut self.rng, &[0, 0, 20, 3_000]);
+            return Err(Failure { retry_after_ms, ..Failure::new(code, "chaos") });
         }
         if self.machine.is_none() {
             return Err(Failure::new(FailureCode::NotDelivered, "no node leads"));
@@ -258,6 +297,11 @@ impl World {
             return Ok(());
         }
         self.note(&name, reminder, skip);
+        if reminder.is_from_outside() && self.rng.chance(0.2) {
+            let failure = Failure::new(ActorError, "never");
+            self.apply(&reminder.to_dead_letter(&failure, self.unix_ms()));
+            return Err(failure);
+        }
         let later = if self.defect == Defect::LeavesOut { reminder.row.every_ms.unwrap_or(0) } else { 0 };
         let next = next_due(&reminder.row, reminder.row.due_unix_ms + later, self.unix_ms());
         let missed =
@@ -278,9 +322,6 @@ impl World {
 
     /// Checks that the firing follows the reminder's misfire policy, and is the first firing for its due time.
     fn note(&mut self, name: &ReminderName, reminder: &PendingReminder, skip: bool) {
-        self.timeline.demand(!skip || reminder.row.misfire == MisfirePolicy::Skip, || {
-            format!("{reminder:?} is skipped")
-        });
         *(if skip { &mut self.skips } else { &mut self.runs }) += 1;
         let due = reminder.row.due_unix_ms;
         let last = self.fired.insert((name.clone(), self.settings[name]), due);
@@ -317,17 +358,18 @@ impl SimulatedWorld for World {
             }
             WorldEvent::Jump => self.jump(),
             WorldEvent::Find { leadership, rows } if leadership == self.leaderships => {
-                self.on_machine(|machine, now, out| {
-                    machine.add_rows(now, rows, out);
-                    machine.all_rows_added();
-                });
+                self.add_rows(rows);
+                self.machine.iter_mut().for_each(Reminders::all_rows_added);
             }
             WorldEvent::Find { .. } => {}
             WorldEvent::Arrive { reminder, skip } => self.arrive(&reminder, skip),
-            WorldEvent::Answer { name, due, answer } => self.on_machine(|machine, now, out| match answer {
-                Ok(()) => machine.handle_fired(now, &name, due, out),
-                Err(failure) => machine.handle_refused(now, &name, due, failure, out),
-            }),
+            WorldEvent::Answer { name, due, answer } => {
+                self.model.handle_answer(self.timeline.now, &name, due, answer.as_ref().err());
+                self.on_machine(|machine, now, out| match answer {
+                    Ok(()) => machine.handle_fired(now, &name, due, out),
+                    Err(failure) => machine.handle_refused(now, &name, due, failure, out),
+                });
+            }
         }
     }
 
@@ -336,7 +378,9 @@ impl SimulatedWorld for World {
     }
 
     fn finish_step(&mut self) {
-        self.on_machine(|machine, now, out| machine.handle_tick(now, out));
+        if self.next_deadline().is_some_and(|due| due <= self.timeline.now) {
+            self.on_machine(|machine, now, out| machine.handle_tick(now, out));
+        }
     }
 }
 

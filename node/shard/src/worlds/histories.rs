@@ -20,14 +20,13 @@
 mod activation;
 mod cuts;
 mod disk_checks;
-mod draws;
 mod follower;
 mod leader;
 mod model;
 pub(crate) mod object_rows;
 mod queries;
 mod turn;
-mod violation;
+mod values;
 
 use std::panic::catch_unwind;
 use std::sync::atomic::Ordering;
@@ -37,14 +36,14 @@ use gritmesh_runtime::{Rng, Seed, panic_message};
 use activation::Activation;
 use cuts::Cuts;
 use disk_checks::{check_disk, check_equal};
-use draws::{pick, small_limits};
 use follower::Follower;
 use leader::Leader;
 use model::ACTORS;
 use queries::Queries;
-use violation::{Checked, demand};
 
 use crate::HistoryLimits;
+use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::violation::{Checked, demand};
 
 /// The number of events in one run.
 const EVENTS: usize = 200;

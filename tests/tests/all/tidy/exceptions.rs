@@ -70,7 +70,6 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
     fields("sim/src/run/report.rs", RECORD),
     methods("actor/src/api/context.rs", HANDLERS_VIEW),
     methods("membership/src/testing/world.rs", WORLD),
-    methods("node/shard/src/delivery/scenario.rs", WORLD),
     methods("sharding/src/placement/world.rs", WORLD),
     methods("sharding/src/replica/world.rs", WORLD),
     methods("sim/src/cluster.rs", WORLD),

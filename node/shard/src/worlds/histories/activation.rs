@@ -9,12 +9,12 @@ use gritmesh_actor::{Collection, Draft, InvocationSource, Persistence};
 use gritmesh_runtime::Rng;
 use gritmesh_store::ObjectId;
 
-use super::draws::pick;
 use super::leader::{Leader, ProposedStep};
 use super::model::{ActorData, Fill, ModelStep, Place, address, entry_key, key};
-use super::violation::{Checked, demand, same};
 use crate::disk_tables;
 use crate::fixtures::on_commit;
+use crate::worlds::draws::pick;
+use crate::worlds::violation::{Checked, demand, same};
 use crate::{Command, Histories, HistoryLimits, ReminderRow, StepCommand, keys};
 
 /// Collections have keys below this number.

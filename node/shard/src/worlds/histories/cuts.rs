@@ -6,12 +6,12 @@ use std::time::Duration;
 use gritmesh_actor::KeptHistory;
 use gritmesh_runtime::Rng;
 
-use super::draws::{pick, small_limits};
 use super::leader::Leader;
 use super::model::{ACTORS, ModelHistory, key};
-use super::violation::{Checked, demand, same};
 use crate::disk_tables;
 use crate::fixtures::ALL;
+use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::violation::{Checked, demand, same};
 use crate::{
     Command, CutCommand, CutLimits, CutPlanner, DeadLetterRow, IdempotencyRow, PausedRow, ReadLimits,
     StepCommand, cut_due_unix_ms, excess_history, expired_dead_letters, expired_idempotency_records, keys,

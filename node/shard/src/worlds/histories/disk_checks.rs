@@ -9,12 +9,12 @@ use gritmesh_testkit::TableRows;
 
 use super::model::{ACTORS, COLLECTIONS, Fill, Model, ModelStep, address, key};
 use super::object_rows::{check_object_rows, step_of};
-use super::violation::{Checked, demand, same};
 use crate::disk_tables;
 use crate::fixtures::{ALL, Replica};
 use crate::history::FIELD;
 use crate::keys::{self, ID_BYTES};
 use crate::objects::StepObjects;
+use crate::worlds::violation::{Checked, demand, same};
 use crate::{ShardStateMachine, StateLimits, queries};
 
 /// A replica, with what the world knows about its disk.

@@ -4,12 +4,12 @@ use gritmesh_runtime::Rng;
 use gritmesh_testkit::MemoryDisk;
 
 use super::disk_checks::{StoredShard, check_disk};
-use super::draws::{pick, small_limits};
 use super::leader::Leader;
 use super::model::{ACTORS, key};
 use super::object_rows::stray_packs;
-use super::violation::{Checked, demand};
 use crate::fixtures::ALL;
+use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::violation::{Checked, demand};
 use crate::{
     Chunk, Commands, Cursor, SnapshotAssembly, StateLimits, TransferLimits, TransferRequest, attach_packs,
     next_chunk,

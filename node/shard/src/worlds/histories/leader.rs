@@ -13,8 +13,8 @@ use gritmesh_store::ObjectId;
 
 use super::disk_checks::{StoredShard, check_actor};
 use super::model::{Model, ModelStep};
-use super::violation::{Checked, same};
 use crate::fixtures::Node;
+use crate::worlds::violation::{Checked, same};
 use crate::{Command, Outcome, ShardStateMachine, StateLimits};
 
 /// A step that is neither committed nor refused yet.

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use gritmesh_runtime::{Reads, Token};
 use gritmesh_store::{ObjectId, Pack, StateRoots, occurrence_changes};
 
-use super::violation::{Checked, demand, same};
 use crate::disk_tables;
 use crate::keys::{self, ActorKey, ID_BYTES, TOKEN_BYTES};
 use crate::loose_object;
 use crate::objects::StepObjects;
 use crate::state::read_head;
 use crate::step_index::indexed_steps;
+use crate::worlds::violation::{Checked, demand, same};
 
 fn rows_of(reads: &dyn Reads, token: Token) -> Checked<BTreeMap<Vec<u8>, Vec<u8>>> {
     let range = keys::token_range(token, token);

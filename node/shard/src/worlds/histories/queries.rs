@@ -10,8 +10,8 @@ use gritmesh_store::ObjectId;
 use super::activation::{Activation, check_collection, check_reminders, check_state};
 use super::leader::Leader;
 use super::model::{ActorData, COLLECTIONS};
-use super::violation::{Checked, demand};
 use crate::fixtures::{CommitResult, on_commit};
+use crate::worlds::violation::{Checked, demand};
 
 /// The step that a query reads.
 struct ReadStep {

@@ -11,11 +11,12 @@ use gritmesh_runtime::{Failure, FailureCode, Rng};
 use gritmesh_store::ObjectId;
 
 use super::activation::{Activation, KEYS, check_collection, check_reminders, check_state};
-use super::draws::{any_value, pick, value};
 use super::leader::Leader;
 use super::model::{ACTORS, COLLECTIONS, Fill, Place, address, entry_key, key};
-use super::violation::{Checked, demand, same};
+use super::values::{any_value, value};
 use crate::disk_tables;
+use crate::worlds::draws::pick;
+use crate::worlds::violation::{Checked, demand, same};
 use crate::{DeadLetterRow, IdempotencyRow, ReminderRow, StepCommand, keys, replay_key};
 
 const REMINDERS: [&str; 2] = ["r", "r2"];

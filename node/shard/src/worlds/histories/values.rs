@@ -1,24 +1,10 @@
-//! The random choices of a run. Most draw from a small set, so that values repeat often.
+//! The random values that actors store.
 
-use gritmesh_runtime::{LimitSet, Rng};
+use gritmesh_runtime::Rng;
 use gritmesh_store::{INLINE_VALUE_BYTES_MAX, LEAF_BYTES};
 
 use super::model::Fill;
-
-pub(super) fn pick<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
-    values[rng.below(values.len() as u64) as usize]
-}
-
-/// Random limits: most of them get one of their small test values.
-pub(super) fn small_limits<T: LimitSet + Default>(rng: &mut Rng) -> T {
-    let mut limits = T::default();
-    limits.each(&mut |limit| {
-        if rng.chance(0.7) {
-            assert!(limit.value.read(pick(rng, limit.small)), "a small value of {} is valid", limit.name);
-        }
-    });
-    limits
-}
+use crate::worlds::draws::pick;
 
 /// A value that fits into a tree node, or is just long enough to need an object of its own.
 pub(super) fn value(rng: &mut Rng) -> Fill {

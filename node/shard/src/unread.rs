@@ -14,14 +14,17 @@
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Reads, Token};
-use gritmesh_shard::{
-    ActorKey, Backlog, PairName, PendingReminder, ReadLimits, ShardStateError, first_pending, pending_pairs,
-    pending_reminders,
-};
+
+use crate::delivery::PairName;
+use crate::error::ShardStateError;
+use crate::keys::ActorKey;
+use crate::page::ReadLimits;
+use crate::pending::{Backlog, first_pending, pending_pairs, pending_reminders};
+use crate::reminders::PendingReminder;
 
 /// The progress of reading a shard's rows.
 #[derive(Debug, Default)]
-pub(super) struct Unread {
+pub struct Unread {
     /// The next key to read in the outbox. `None` before the first page and after the last page.
     outbox: Option<Vec<u8>>,
     /// The next key to read in the reminders. `None` before the first page.
@@ -32,33 +35,48 @@ pub(super) struct Unread {
 }
 
 /// A page of unread rows.
-pub(super) enum Page {
+#[derive(Debug)]
+pub enum UnreadPage {
+    /// Pairs with unacknowledged messages.
     Pairs(Vec<Backlog>),
-    Reminders { rows: Vec<PendingReminder>, are_last: bool },
+    /// Reminders, which are read after the last pair.
+    Reminders {
+        /// The reminders that are set.
+        rows: Vec<PendingReminder>,
+        /// Whether no further page follows.
+        are_last: bool,
+    },
 }
 
 impl Unread {
-    pub(super) fn read(
+    /// Reads the next page of about `limit` rows in a range of tokens.
+    ///
+    /// # Errors
+    /// If the disk cannot be read, or a row is damaged.
+    pub fn read(
         &mut self,
         disk: &dyn Reads,
         tokens: (Token, Token),
         limit: usize,
         limits: &ReadLimits,
-    ) -> Result<Page, ShardStateError> {
+    ) -> Result<UnreadPage, ShardStateError> {
         if !self.outbox_is_read {
             let (pairs, next) = pending_pairs(disk, tokens, self.outbox.as_deref(), limit, limits)?;
             self.outbox_is_read = next.is_none();
             self.outbox = next;
-            return Ok(Page::Pairs(pairs.into_iter().filter_map(|pair| self.unpruned(pair)).collect()));
+            return Ok(UnreadPage::Pairs(pairs.into_iter().filter_map(|pair| self.unpruned(pair)).collect()));
         }
         let (rows, next) = pending_reminders(disk, tokens, self.reminders.as_deref(), limit, limits)?;
         let are_last = next.is_none();
         self.reminders = next;
-        Ok(Page::Reminders { rows, are_last })
+        Ok(UnreadPage::Reminders { rows, are_last })
     }
 
     /// The unacknowledged messages of a pair before the message `sequence`.
-    pub(super) fn look_up(
+    ///
+    /// # Errors
+    /// If the disk cannot be read, or a row is damaged.
+    pub fn look_up(
         &self,
         disk: &dyn Reads,
         pair: &PairName,
@@ -71,12 +89,13 @@ impl Unread {
             .and_then(|found| self.unpruned(found)))
     }
 
-    pub(super) const fn has_pairs(&self) -> bool {
+    /// Whether a part of the outbox is still unread.
+    pub const fn has_pairs(&self) -> bool {
         !self.outbox_is_read
     }
 
     /// Records that the messages of a pair up to the sequence number `up_to` were removed from the outbox.
-    pub(super) fn handle_pruned(&mut self, pair: PairName, up_to: u64) {
+    pub fn handle_pruned(&mut self, pair: PairName, up_to: u64) {
         if !self.outbox_is_read {
             let known = self.pruned.entry(pair).or_default();
             *known = up_to.max(*known);

@@ -1,0 +1,183 @@
+//! What a leader has learned about each reminder, and when the reminder may and must therefore fire.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use gritmesh_runtime::{Failure, FailureCode, Instant};
+
+use crate::limits::ShardLimits;
+use crate::reminders::{PendingReminder, ReminderEffect, ReminderName, Reminders};
+use crate::worlds::violation::{Checked, demand, same};
+
+pub(super) struct Model {
+    pub(super) limits: ShardLimits,
+    known: BTreeMap<ReminderName, Known>,
+    /// The report of a panic that the machine owes, with the number of such panics.
+    report: Option<(ReminderName, u32)>,
+}
+
+#[derive(Debug)]
+struct Known {
+    reminder: PendingReminder,
+    phase: Phase,
+    failures: u32,
+    refusals: u32,
+    panics: u32,
+    /// Whether the clock was set back before the due time after an attempt. The next attempt may then be no retry.
+    was_early: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    Waiting,
+    Firing { until: Instant },
+    BackingOff { earliest: Instant, latest: Instant },
+}
+
+impl Model {
+    pub(super) const fn new(limits: ShardLimits) -> Self {
+        Self { limits, known: BTreeMap::new(), report: None }
+    }
+
+    /// Records the present row of a reminder.
+    pub(super) fn handle_row(&mut self, name: &ReminderName, row: Option<&PendingReminder>) {
+        if self.known.get(name).map(|known| &known.reminder) != row {
+            self.known.remove(name);
+            let new = |reminder| Known {
+                reminder,
+                phase: Phase::Waiting,
+                failures: 0,
+                refusals: 0,
+                panics: 0,
+                was_early: false,
+            };
+            self.known.extend(row.map(|row| (name.clone(), new(row.clone()))));
+        }
+    }
+
+    pub(super) fn handle_answer(
+        &mut self,
+        now: Instant,
+        name: &ReminderName,
+        due: u64,
+        failure: Option<&Failure>,
+    ) {
+        let is_awaited = |known: &&mut Known| known.is_firing() && known.reminder.row.due_unix_ms == due;
+        let Some(known) = self.known.get_mut(name).filter(is_awaited) else { return };
+        known.back_off(now, failure, &self.limits);
+        match failure.map(|failure| failure.code) {
+            Some(FailureCode::Paused) => known.panics = 0,
+            Some(FailureCode::ActorError) => known.refusals += 1,
+            Some(FailureCode::Panicked) => {
+                known.panics += 1;
+                self.report = Some((name.clone(), known.panics));
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks the effects of an event, and the machine's state after it.
+    pub(super) fn check(
+        &mut self,
+        (now, unix_ms): (Instant, u64),
+        machine: &Reminders,
+        effects: &[ReminderEffect],
+    ) -> Checked {
+        for known in self.known.values_mut() {
+            if matches!(known.phase, Phase::Firing { until } if until <= now) {
+                known.back_off(now, None, &self.limits);
+            }
+            // The machine's clock lags by less than a millisecond.
+            known.was_early |= known.failures > 0 && known.reminder.earliest_unix_ms() >= unix_ms;
+        }
+        let mut report = None;
+        for effect in effects {
+            match effect {
+                ReminderEffect::Fire { reminder, refusals, .. } => {
+                    self.fire(now, reminder, refusals.count)?
+                }
+                ReminderEffect::Failing { reminder, attempts, .. } => {
+                    report = Some((reminder.clone(), *attempts))
+                }
+            }
+        }
+        same("the reported panic", report, self.report.take())?;
+        let letters = self.count(|known| known.reminder.is_dead_letter());
+        let found = (machine.pending(), machine.firing(), machine.letters());
+        same(
+            "the reminders, firings and letters",
+            found,
+            (self.known.len(), self.count(Known::is_firing), letters),
+        )?;
+        self.check_deadline((now, unix_ms), machine.next_deadline())
+    }
+
+    fn fire(&mut self, now: Instant, reminder: &PendingReminder, refusals: u32) -> Checked {
+        let (limits, of_actor) = (self.limits.reminders, self.firings_of(reminder));
+        let retries = self.count(|known| known.is_firing() && known.failures > 0 && !known.was_early);
+        let has_room = self.count(Known::is_firing) < limits.firings_per_shard;
+        let known = self.known.get_mut(&reminder.key()).ok_or("an unknown reminder fires")?;
+        let may_fire = match known.phase {
+            Phase::Waiting => of_actor < limits.firings_per_actor && !reminder.is_dead_letter(),
+            Phase::Firing { .. } => false,
+            Phase::BackingOff { earliest, .. } => {
+                earliest <= now && (known.was_early || retries < limits.retries_per_shard)
+            }
+        };
+        demand(has_room && may_fire, || format!("a firing ignores a limit or a backoff: {known:?}"))?;
+        known.phase = Phase::Firing { until: now + limits.silence };
+        same("the refusals of a firing", refusals, known.refusals)
+    }
+
+    /// Checks that the machine has done all due work, and wakes up in time for the rest.
+    fn check_deadline(&self, (now, unix_ms): (Instant, u64), deadline: Option<Instant>) -> Checked {
+        demand(deadline.is_none_or(|due| now < due), || "work that is due is left".into())?;
+        let limits = &self.limits.reminders;
+        let has_room = self.count(Known::is_firing) < limits.firings_per_shard;
+        let may_retry =
+            self.count(|known| known.is_firing() && known.failures > 0) < limits.retries_per_shard;
+        for known in self.known.values().filter(|known| !known.reminder.is_dead_letter()) {
+            let due =
+                now + Duration::from_millis((known.reminder.earliest_unix_ms() + 2).saturating_sub(unix_ms));
+            let may_start = || self.firings_of(&known.reminder) < limits.firings_per_actor;
+            let latest = match known.phase {
+                Phase::Firing { until } => until,
+                Phase::Waiting if has_room && may_start() => due,
+                Phase::BackingOff { latest, .. }
+                    if has_room && may_retry && (!known.was_early || may_start()) =>
+                {
+                    latest.max(due)
+                }
+                Phase::Waiting | Phase::BackingOff { .. } => continue,
+            };
+            demand(deadline.is_some_and(|deadline| deadline <= latest), || {
+                format!("{known:?} will be late")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn firings_of(&self, reminder: &PendingReminder) -> usize {
+        self.count(|known| known.is_firing() && known.reminder.actor == reminder.actor)
+    }
+
+    fn count(&self, which: impl Fn(&Known) -> bool) -> usize {
+        self.known.values().filter(|known| which(known)).count()
+    }
+}
+
+impl Known {
+    const fn is_firing(&self) -> bool {
+        matches!(self.phase, Phase::Firing { .. })
+    }
+
+    fn back_off(&mut self, now: Instant, failure: Option<&Failure>, limits: &ShardLimits) {
+        let asked = Duration::from_millis(failure.map_or(0, |failure| failure.retry_after_ms.into()));
+        let wait = match failure {
+            Some(failure) if failure.code == FailureCode::ActorError && !asked.is_zero() => asked,
+            _ => (limits.backoff.min * (1 << self.failures.min(20))).max(asked).min(limits.backoff.max),
+        };
+        self.failures += 1;
+        self.phase = Phase::BackingOff { earliest: now + wait, latest: now + wait + wait / 8 };
+    }
+}
