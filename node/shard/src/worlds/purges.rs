@@ -27,7 +27,9 @@ use parking_lot::Mutex;
 
 use super::draws::{pick, small_limits};
 use super::violation::{Checked, same};
-use crate::{ActorKey, Command, DeliveryEffect, Fence, PairName, PendingMessage, PlannedPurge, plan_purge};
+use crate::{
+    ActorKey, Command, DeliveryEffect, Fence, PairName, PendingMessage, PlannedPurge, ShardLimits, plan_purge,
+};
 use leader::Leader;
 use model::Model;
 
@@ -106,9 +108,12 @@ impl World {
         let first = rng.below(1_000);
         let address =
             |number: u64| ActorAddress::new("session", &number.to_string()).expect("the name is valid");
+        let mut limits: ShardLimits = small_limits(&mut rng);
+        // Early removals overlap with more of the other events.
+        limits.delivery.prune_at = pick(&mut rng, &[1, 1, limits.delivery.prune_at]);
         Self {
             now: Instant::ZERO,
-            leaders: tokens.map(|tokens| Leader::new(tokens, small_limits(&mut rng), Arc::clone(&disk))),
+            leaders: tokens.map(|tokens| Leader::new(tokens, limits, Arc::clone(&disk))),
             disk,
             actors: (first..first + 2 + rng.below(3)).map(address).collect(),
             link: Arc::default(),
@@ -164,9 +169,22 @@ impl World {
             WorldEvent::Tidy => self.tidy(&actor)?,
             WorldEvent::Settle => self.settle()?,
             WorldEvent::Purge => self.purge(&actor)?,
-            WorldEvent::ChangeLeader => leader.restart()?,
+            WorldEvent::ChangeLeader => self.change_leader(shard_of(&actor))?,
         }
         self.send()
+    }
+
+    /// Replaces a leader. Often the removals of its predecessor are applied before it has read the outbox.
+    fn change_leader(&mut self, shard: usize) -> Checked {
+        self.leaders[shard].restart()?;
+        if self.rng.chance(0.5) {
+            return Ok(());
+        }
+        let recent = self.past.iter().rev().take(30).cloned().chain(self.link.lock().clone());
+        let prunes: Vec<Packet> = recent.filter(|packet| matches!(packet, Packet::Prune(..))).collect();
+        prunes.into_iter().try_for_each(|packet| self.arrive(packet))?;
+        self.leaders[shard].commit(self.now, &self.model)?;
+        self.leaders[shard].read(self.now)
     }
 
     /// Ticks the leaders, and puts their messages and removals on the link.
