@@ -140,7 +140,8 @@ impl WriteBehind {
 
 /// Whether a change deletes a range that lies within these keys.
 fn is_within(change: &Change, of: Table, keys: Range<&Vec<u8>>) -> bool {
-    matches!(change, Change::DeleteRange { table, from, to } if *table == of && keys.start <= from && to <= keys.end)
+    matches!(change, Change::DeleteRange { table, from, to }
+        if *table == of && keys.start <= from && to <= keys.end)
 }
 
 fn row_key(table: Table, key: Vec<u8>) -> RowKey {

@@ -1,4 +1,4 @@
-//! A simulated world from one seed: actors in two shards that send each other messages, delete themselves and are purged.
+//! A simulated world from one seed: actors in two shards that send messages, delete themselves and are purged.
 //!
 //! **Problem.** A purge removes the cursors and the sequence numbers of an actor. A bug there shows only if a copy of a
 //! message is late by a whole deletion, cut and purge, or if a new leader is still reading its outbox meanwhile.

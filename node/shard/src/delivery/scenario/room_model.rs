@@ -23,7 +23,8 @@ impl RoomModel {
         Self { limits, exceeds_at: None }
     }
 
-    /// Asks for room for a step with these messages. `waiting` counts the pending messages of the pair and of its sender.
+    /// Asks for room for a step with these messages. The last argument counts the pending messages of the pair and of
+    /// its sender.
     pub(super) fn check(
         &mut self,
         (rng, now): (&mut Rng, Instant),
