@@ -8,6 +8,7 @@
 //! simulation takes milliseconds. Therefore each run of a cluster also performs some of them, with seeds
 //! derived from its own.
 
+mod activations;
 mod deployments;
 
 use std::panic::catch_unwind;
@@ -38,6 +39,7 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     },
     SmallWorld { name: "exchange", runs: 2, play: gritmesh_store::worlds::play_exchange },
     SmallWorld { name: "deployments", runs: 4, play: deployments::play },
+    SmallWorld { name: "activations", runs: 3, play: activations::play },
     SmallWorld { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
     SmallWorld { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
     SmallWorld { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },
