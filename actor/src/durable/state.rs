@@ -72,7 +72,7 @@ impl<A> StateCell<A> {
                 }
                 let initial = encode_fields(codec, &mut state, durable.oldest_value);
                 let initial = initial.map_err(|reason| mismatch(&reason))?;
-                durable.initial = (!has_initial_entries(codec)?).then_some(initial);
+                durable.initial = codec.filled_collections().is_empty().then_some(initial);
             }
         }
         Ok(Self { state, durable: Some(Box::new(durable)) })
@@ -326,16 +326,6 @@ impl DurableState {
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));
         Ok(StateChanges { state, collections, blobs })
     }
-}
-
-/// Whether `Default` puts entries into a collection.
-fn has_initial_entries<A>(codec: &StateCodec<A>) -> Result<bool, Failure> {
-    let mut has_entries = false;
-    codec.visit(&mut codec.decode(None)?, &mut |_, contents| {
-        has_entries |= contents.len() > 0;
-        Ok(())
-    })?;
-    Ok(has_entries)
 }
 
 /// Removes the entries of `Default` from the collections that the stored actor already has. A migration or an older form

@@ -211,10 +211,19 @@ impl<A> StateCodec<A> {
     /// The collections of a state. Serde does not report which fields are collections, so the initial state is
     /// visited.
     pub(crate) fn collection_fields(&self) -> Vec<CollectionInfo> {
+        self.initial_collections(0)
+    }
+
+    /// The collections that `Default` fills.
+    pub(crate) fn filled_collections(&self) -> Vec<CollectionInfo> {
+        self.initial_collections(1)
+    }
+
+    fn initial_collections(&self, entries_min: u64) -> Vec<CollectionInfo> {
         let collections = catch_panic(|| {
             let (mut state, mut found) = ((self.start)(), Vec::new());
-            let _never_fails = self.visit(&mut state, &mut |collection, _| {
-                found.push(collection);
+            let _never_fails = self.visit(&mut state, &mut |collection, contents| {
+                found.extend((contents.len() >= entries_min).then_some(collection));
                 Ok(())
             });
             found
@@ -232,7 +241,7 @@ impl<A> StateCodec<A> {
             None => encoded,
             Some(older) => {
                 // The old build keeps only this form. A collection that it lacks would be filled from `Default` again.
-                let names: Vec<_> = self.collection_fields().iter().map(|field| field.names).collect();
+                let names: Vec<_> = self.filled_collections().iter().map(|field| field.names).collect();
                 let older = codec::with_empty_fields(older.map_err(|error| error.to_string())?, &names);
                 let older = Version::new(version.readable_from, 0).put(older);
                 older_form::put(&older, &encoded)

@@ -118,6 +118,19 @@ impl Tariff {
     }
 }
 
+/// An earlier build called the collection `wishes`.
+#[actor]
+#[derive(Default, Serialize, Deserialize)]
+struct Basket {
+    #[serde(alias = "wishes")]
+    goods: Map<String, u32>,
+}
+
+#[handlers]
+impl Basket {
+    fn keep(&mut self) {}
+}
+
 /// A volatile actor with a state.
 #[actor(volatile)]
 #[derive(Default, Serialize, Deserialize)]
@@ -149,13 +162,14 @@ impl Echo {
     }
 }
 
-crate::export!(Shop, Warehouse, Tariff, Visits, Echo);
+crate::export!(Shop, Warehouse, Tariff, Basket, Visits, Echo);
 
 fn offer(invocation: &mut Invocation<'_>) {
     invocation.begin::<Shop>(None);
     invocation.begin::<Visits>(FieldType::<Visits>::VALUE.volatile_codec());
     invocation.begin::<Echo>(None);
     invocation.begin::<Tariff>(None);
+    invocation.begin::<Basket>(None);
 }
 
 /// The frame that begins an invocation.
@@ -293,6 +307,12 @@ fn default_fills_a_collection_only_once() {
     assert_eq!((answer::<u64>(&first), answer::<u64>(&second), second.state), (1, 0, None));
     let state = codec::to_json(&first.state.unwrap()).unwrap();
     assert_eq!(state, serde_json::json!({ "prices": null }), "the earlier build must find the collection");
+}
+
+#[test]
+fn a_renamed_collection_is_no_change() {
+    node::reset();
+    assert_eq!(call("basket.keep", &(), None).unwrap().state, None);
 }
 
 #[test]

@@ -207,15 +207,17 @@ impl<A> StateCodec<A> {
     /// Returns `None` if a collection has initial entries. The fields must then always be stored: otherwise the actor
     /// would look new at its next load, and a collection that became empty would get its initial entries again.
     pub(crate) fn initial(&self) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut state, mut has_entries) = ((self.start)(), false);
-        self.visit(&mut state, &mut |_, contents| {
+        let (mut state, mut has_entries, mut renamed) = ((self.start)(), false, Vec::new());
+        self.visit(&mut state, &mut |collection, contents| {
             has_entries |= contents.len() > 0;
+            renamed.extend((collection.names.len() > 1).then_some(collection.names));
             Ok(())
         })?;
         if has_entries {
             return Ok(None);
         }
-        (self.encode)(&state).map(Some).map_err(|reason| mismatch(&reason.to_string()))
+        let encoded = (self.encode)(&state).map_err(|reason| mismatch(&reason.to_string()))?;
+        Ok(Some(codec::with_empty_fields(encoded, &renamed)))
     }
 
     /// Stores collections that a handler has replaced, and encodes the plain fields. `stored` holds the plain fields
