@@ -17,6 +17,8 @@ mod alarm;
 mod cluster;
 mod context;
 mod detours;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod leftovers;
 mod lost_connections;
 mod members;
 mod messages;
@@ -191,6 +193,11 @@ impl Membership {
     /// Handles all due alarms. Alarms that are set meanwhile wait for the next tick, so the loop ends.
     fn handle_tick(&mut self) {
         for alarm in self.context.due_alarms() {
+            // A member that was forgotten or replaced returns with the same identity and incarnation. So only the time
+            // tells an earlier suspicion from the current one.
+            if alarm.suspicion().is_some_and(|(node, began)| self.members.has_changed_since(&node, began)) {
+                continue;
+            }
             if !self.cluster.is_leaving() {
                 self.handle_alarm(alarm);
             } else if matches!(alarm, Alarm::Left) {
@@ -244,7 +251,7 @@ impl Membership {
             Alarm::Types => self.members.ask_for_types(context),
             Alarm::Redial(peer) => self.lost_connections.redial(peer, context),
             Alarm::LostConnectionExpired(peer) => self.lost_connections.expire(peer, context),
-            Alarm::RefutationDue { identity, incarnation } => {
+            Alarm::RefutationDue { identity, incarnation, .. } => {
                 if declare_down(&identity, incarnation, context) {
                     self.broadcast_if_down(identity.node_id());
                 }
@@ -257,7 +264,7 @@ impl Membership {
             Alarm::Unverified { node, incarnation } => {
                 verification::suspect_unverified(node, incarnation, self.cluster.connected(), context);
             }
-            Alarm::Claim(node) => self.verifications.decide_claim(node, context),
+            Alarm::Claim { node, began } => self.verifications.decide_claim(node, began, context),
             Alarm::DirectAnswerDue(node) => {
                 if self.detours.is_missing(context.now, node) {
                     context.out.push(Effect::DetoursChanged);

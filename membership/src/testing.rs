@@ -1,6 +1,7 @@
 //! A simulation of the membership, for the tests of this crate and for the simulator.
 
 mod conditions;
+pub(crate) mod observer;
 pub(crate) mod world;
 
 use gritmesh_runtime::{NodeId, NodeInfo};

@@ -1,6 +1,8 @@
 //! Simulated runs of the membership alone, for the simulator. One run takes a tenth of a second.
 
+mod chaos;
 mod news;
+mod scripted;
 
 use std::time::Duration;
 
@@ -32,14 +34,21 @@ const UNNOTICED_OF_THREE: Duration = Duration::from_millis(1_100);
 /// How long dead members are remembered in some runs. It is so short that they are forgotten during the run.
 const REMEMBERED: Duration = Duration::from_secs(5);
 
-/// Simulates a small cluster: it forms while nodes are killed, and then survives some faults.
+/// Simulates a node with scripted peers, a small cluster whose faults overlap, and one with a fault at a time.
 ///
 /// # Panics
 /// If a running node is declared down, a crash is not detected, or the nodes do not agree soon afterwards.
 pub fn play(seed: u64) {
+    scripted::play(seed);
+    chaos::play(seed);
+    play_single_faults(seed);
+}
+
+/// Causes one fault at a time, so that the exact outcome of each is known.
+fn play_single_faults(seed: u64) {
     let mut rng = Seed::from_number(seed).child("life of members").rng();
     let size = [3, 4, 5, 5, 7][rng.below(5) as usize];
-    let mut world = World::new(seed);
+    let mut world = World::observed(seed);
     if rng.chance(0.5) {
         world.options.limits.remembered = REMEMBERED;
     }
@@ -99,8 +108,14 @@ impl Life {
             }
             2 => self.restarts_fast(number),
             3 => {
+                let rejoins = self.world.node(number).machine.counters().rejoins;
                 self.world.stall(number, millis(1_500));
                 self.world.advance(Duration::from_secs(4));
+                assert_eq!(
+                    self.world.node(number).machine.counters().rejoins,
+                    rejoins,
+                    "a live node rejoins"
+                );
                 self.assert_no_deaths_except(None);
             }
             4 => {
@@ -354,16 +369,16 @@ mod tests {
 
     #[test]
     fn a_second_cluster_is_founded_before_the_first_one_is_known() {
-        super::play(5_321_111_310_730_660_424);
+        super::play_single_faults(5_321_111_310_730_660_424);
     }
 
     #[test]
     fn a_node_is_falsely_reported_in_a_new_cluster() {
-        super::play(8_001_045_559_667_164_563);
+        super::play_single_faults(8_001_045_559_667_164_563);
     }
 
     #[test]
     fn gossip_does_not_bring_a_refutation_to_the_node_that_suspects() {
-        super::play(7_702_326_953_893_111_190);
+        super::play_single_faults(7_702_326_953_893_111_190);
     }
 }

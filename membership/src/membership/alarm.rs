@@ -42,7 +42,7 @@ pub(super) enum Alarm {
     /// The reset of a peer's connection is too old to prove that the peer's process has ended.
     LostConnectionExpired(NodeId),
     /// A member that was reported down has had enough time to refute the report.
-    RefutationDue { identity: Identity, incarnation: foca::Incarnation },
+    RefutationDue { identity: Identity, incarnation: foca::Incarnation, began: Instant },
     /// At least half of a suspected member's time to refute has passed. Ask peers whether they know a refutation.
     RefutationLate { identity: Identity, incarnation: foca::Incarnation },
     /// Dial the next members that are known only from reports.
@@ -50,7 +50,7 @@ pub(super) enum Alarm {
     /// A member that was dialled should have connected by now.
     Unverified { node: NodeId, incarnation: Incarnation },
     /// A connected member that was reported gone should have answered by now.
-    Claim(NodeId),
+    Claim { node: NodeId, began: Instant },
     /// A member whose answer was forwarded should have answered directly by now.
     DirectAnswerDue(NodeId),
     /// This node has announced that it leaves, and its last messages have had time to be sent.
@@ -58,6 +58,15 @@ pub(super) enum Alarm {
 }
 
 impl Alarm {
+    /// If this alarm ends a suspicion: the suspected member, and when the suspicion began.
+    pub(super) const fn suspicion(&self) -> Option<(NodeId, Instant)> {
+        match self {
+            Self::Suspicion { timer: SwimTimer::ChangeSuspectToDown { member_id: identity, .. }, began }
+            | Self::RefutationDue { identity, began, .. } => Some((identity.node_id(), *began)),
+            _ => None,
+        }
+    }
+
     /// The foca timer in this alarm, if there is one. Foca defines the order of timers that are due together.
     pub(super) const fn as_swim(&self) -> Option<&SwimTimer> {
         match self {

@@ -94,6 +94,12 @@ impl Cluster {
         self.peers.contains_key(node)
     }
 
+    /// Whether this node knows the cluster of every peer.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn is_idle(&self) -> bool {
+        !self.asking && self.peers.values().all(|peer| peer.cluster.is_some())
+    }
+
     /// The number of connected peers.
     pub(super) fn connected(&self) -> usize {
         self.peers.len()

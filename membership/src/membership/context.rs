@@ -146,6 +146,11 @@ impl Context {
         due.into_iter().map(|(_, alarm)| alarm).collect()
     }
 
+    /// Removes and returns all alarms, with their times.
+    pub(super) fn take_alarms(&mut self) -> Vec<(Instant, Alarm)> {
+        std::iter::from_fn(|| self.alarms.pop_due(Instant::MAX)).collect()
+    }
+
     /// If this process was suspended, shifts every alarm, as if no time had passed. Otherwise alarms would be
     /// handled before the queued messages are read, and members would be declared down falsely. Returns how
     /// late the process is.
@@ -156,9 +161,7 @@ impl Context {
         }
         self.counters.stalls += 1;
         let shift = late + self.options.stall_grace;
-        let waiting: Vec<(Instant, Alarm)> =
-            std::iter::from_fn(|| self.alarms.pop_due(Instant::MAX)).collect();
-        for (due, alarm) in waiting {
+        for (due, alarm) in self.take_alarms() {
             self.alarms.insert(due + shift, alarm);
         }
         Some(late)

@@ -80,7 +80,10 @@ impl LostConnections {
             context.set_alarm(redial_after, Alarm::Redial(peer));
         } else if credible && let Some(lost) = self.members.remove(&peer) {
             let (identity, incarnation) = (lost.identity, lost.incarnation);
-            context.set_alarm_at(context.now, Alarm::RefutationDue { identity, incarnation });
+            context.set_alarm_at(
+                context.now,
+                Alarm::RefutationDue { identity, incarnation, began: context.now },
+            );
         }
     }
 
@@ -88,6 +91,12 @@ impl LostConnections {
         if let Some(lost) = self.members.get(&peer) {
             context.out.push(Effect::Dial { address: lost.address.clone() });
         }
+    }
+
+    /// Whether no connection is lost.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn is_idle(&self) -> bool {
+        self.members.is_empty()
     }
 
     /// Forgets a member that is connected again, or that is down.

@@ -73,6 +73,23 @@ impl Members {
         self.view.members.get(node).is_some_and(|member| member.state == MemberState::Unreachable)
     }
 
+    /// Whether a member's state has changed after this time, or the member is forgotten.
+    pub(super) fn has_changed_since(&self, node: &NodeId, time: Instant) -> bool {
+        self.view.members.get(node).is_none_or(|member| member.since > time)
+    }
+
+    /// Whether the time since a member has been gone is recorded.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn is_gone(&self, node: &NodeId) -> bool {
+        self.gone.contains_key(node)
+    }
+
+    /// Whether a request for lists of actor types is scheduled.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) const fn is_asking(&self) -> bool {
+        self.types.asking
+    }
+
     /// Updates the members that may have changed, and reports the changes.
     pub(super) fn refresh(&mut self, context: &mut Context) -> Refreshed {
         let mut refreshed = Refreshed::default();
@@ -103,8 +120,10 @@ impl Members {
         let (now, node) = (context.now, member.id().node_id());
         let before = {
             let shared = &mut *context.swim.shared().lock();
-            shared.evidence.note_unverified(node, member.id().info().incarnation);
-            shared.known.insert(node, member.clone())
+            let before = shared.known.insert(node, member.clone());
+            let incarnation = |member: &SwimMember| member.id().info().incarnation;
+            shared.evidence.handle_record(node, incarnation(member), before.as_ref().map(incarnation));
+            before
         };
         if before.as_ref() == Some(member) {
             return;

@@ -39,6 +39,7 @@ impl Membership {
             let now = context.now;
             shared.evidence.contacts.entry(from).and_modify(|contact| contact.heard = now);
         }
+        self.verifications.handle_message(from);
         if let Message::Introduce { cluster, asks, member } = message {
             self.handle_introduce(from, cluster, member);
             if asks && self.cluster.is_connected(&from) {

@@ -54,6 +54,12 @@ impl Suspicions {
         self.heard.remove(&node);
     }
 
+    /// The members whose last messages are recorded.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn members(&self) -> impl Iterator<Item = &NodeId> {
+        self.heard.keys()
+    }
+
     /// Moves all last-heard times forward by `late`, so that a suspension of this process does not
     /// count as silence of the members.
     pub(super) fn ignore_stall(&mut self, late: Duration) {
@@ -149,22 +155,20 @@ impl Suspicions {
         began: Instant,
         context: &mut Context,
     ) -> Option<NodeId> {
-        let SwimTimer::ChangeSuspectToDown { member_id, .. } = &timer else { return None };
+        let SwimTimer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer else { return None };
         let node = member_id.node_id();
-        let known = context.known(node);
-        // Ignore the timer if the member has another identity by now. The suspected identity may have come from a false
-        // report that the member has since corrected. Firing the timer would make foca restore the false identity.
-        if known.as_ref().is_some_and(|known| known.id() != member_id) {
+        // Foca must get the timer only if the suspicion still stands. Otherwise it would tell a member that has refuted
+        // the suspicion that it is down, or restore a false identity that the member has since corrected.
+        if context.known(node) != Some(SwimMember::new(member_id.clone(), *incarnation, State::Suspect)) {
             return None;
         }
         let due = self.due(began, node, context);
-        let suspected = known.is_some_and(|member| member.state() == State::Suspect);
-        if suspected && due > context.now {
+        if due > context.now {
             context.set_alarm_at(due, Alarm::Suspicion { timer, began });
             return None;
         }
         context.swim.fire(timer);
-        suspected.then_some(node)
+        Some(node)
     }
 }
 
@@ -178,7 +182,7 @@ fn notify_suspect(node: NodeId, context: &mut Context) {
 pub(super) fn await_refutation(member: &SwimMember, wait: Duration, context: &mut Context) {
     let (identity, incarnation) = (member.id().clone(), member.incarnation());
     schedule_questions(&identity, incarnation, wait, context);
-    context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation });
+    context.set_alarm(wait, Alarm::RefutationDue { identity, incarnation, began: context.now });
 }
 
 /// Schedules two requests within `wait` that ask peers whether a suspected member has refuted the suspicion. One is not

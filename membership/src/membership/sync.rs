@@ -38,6 +38,12 @@ pub(super) struct ListExchange {
 }
 
 impl ListExchange {
+    /// Whether this node has a list, and only the periodic work is scheduled.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) const fn is_idle(&self) -> bool {
+        self.has_list && !(self.asking || self.comparing || self.contacting_all)
+    }
+
     /// Records that this node needs a new list, because it has no other member left.
     pub(super) const fn forget_list(&mut self) {
         self.has_list = false;

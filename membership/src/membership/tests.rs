@@ -791,4 +791,5 @@ proptest! {
 
 mod false_reports;
 mod names;
+mod old_timers;
 mod types;

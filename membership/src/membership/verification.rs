@@ -46,7 +46,7 @@ pub(super) struct Verifications {
     to_dial: Vec<NodeId>,
     /// Whether the next dials are scheduled.
     dialling: bool,
-    /// Reports that connected members are gone, with the time of each.
+    /// Unanswered reports that connected members are gone, and when each member was asked.
     claims: BTreeMap<NodeId, (SwimMember, Instant)>,
     /// The reported address of another process with this node's identity, and when this node searched for it.
     copy: Option<(SocketAddr, Instant)>,
@@ -89,19 +89,24 @@ impl Verifications {
     /// Handles a report that a connected member is gone. This node asks the member to answer.
     pub(super) fn handle_claim(&mut self, claim: SwimMember, context: &mut Context) {
         let node = claim.id().node_id();
-        let noted = self.claims.insert(node, (claim, context.now)).is_some();
-        if !noted {
-            context.introduce(node, true);
-            context.set_alarm(CLAIM_ANSWER_TIME, Alarm::Claim(node));
+        if let Some((noted, _)) = self.claims.get_mut(&node) {
+            *noted = claim;
+            return;
         }
+        self.claims.insert(node, (claim, context.now));
+        context.introduce(node, true);
+        context.set_alarm(CLAIM_ANSWER_TIME, Alarm::Claim { node, began: context.now });
     }
 
-    /// Applies the report that a connected member is gone, if the member has not answered in time.
-    pub(super) fn decide_claim(&mut self, node: NodeId, context: &mut Context) {
-        let Some((claim, since)) = self.claims.remove(&node) else { return };
-        let contact = context.swim.shared().lock().evidence.contacts.get(&node).copied();
-        if contact.is_none_or(|contact| contact.heard <= since) {
-            context.swim.apply([claim], true);
+    /// Handles any message of a member. It disproves the reports that the member is gone.
+    pub(super) fn handle_message(&mut self, node: NodeId) {
+        self.claims.remove(&node);
+    }
+
+    /// Applies the report that a connected member is gone, if the member has not answered since `began`.
+    pub(super) fn decide_claim(&mut self, node: NodeId, began: Instant, context: &mut Context) {
+        if self.claims.get(&node).is_some_and(|(_, asked)| *asked == began) {
+            self.handle_lost(node, context);
         }
     }
 
@@ -148,6 +153,12 @@ impl Verifications {
             let seen = self.stale.values().map(|(seen, _)| *seen).min().unwrap_or(theirs.incarnation);
             context.out.push(Effect::Fatal(Fatal::StaleIncarnation { ours: ours.incarnation, seen }));
         }
+    }
+
+    /// Whether no report about another member is being verified.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn is_idle(&self) -> bool {
+        !self.dialling && self.to_dial.is_empty() && self.claims.is_empty()
     }
 
     /// The address as a `SocketAddr`, if this node dialled it to search for a later incarnation of itself.

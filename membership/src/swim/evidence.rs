@@ -69,11 +69,20 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Marks a member as unverified if foca's record and the member's connection disagree about its incarnation.
-    /// `believed` is the one in foca's record. They disagree if a failed probe makes foca restore a false identity.
-    pub(crate) fn note_unverified(&mut self, node: NodeId, believed: Incarnation) {
-        if self.contacts.get(&node).is_some_and(|contact| contact.incarnation != believed) {
+    /// Makes the mark of a member follow foca's record. `believed` is the incarnation in that record, and `before`
+    /// the one in the previous record. Foca does not apply every accepted report, and a failed probe may restore a
+    /// false identity.
+    pub(crate) fn handle_record(&mut self, node: NodeId, believed: Incarnation, before: Option<Incarnation>) {
+        let is_new = before != Some(believed);
+        let is_unverified = match self.contacts.get(&node) {
+            Some(contact) => contact.incarnation != believed,
+            None => is_new || self.is_unverified(node, believed),
+        };
+        if is_unverified {
             self.unverified.insert(node, believed);
+            self.newly_unverified.extend(is_new.then_some(node));
+        } else {
+            self.unverified.remove(&node);
         }
     }
 
@@ -156,9 +165,8 @@ impl SharedState {
             self.overflowed += 1;
             return false;
         }
-        if self.evidence.unverified.insert(node, incarnation) != Some(incarnation) {
-            self.evidence.newly_unverified.push(node);
-        }
+        // This only reserves the room. The mark of the current incarnation stays until foca has applied the report.
+        self.evidence.unverified.entry(node).or_insert(incarnation);
         true
     }
 

@@ -1,6 +1,7 @@
 //! A simulated cluster that runs only the membership. Time is virtual. Latencies, partitions, killed and
 //! stalled nodes all follow from one seed.
 
+mod clusters;
 mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,12 +12,14 @@ use gritmesh_runtime::{ClusterId, Instant, LossReason, NodeId, Rng, Seed};
 use gritmesh_testkit::{SimulatedWorld, Timeline};
 
 use super::info;
-use crate::identity::Identity;
-use crate::message::{LISTED_MAX, Member, Message};
+use super::observer::Observer;
 use crate::{ClusterEvent, Effect, Event, Membership, Options, Start};
 
 /// How long TCP takes to notice a partition, for dials and for connections.
 const TCP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// A host name that resolves to the addresses of all nodes.
+pub(crate) const NAME: &str = "nodes:7946";
 
 pub(crate) fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -45,6 +48,9 @@ pub(crate) struct World {
     pub(crate) write_max: Duration,
     /// Whether the test allows that nodes found two clusters.
     pub(crate) may_split: bool,
+    /// The longest time that a message travels.
+    pub(crate) latency_max: Duration,
+    is_observed: bool,
     starts: u64,
 }
 
@@ -57,8 +63,9 @@ pub(crate) struct Node {
     pub(crate) effects: Vec<(Instant, Effect)>,
     pub(crate) bytes_sent: u64,
     pub(crate) messages_sent: u64,
+    pub(crate) incarnation: u64,
+    observer: Option<Observer>,
     process: u64,
-    incarnation: u64,
     seeds: Vec<String>,
     hello: Option<Hello>,
     addresses: BTreeMap<NodeId, String>,
@@ -73,6 +80,7 @@ pub(crate) struct Node {
 pub(crate) enum WorldEvent {
     Tick,
     Wake,
+    Resolved,
     Persisted(ClusterId),
     Dialled { from: NodeId, address: String },
     DialFailed { address: String },
@@ -97,54 +105,10 @@ impl World {
             muted: None,
             write_max: millis(1),
             may_split: false,
+            latency_max: millis(1),
+            is_observed: false,
             starts: 0,
         }
-    }
-
-    /// A cluster of the nodes 1 to `size` that has formed. All nodes have the addresses of the first three as
-    /// seed addresses.
-    pub(crate) fn settled(number: u64, size: u16) -> Self {
-        let mut world = Self::new(number);
-        let seeds: Vec<u16> = (1..=size.min(3)).collect();
-        (1..=size).for_each(|node| world.start(node, &seeds));
-        world.advance(Duration::from_secs(10));
-        assert!(world.agree(size.into()), "the cluster forms: {:?}", world.sizes());
-        world
-    }
-
-    /// A cluster in which all nodes already know and are connected to each other. This is faster than letting
-    /// a large cluster form.
-    pub(crate) fn fully_connected(number: u64, size: u16) -> Self {
-        let mut world = Self::new(number);
-        let cluster = Some(ClusterId([1; 16]));
-        for node in 1..=size {
-            let seeds = if node == 1 { Vec::new() } else { vec![address(1)] };
-            world.launch(node, seeds, 1, cluster);
-        }
-        let hellos: Vec<Hello> = world.nodes.values().map(|node| node.machine.hello()).collect();
-        let members: Vec<Member> =
-            hellos.iter().map(|hello| Member::alive(Identity::new(hello.info.clone()))).collect();
-        let ids: BTreeSet<NodeId> = world.nodes.keys().copied().collect();
-        let lists: Vec<Vec<u8>> = members
-            .chunks(LISTED_MAX)
-            .map(|chunk| Message::Members { members: chunk.to_vec(), last: true }.encode())
-            .collect();
-        let now = world.timeline.now;
-        for (id, node) in &mut world.nodes {
-            let mut ignored = Vec::new();
-            node.links = ids.iter().copied().filter(|other| other != id).collect();
-            for hello in hellos.iter().filter(|hello| hello.info.node_id != *id) {
-                node.machine.handle(now, Event::Connected(hello), &mut ignored);
-                ignored.clear();
-            }
-            let from = *node.links.first().expect("the node has a link");
-            for body in &lists {
-                node.machine.handle(now, Event::Received { from, body }, &mut ignored);
-            }
-        }
-        world.advance(Duration::from_secs(1));
-        assert!(world.agree(size.into()));
-        world
     }
 
     pub(crate) fn id(number: u16) -> NodeId {
@@ -185,6 +149,7 @@ impl World {
             .expect("the options are valid");
         let id = Self::id(number);
         let node = Node {
+            observer: self.is_observed.then(|| Observer::new(&machine, self.options.clone())),
             machine,
             number,
             running: true,
@@ -212,9 +177,10 @@ impl World {
         self.timeline.at(at, (node, process, event));
     }
 
-    /// Delivers an event from one node to another after 0.2 to 1 ms. The order between two nodes is kept.
+    /// Delivers an event from one node to another after at least 0.2 ms. The order between two nodes is kept.
     fn deliver(&mut self, from: NodeId, to: NodeId, event: WorldEvent) {
-        let at = self.timeline.now + Duration::from_micros(200 + self.rng.below(800));
+        let micros = 200 + self.rng.below(self.latency_max.as_micros() as u64 - 200);
+        let at = self.timeline.now + Duration::from_micros(micros);
         let last = self.last_arrival.entry((from, to)).or_default();
         *last = at.max(*last);
         let at = *last;
@@ -226,7 +192,7 @@ impl World {
         else {
             return;
         };
-        if from == to || self.nodes[&to].links.contains(&from) {
+        if from == to || !self.nodes[&from].running || self.nodes[&to].links.contains(&from) {
             return;
         }
         let admitted = admit(&ours, &theirs, true);
@@ -244,7 +210,14 @@ impl World {
     pub(crate) fn handle(&mut self, id: NodeId, event: Event<'_>) {
         let now = self.timeline.now;
         let mut out = Vec::new();
-        self.nodes.get_mut(&id).expect("the node exists").machine.handle(now, event, &mut out);
+        let Node { machine, observer, number, .. } = self.nodes.get_mut(&id).expect("the node exists");
+        match observer.as_mut() {
+            Some(observer) => {
+                let handled = observer.handle(machine, now, event);
+                out = handled.unwrap_or_else(|wrong| panic!("node {number} at {now}: {wrong}"));
+            }
+            None => machine.handle(now, event, &mut out),
+        }
         for effect in out {
             self.perform(id, effect);
         }
@@ -255,22 +228,9 @@ impl World {
         let now = self.timeline.now;
         let node = self.nodes.get_mut(&id).expect("the node exists");
         match effect {
-            Effect::Send { to, body } => {
-                node.bytes_sent += body.len() as u64 + 4;
-                node.messages_sent += 1;
-                let linked = node.links.contains(&to);
-                let known = linked || node.addresses.contains_key(&to);
-                let opens = linked || !self.is_cut(to, id);
-                if !known || !opens || self.is_cut(id, to) {
-                    return;
-                }
-                if !linked && self.nodes.contains_key(&to) {
-                    let address = self.nodes[&id].addresses[&to].clone();
-                    self.deliver(id, to, WorldEvent::Dialled { from: id, address });
-                }
-                if self.muted != Some(id) {
-                    self.deliver(id, to, WorldEvent::Received { from: id, body });
-                }
+            Effect::Send { to, body } => self.send(id, to, body),
+            Effect::Dial { address } if address == NAME => {
+                self.push(now + millis(1), id, WorldEvent::Resolved)
             }
             Effect::Dial { address } => {
                 let target =
@@ -307,6 +267,26 @@ impl World {
                 self.push(written, id, WorldEvent::Persisted(cluster));
             }
             other => node.effects.push((now, other)),
+        }
+    }
+
+    /// Sends a message, and first opens a connection if there is none.
+    pub(crate) fn send(&mut self, id: NodeId, to: NodeId, body: Vec<u8>) {
+        let node = self.nodes.get_mut(&id).expect("the node exists");
+        node.bytes_sent += body.len() as u64 + 4;
+        node.messages_sent += 1;
+        let linked = node.links.contains(&to);
+        let known = node.running && (linked || node.addresses.contains_key(&to));
+        let opens = linked || !self.is_cut(to, id) && self.nodes.contains_key(&to);
+        if !known || !opens || self.is_cut(id, to) {
+            return;
+        }
+        if !linked {
+            let address = self.nodes[&id].addresses[&to].clone();
+            self.deliver(id, to, WorldEvent::Dialled { from: id, address });
+        }
+        if self.muted != Some(id) {
+            self.deliver(id, to, WorldEvent::Received { from: id, body });
         }
     }
 
@@ -354,6 +334,11 @@ impl SimulatedWorld for World {
                 }
             }
             WorldEvent::Wake => node.asleep_until = None,
+            WorldEvent::Resolved => {
+                let addresses: Vec<_> =
+                    self.nodes.values().map(|node| info(node.number).peer_address).collect();
+                self.handle(id, Event::Resolved { name: NAME, addresses: &addresses });
+            }
             WorldEvent::Persisted(cluster) => {
                 node.cluster = Some(cluster);
                 self.handle(id, Event::ClusterPersisted);

@@ -26,8 +26,12 @@ impl World {
     /// the stall.
     pub(crate) fn stall(&mut self, number: u16, duration: Duration) {
         let id = Self::id(number);
-        let until = self.timeline.now + duration;
         let node = self.nodes.get_mut(&id).expect("the node exists");
+        if node.asleep_until.is_some_and(|until| until >= self.timeline.now) {
+            // If the end of a stall moved, later messages would overtake those that wait for it.
+            return;
+        }
+        let until = self.timeline.now + duration;
         node.asleep_until = Some(until);
         self.push(until, id, WorldEvent::Wake);
     }
@@ -48,6 +52,15 @@ impl World {
             self.nodes.get_mut(&peer).expect("the node exists").links.remove(&id);
             self.deliver(id, peer, WorldEvent::Lost { peer: id, reason: LossReason::Reset });
             self.deliver(peer, id, WorldEvent::Lost { peer, reason: LossReason::Reset });
+        }
+    }
+
+    /// Resets the connection between two nodes, if there is one. They can connect again.
+    pub(crate) fn reset_link(&mut self, one: u16, other: u16) {
+        for (id, peer) in [(one, other), (other, one)].map(|(a, b)| (Self::id(a), Self::id(b))) {
+            if self.nodes.get_mut(&id).expect("the node exists").links.remove(&peer) {
+                self.deliver(peer, id, WorldEvent::Lost { peer, reason: LossReason::Reset });
+            }
         }
     }
 
