@@ -2,11 +2,12 @@
 //! log. Views, delays, losses, partitions and crashes all follow from one seed.
 
 mod life;
+mod observer;
 mod quorum;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed, ShardId};
@@ -15,6 +16,7 @@ use gritmesh_testkit::{SimulatedWorld, Timeline};
 use super::{Candidate, Effect, Event, Options, Placement};
 use crate::table::{Descriptor, ShardTable, Version};
 pub use life::play;
+use observer::Observer;
 
 const SHARDS: u32 = 16;
 
@@ -26,6 +28,11 @@ struct World {
     /// The side of each node in a partition. Nodes on different sides cannot reach each other.
     sides: Vec<u8>,
     starts: u64,
+    options: Options,
+    /// The nodes that stop or have stopped on purpose.
+    stopping: BTreeSet<usize>,
+    /// Whether a node has got a false report, which may have raised the terms in the tables.
+    has_lies: bool,
     broadcast_loss: f64,
     /// A change of the view reaches every node within this time.
     view_skew: Duration,
@@ -40,7 +47,7 @@ struct Process {
     start: u64,
     machine: Placement,
     weight: u16,
-    drained: bool,
+    observer: Observer,
     /// The voters and the leader that placement last requested for each shard that is led on this node.
     wanted: BTreeMap<ShardId, (Vec<NodeId>, NodeId)>,
 }
@@ -80,6 +87,10 @@ fn id(number: usize) -> NodeId {
 
 impl World {
     fn new(seed: u64, count: usize) -> Self {
+        Self::with_options(seed, count, Options::default())
+    }
+
+    fn with_options(seed: u64, count: usize, options: Options) -> Self {
         let shard = || SimulatedShard { version: Version::ZERO, voters: vec![0], leader: None };
         let mut world = Self {
             timeline: Timeline::default(),
@@ -87,6 +98,9 @@ impl World {
             nodes: (0..count).map(|_| None).collect(),
             sides: vec![0; count],
             starts: 0,
+            options,
+            stopping: BTreeSet::new(),
+            has_lies: false,
             broadcast_loss: 0.0,
             view_skew: Duration::from_millis(20),
             shards: (0..SHARDS).map(|_| shard()).collect(),
@@ -112,12 +126,13 @@ impl World {
             return;
         }
         self.starts += 1;
+        self.stopping.remove(&number);
         let rng = Seed::from_number(self.rng.next_u64()).rng();
         self.nodes[number] = Some(Process {
             start: self.starts,
-            machine: Placement::new(id(number), Options::default(), rng),
+            machine: Placement::new(id(number), self.options.clone(), rng),
             weight: 1,
-            drained: false,
+            observer: Observer::new(id(number), self.options.clone(), self.timeline.now),
             wanted: BTreeMap::new(),
         });
         self.arrive(number, None, Payload::Event(Event::Table(initial_table())));
@@ -170,7 +185,13 @@ impl World {
             }
             let alive = process.is_some() && self.sides[number] == self.sides[viewer];
             let weight = process.map_or(1, |process| process.weight);
-            Some(Candidate { node: id(number), weight, zone: String::new(), alive, stops: false })
+            Some(Candidate {
+                node: id(number),
+                weight,
+                zone: String::new(),
+                alive,
+                stops: self.stopping.contains(&number),
+            })
         };
         (0..self.nodes.len()).filter_map(candidate).collect()
     }
@@ -194,7 +215,9 @@ impl World {
     fn handle(&mut self, number: usize, event: Event) {
         let Some(process) = &mut self.nodes[number] else { return };
         let mut out = Vec::new();
+        process.observer.handle_event(self.timeline.now, &event);
         process.machine.handle(self.timeline.now, event, &mut out);
+        process.observer.check(self.timeline.now, process.machine.table(), &out);
         let overdue = process.machine.next_deadline().is_some_and(|due| due <= self.timeline.now);
         assert!(!overdue, "the next deadline is in the past");
         for effect in out {
@@ -234,11 +257,10 @@ impl World {
                 let table = ShardTable::decode(&table.encode()).expect("the encoding is valid");
                 self.arrive_at(number_of(to), number, Event::TableFrom { from: id(number), table });
             }
-            Effect::TableChanged => {}
+            Effect::TableChanged | Effect::Drained => {}
             Effect::CheckLeadership(shard) => {
                 self.arrive_after(number, None, Payload::LeadershipCheck(shard), ELECTION)
             }
-            Effect::Drained => self.process(number).drained = true,
         }
     }
 

@@ -9,6 +9,7 @@
 
 mod checks;
 mod damage;
+mod disk;
 mod faults;
 pub(crate) mod life;
 pub(super) mod outdated;

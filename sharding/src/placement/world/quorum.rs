@@ -142,7 +142,8 @@ impl World {
         let shards = table.shards().iter().map(|shard| (shard.id, shard.start));
         let mut proposal = propose_replicas(shards, members.collect::<Vec<_>>(), 3);
         for (shard, simulated) in table.shards().iter().zip(&self.shards) {
-            assert_eq!(shard.version(), simulated.version);
+            assert_eq!(shard.version().epoch, simulated.version.epoch);
+            assert!(self.has_lies || shard.version() == simulated.version, "{shard:?} has a wrong term");
             assert_eq!(shard.leader, simulated.leader.map(id));
             let voters = proposal.get_mut(&shard.id).expect("every shard has a proposal");
             assert_eq!(shard.leader, Some(voters[0]));

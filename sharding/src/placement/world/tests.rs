@@ -40,7 +40,7 @@ fn a_drained_node_holds_no_shards() {
             let mut world = grown(seed, count);
             world.drain(1);
             world.advance(Duration::from_secs(5));
-            assert!(world.nodes[1].as_ref().unwrap().drained);
+            assert!(world.nodes[1].as_ref().unwrap().observer.is_drained);
             assert!(world.shards.iter().all(|shard| !shard.voters.contains(&1)));
             world.check_converged();
             world.crash(1);

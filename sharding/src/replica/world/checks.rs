@@ -225,6 +225,7 @@ impl World {
     /// two candidates in one term. Records the term of each message.
     pub(super) fn check_message(&mut self, from: usize, bytes: &[u8]) {
         let message = Message::decode(bytes).expect("replicas send valid messages");
+        self.check_durable(from, &message);
         let speaker = message.header.from;
         let is_binding = match message.body {
             Body::Quarantined => {
@@ -275,6 +276,7 @@ impl World {
         self.timeline.demand(lost.is_empty() && commands.len() == sequence.len(), || {
             format!("acknowledged but lost: {lost:?}, or some are committed twice")
         });
+        (0..self.nodes.len()).for_each(|at| self.check_disk(at));
         for at in self.target.clone() {
             if self.nodes[at].state != sequence {
                 self.timeline.violations.push(format!("node {at} differs from the committed sequence"));

@@ -5,11 +5,14 @@ use gritmesh_testkit::MemoryDisk;
 
 use super::{MILLI, World, WorldEvent, damage, node};
 use crate::replica::message::{Body, Message};
-use crate::replica::{Config, MemberRole, Reconfigured};
+use crate::replica::{Config, MemberRole, Reconfigured, Replica};
 
 impl World {
     pub(super) fn propose_somewhere(&mut self) {
         let at = self.rng.below(self.nodes.len() as u64) as usize;
+        if self.plan.wakes && (self.plan.proposals || !self.plan.chaos) && self.nodes[at].replica.is_some() {
+            self.with_replica(at, Replica::wake);
+        }
         if self.plan.proposals && self.nodes[at].replica.is_some() {
             for _ in 0..self.rng.below(self.plan.burst + 1) {
                 self.propose(at);
@@ -143,6 +146,10 @@ impl World {
         let at = self.rng.below(count) as usize;
         let at = if self.rng.chance(0.5) { self.leader().unwrap_or(at) } else { at };
         let span = 20 * MILLI + self.rng.below(1_500 * MILLI);
+        self.check_disk(at);
+        if self.plan.floods && self.leader() == Some(at) && self.rng.chance(0.2) {
+            return self.flood(at, span);
+        }
         if let Some(bad) = self.plan.bad_disk.filter(|bad| self.nodes[*bad].up && self.rng.chance(0.3)) {
             return self.damage(bad);
         }
@@ -184,6 +191,18 @@ impl World {
                 self.target = all[..voters].to_vec();
             }
             _ => self.plan.loss = [0.0, 0.01, 0.1][self.rng.below(3) as usize],
+        }
+    }
+
+    /// Isolates a leader until it has a successor, and gives it many commands that are never committed. Its log then
+    /// ends after that of the successor.
+    fn flood(&mut self, leader: usize, span: u64) {
+        self.nodes[leader].isolated = true;
+        self.after(1_500 * MILLI + span, WorldEvent::Reconnect { node: leader });
+        for _ in 0..self.rng.below(300) {
+            if self.nodes[leader].replica.is_some() {
+                self.propose(leader);
+            }
         }
     }
 

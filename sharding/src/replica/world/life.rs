@@ -28,7 +28,18 @@ pub fn play(seed: u64) -> Result<(), String> {
         true => ReplicaLimits { message_bytes: 500, inflight: 2, caught_up_entries: 40, ..limits },
         false => limits,
     };
+    let floods = draw(12, 3) == 1;
+    let limits = match floods && latency.is_zero() && !is_narrow {
+        // A short log makes a replica need a snapshot after a short absence.
+        true => ReplicaLimits { kept_entries: 10, cut_entries: 3, committed_bytes: 100, ..limits },
+        false => limits,
+    };
+    let hibernates = draw(14, 3) == 1;
+    let hibernate_after = if hibernates { Duration::from_millis(200) } else { limits.hibernate_after };
+    let limits = ReplicaLimits { hibernate_after, ..limits };
     let plan = Plan {
+        floods,
+        wakes: hibernates,
         // Bursts are smaller if messages are small or the latency is high. Otherwise a follower could not catch up.
         burst: match (is_narrow, latency > Duration::ZERO) {
             (true, true) => 1,
@@ -45,7 +56,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         },
         drift_ppm: [500, 4_500][draw(2, 2) as usize],
         bad_disk: (draw(3, 3) == 0).then(|| draw(4, 5) as usize),
-        idles: draw(8, 3) == 1,
+        idles: hibernates || draw(8, 3) == 1,
         ..Plan::default()
     };
     // Some runs have faults from the start, so that the sole voter can crash while the first other replicas

@@ -16,6 +16,10 @@ pub(in crate::replica) struct Plan {
     /// Whether there are periods without proposals. During such a period, a cut-off or stalled replica misses no
     /// entries, so it can still win an election at the worst moment. Runs with these periods also have fewer faults.
     pub(in crate::replica) idles: bool,
+    /// Whether isolated leaders get many commands at once.
+    pub(in crate::replica) floods: bool,
+    /// Whether requests wake the replicas, as on a real node. There are none in the periods without proposals.
+    pub(in crate::replica) wakes: bool,
     /// Maximum number of commands that are proposed in one burst.
     pub(in crate::replica) burst: u64,
     /// Maximum difference in speed between clocks, in millionths.
@@ -41,6 +45,8 @@ impl Default for Plan {
             chaos: true,
             proposals: true,
             idles: false,
+            floods: false,
+            wakes: false,
             burst: 3,
             drift_ppm: 500,
             loss: 0.01,

@@ -282,6 +282,7 @@ impl World {
             self.nodes[at].state = state;
             let changes = state_changes(&self.nodes[at].state);
             self.pump(at, changes);
+            self.check_disk(at);
         }
     }
 

@@ -1,0 +1,79 @@
+//! Rules for the disk of a replica. A crash reveals a wrong record only if it comes at the right moment, so these
+//! checks read the records directly.
+
+use gritmesh_runtime::{Change, Reads};
+use raft::prelude::Entry;
+use raft::{GetEntriesContext, Storage};
+
+use super::{SHARD, World};
+use crate::disk_tables;
+use crate::replica::message::{Body, LogEntry, Message};
+use crate::replica::{SnapshotMeta, Stored, WholeCommands, record};
+
+impl World {
+    /// Checks that a node would restore exactly its present replica, if all of its writes were complete.
+    pub(super) fn check_disk(&mut self, at: usize) {
+        let node = &self.nodes[at];
+        if !node.up || node.quarantined.is_some() || self.plan.lying_disk {
+            return;
+        }
+        let disk = node.durable.copy();
+        node.written.iter().for_each(|written| disk.apply(&written.changes));
+        let rows = disk.rows_of(disk_tables::LOG);
+        let wrong = match (Stored::read(&disk, SHARD, &WholeCommands), &node.replica) {
+            (Ok(None), None) => (rows > 0).then(|| "the log of a removed replica".to_owned()),
+            (Ok(Some(stored)), Some(replica)) => {
+                let (consensus, log) = (&replica.consensus, replica.consensus.log());
+                let (from, to, context) = (log.base().0 + 1, log.last() + 1, GetEntriesContext::empty(false));
+                let entries = log.entries(from, to, None, context).unwrap_or_default();
+                let parts = [
+                    (
+                        "another vote",
+                        (stored.hard.term, stored.hard.vote)
+                            == (consensus.raft().term, consensus.raft().vote),
+                    ),
+                    ("another applied index", stored.applied == consensus.applied()),
+                    ("another configuration", stored.config == *consensus.config()),
+                    (
+                        "another log",
+                        stored.base == log.base()
+                            && stored.entries.iter().map(content).eq(entries.iter().map(content)),
+                    ),
+                    ("truncated entries", rows == entries.len()),
+                ];
+                parts.iter().find(|(_, is_equal)| !is_equal).map(|(what, _)| (*what).to_owned())
+            }
+            (stored, _) => Some(format!("{:?}", stored.map(|it| it.map(|it| it.replica)))),
+        };
+        self.timeline.violations.extend(wrong.map(|wrong| format!("the disk of node {at} has {wrong}")));
+    }
+
+    /// Checks that a vote or an acknowledgement is durable before it leaves.
+    pub(super) fn check_durable(&mut self, from: usize, message: &Message) {
+        let disk = &self.nodes[from].durable;
+        let is_durable = match message.body {
+            _ if self.plan.lying_disk => true,
+            Body::VoteAnswer { pre: false, reject: false, .. } => {
+                let hard = Stored::read(disk, SHARD, &WholeCommands).ok().flatten().map(|it| it.hard);
+                hard.is_some_and(|hard| {
+                    hard.term > message.term || (hard.term, hard.vote) == (message.term, message.header.to.0)
+                })
+            }
+            Body::AppendAnswer { index: index @ 1.., reject: false, .. } => {
+                let Change::DeleteRange { table, from, to } = record::delete_entries(SHARD, index, index)
+                else {
+                    return;
+                };
+                disk.scan(table, &from..&to, 1).is_ok_and(|rows| !rows.is_empty())
+                    || SnapshotMeta::read(disk, SHARD).ok().flatten().is_some_and(|meta| meta.index >= index)
+            }
+            _ => true,
+        };
+        self.timeline
+            .demand(is_durable, || format!("node {from} sends {:?} before it is durable", message.body));
+    }
+}
+
+fn content(entry: &Entry) -> (u64, u64, (bool, &[u8])) {
+    (entry.index, entry.term, LogEntry::content(entry))
+}
