@@ -346,7 +346,8 @@ impl SimulatedWorld for World {
             WorldEvent::Dialled { from, .. } => self.connect(from, id),
             WorldEvent::DialFailed { address } => self.handle(id, Event::DialFailed { address: &address }),
             WorldEvent::Connected(hello) => {
-                if self.nodes[&hello.info.node_id].running {
+                let peer = &self.nodes[&hello.info.node_id];
+                if peer.running && peer.incarnation == hello.info.incarnation.0 {
                     self.handle(id, Event::Connected(&hello));
                 }
             }
