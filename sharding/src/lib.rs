@@ -41,10 +41,10 @@ pub use placement::{
 pub use proposal::propose_replicas;
 pub use replica::{
     AppliedRecord, COMMAND_BYTES_MAX, CommandReadError, Committed, Config, FollowerStatus, InstallError,
-    LogCodec, MEMBERS_MAX, MemberRole, MessageError, MessageHeader, Progress, ProposeError, QuarantineAction,
-    QuarantinedReplica, ReconfigureError, Reconfigured, Replica, ReplicaId, ReplicaLimits, ReplicaOptions,
-    ReplicaSetup, ReplicaStatus, RestoreError, Role, ShardMember, SnapshotMeta, Stored, Tombstone,
-    TransferError, WholeCommands,
+    KeptCommands, LogCodec, MEMBERS_MAX, MemberRole, MessageError, MessageHeader, Progress, ProposeError,
+    QuarantineAction, QuarantinedReplica, ReconfigureError, Reconfigured, Replica, ReplicaId, ReplicaLimits,
+    ReplicaOptions, ReplicaSetup, ReplicaStatus, RestoreError, Role, ShardMember, SnapshotMeta, Stored,
+    Tombstone, TransferError, WholeCommands,
 };
 pub use ring::{Ring, RingMember, VIRTUAL_NODES_MAX, VIRTUAL_NODES_PER_WEIGHT};
 pub use routing::{Hosting, Route, Routing, RoutingMember};

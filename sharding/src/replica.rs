@@ -29,6 +29,7 @@ mod codec;
 mod consensus;
 mod exchange;
 mod hibernation;
+mod inspection;
 mod installation;
 mod lease;
 mod limits;
@@ -50,13 +51,12 @@ mod stored;
 mod tombstone;
 mod transfer;
 
-use std::fmt;
-
 use gritmesh_runtime::{Instant, NodeId, ShardId};
 
 pub use codec::{CommandReadError, LogCodec, WholeCommands};
 use consensus::Consensus;
 use hibernation::{Hibernation, tick_after};
+pub use inspection::KeptCommands;
 use installation::Installation;
 use lease::Lease;
 pub use limits::ReplicaLimits;
@@ -383,12 +383,6 @@ impl Replica {
 
     fn observe_time(&mut self, now: Instant) {
         self.now = self.now.max(now);
-    }
-}
-
-impl fmt::Debug for Replica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replica").field("shard", &self.shard()).field("status", &self.status()).finish()
     }
 }
 

@@ -36,6 +36,7 @@ mod full_peers;
 pub(crate) mod inspection;
 pub(crate) mod options;
 mod outputs;
+mod pack_removal;
 mod quarantine;
 pub(crate) mod receivers;
 pub(crate) mod recovery;
@@ -67,8 +68,7 @@ pub(crate) use routes::Routes;
 
 use crate::machine::Machine;
 use crate::shard::advance::Frames;
-use crate::shard::expiry;
-use crate::shard::{Shard, ShardError, ShardEvent, Shards};
+use crate::shard::{Shard, ShardError, ShardEvent, Shards, expiry};
 use crate::watcher::Mark;
 use crate::wire::LogMessages;
 use context::{Context, Shared};
@@ -147,6 +147,7 @@ impl Machine for Engine {
                 self.install(now, shard, out);
             }
             Event::SnapshotGone { from, shard, index } => receivers.handle_gone(from, shard, index, context),
+            Event::RemovePacks(removal) => pack_removal::remove_packs(removal, shards, receivers, context),
             Event::ReminderNotDue { shard, reminder, unix } => {
                 self.set_clock(now, unix, out);
                 self.handle_shard_event(now, shard, ShardEvent::ReminderNotDue(reminder), out);

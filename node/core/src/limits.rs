@@ -340,6 +340,12 @@ limits! {
         found: usize = 100, small ["1"];
         /// The time that other nodes have to send intact copies, before damaged objects are checked again.
         repair_time: Duration = Duration::from_secs(60), small ["1s"];
+        /// The scrubber does not try to remove the packs of younger steps. This only saves work: most of them are in
+        /// the log, and are about to be committed.
+        recent: Duration = Duration::from_secs(60), small ["1ms"];
+        /// The longest history that the scrubber searches for the objects of an unreachable pack. It reads the index
+        /// of the history without a pause. In a longer history, such a pack stays.
+        searched_steps: u64 = 50_000, small ["30"];
     }
 }
 

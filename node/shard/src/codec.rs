@@ -13,7 +13,7 @@
 //! with the cut, and after that it needs no object of the step. The replica cannot lead before it has applied
 //! the cut, because a leader must have applied its whole log.
 //!
-//! A pack that was appended but never committed stays on disk as an unreferenced object.
+//! A pack that was appended but never committed stays on disk until a [`PackRemoval`](crate::PackRemoval) finds it.
 
 use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, Token};

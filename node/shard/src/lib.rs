@@ -26,7 +26,7 @@
 //!   until they succeed. `unread` reads their rows for a new leader. `replay` names the dead letter that a call runs
 //!   again.
 //! * `transfer` copies the leader's state to a lagging replica. `queries` answers operators and tools. `scrub` finds damaged
-//!   rows before a reader needs them.
+//!   rows before a reader needs them, and `pack_removal` removes the packs that no history contains.
 //!
 //! **Deliberately absent.** The log itself, leases, routes and disks: the driver of a shard provides them.
 //! The driver also decides whether the node leads the shard.
@@ -52,6 +52,7 @@ mod limits;
 mod loose_object;
 mod objects;
 mod outside;
+mod pack_removal;
 mod page;
 mod pending;
 mod purge;
@@ -97,6 +98,7 @@ pub use outside::{
     OUTSIDE_LETTERS_MAX, OUTSIDE_MAX, OutsideLetter, OutsideMessage, key_with_principal, letter_from_outside,
     letters_full, outside_number, outside_origin,
 };
+pub use pack_removal::PackRemoval;
 pub use page::ReadLimits;
 pub use pending::{Backlog, first_pending, pending_of_pair, pending_pairs, pending_reminders};
 pub use purge::{PlannedPurge, is_purgeable, plan_purge};
@@ -114,7 +116,7 @@ pub use replay::replay_key;
 pub use retention::{expired_dead_letters, expired_idempotency_records};
 pub use rows::{DETAIL_BYTES_MAX, DeadLetterRow, HeadRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 pub use sabotage::StateSabotage;
-pub use scrub::{CheckedPage, check_page};
+pub use scrub::{CheckedPage, IntactPack, check_page};
 pub use state::{Applied, Outcome, ShardStateMachine, StateLimits};
 pub use transfer::{
     CHUNK_BYTES_LIMIT, Chunk, Cursor, HEADS_BYTES_MAX, KnownHistory, NextPack, SnapshotAssembly,

@@ -38,6 +38,20 @@ pub struct CheckedPage {
     pub next: Option<Vec<u8>>,
     /// The damaged rows, as errors. If [`ShardStateError::damage`] names an object, a peer's copy can repair it.
     pub damaged: Vec<ShardStateError>,
+    /// The intact packs among the rows.
+    pub packs: Vec<IntactPack>,
+}
+
+/// What a [`PackRemoval`](crate::PackRemoval) must know about a pack.
+#[derive(Debug)]
+pub struct IntactPack {
+    /// When the step was made.
+    pub time_unix_ms: u64,
+    pub(crate) token: Token,
+    pub(crate) id: ObjectId,
+    pub(crate) actor_key: String,
+    pub(crate) number: u64,
+    pub(crate) located: Vec<ObjectId>,
 }
 
 /// Checks the first rows of a range in a table of actors.
@@ -52,22 +66,26 @@ pub fn check_page(
 ) -> Result<CheckedPage, DiskError> {
     let (rows, next) = read_page(reads, table, range, usize::MAX, limits)?;
     let bytes = bytes_of(&rows);
-    let damaged = match table {
-        disk_tables::OBJECT => rows.iter().filter_map(|(key, row)| check_object(key, row).err()).collect(),
-        _ => Vec::new(),
-    };
-    Ok(CheckedPage { bytes, next, damaged })
+    let (mut damaged, mut packs) = (Vec::new(), Vec::new());
+    if table == disk_tables::OBJECT {
+        damaged.extend(rows.iter().filter_map(|(key, row)| check_object(key, row, &mut packs).err()));
+    }
+    Ok(CheckedPage { bytes, next, damaged, packs })
 }
 
-/// Checks a row of the table Object.
-fn check_object(key: &[u8], row: &[u8]) -> Result<(), ShardStateError> {
+/// Checks a row of the table Object. If it is an intact pack, adds it to `packs`.
+fn check_object(key: &[u8], row: &[u8], packs: &mut Vec<IntactPack>) -> Result<(), ShardStateError> {
     let Some((token, name)) = key.split_first_chunk::<TOKEN_BYTES>() else { return Ok(()) };
     let token = Token(u64::from_be_bytes(*token));
     let Some(id) = name.last_chunk::<ID_BYTES>().map(|id| ObjectId::from_bytes(*id)) else { return Ok(()) };
     let is_intact = match name.len() {
         // This row only names the step whose pack has the object. There is no hash to check.
         PACK if row.len() == ID_BYTES => true,
-        PACK => matches!(check_pack(token, row), Ok((step, ..)) if step == id),
+        PACK => {
+            let pack = read_pack(token, id, row);
+            packs.push(pack.ok_or(ShardStateError::Damaged { token, id, missing: false })?);
+            true
+        }
         LOOSE_OBJECT => loose_object::decode(token, &id, row).is_some(),
         INDEXED_STEP | OCCURRENCES if unseal(key, row).is_none() => {
             return Err(ShardStateError::Malformed { what: "the index of a history" });
@@ -75,6 +93,14 @@ fn check_object(key: &[u8], row: &[u8]) -> Result<(), ShardStateError> {
         _ => true,
     };
     if is_intact { Ok(()) } else { Err(ShardStateError::Damaged { token, id, missing: false }) }
+}
+
+/// `None` if the row is not the intact pack of the step `id`.
+fn read_pack(token: Token, id: ObjectId, row: &[u8]) -> Option<IntactPack> {
+    let (_, pack, located) = check_pack(token, row).ok().filter(|(step, ..)| *step == id)?;
+    let step = pack.step().ok()?;
+    let (time_unix_ms, actor_key) = (step.time().0, step.actor_key().to_owned());
+    Some(IntactPack { time_unix_ms, token, id, actor_key, number: step.number(), located })
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ use crate::keys;
 
 const VERSION: u8 = 1;
 pub(crate) const CHECKSUM_BYTES: usize = 8;
+/// Number of rows of the step index in one read.
+pub(crate) const STEPS_PER_READ: usize = 1_000;
 
 /// A step as the index of its actor's history lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,9 +107,21 @@ pub(crate) fn is_indexed(
     number: u64,
     id: &ObjectId,
 ) -> Result<bool, ShardStateError> {
+    Ok(indexed_id(reads, token, number)? == Some(*id))
+}
+
+/// The step that the step index lists under this step number.
+///
+/// # Errors
+/// If the disk cannot be read, or the row is damaged.
+pub(crate) fn indexed_id(
+    reads: &dyn Reads,
+    token: Token,
+    number: u64,
+) -> Result<Option<ObjectId>, ShardStateError> {
     let key = keys::indexed_step(token, number);
-    let Some(row) = reads.get(disk_tables::OBJECT, &key)? else { return Ok(false) };
-    Ok(IndexedStep::read((key, row))?.id == *id)
+    let Some(row) = reads.get(disk_tables::OBJECT, &key)? else { return Ok(None) };
+    Ok(Some(IndexedStep::read((key, row))?.id))
 }
 
 /// Whether at most one actor has this token.

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 
-use raft::prelude::{ConfState, Entry, HardState, Snapshot};
+use raft::prelude::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use super::member::ReplicaId;
@@ -48,6 +48,12 @@ impl Log {
 
     pub(super) fn last(&self) -> u64 {
         self.base.0 + self.entries.len() as u64
+    }
+
+    /// The commands of the entries, each with its index.
+    pub(super) fn commands(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        let is_command = |it: &&Entry| it.get_entry_type() == EntryType::EntryNormal && !it.data.is_empty();
+        self.entries.iter().filter(is_command).map(|entry| (entry.index, &entry.data[..]))
     }
 
     /// Appends entries and replaces existing entries at the same indexes.

@@ -59,6 +59,10 @@ impl Outbox {
         self.changes.is_empty() && self.messages.is_empty()
     }
 
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     pub(super) fn drain(&mut self, progress: &mut Progress) {
         progress.changes = std::mem::take(&mut self.changes);
         progress.messages = std::mem::take(&mut self.messages);

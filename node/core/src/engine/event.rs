@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gritmesh_actor::Envelope;
 use gritmesh_runtime::{DiskError, Failure, NodeId, ShardId, UnixTime};
-use gritmesh_shard::{PendingReminder, ShardStateError};
+use gritmesh_shard::{PackRemoval, PendingReminder, ShardStateError};
 use gritmesh_sharding::{self as sharding, Version};
 
 use super::effect::StreamId;
@@ -55,6 +55,8 @@ pub(crate) enum Event {
     Checked { shard: ShardId, pull: u64, result: Box<Result<Checked, ShardStateError>> },
     /// A peer no longer keeps the requested snapshot.
     SnapshotGone { from: NodeId, shard: ShardId, index: u64 },
+    /// The scrubber has found packs of a shard that no history contains.
+    RemovePacks((ShardId, PackRemoval)),
     /// A reminder did not fire, because it is not due yet according to the wall clock `unix`.
     ReminderNotDue { shard: ShardId, reminder: Arc<PendingReminder>, unix: UnixTime },
     /// The time of the wall clock, reported every second.

@@ -62,6 +62,10 @@ impl SnapshotReceivers {
             receiver.handle_offer(offer.from, offer.meta, context);
             return self.load(shard, false, context);
         }
+        // The objects of a transfer may overtake a batch, which would then delete them. The leader repeats its offer.
+        if context.shared.writer.is_removing_packs(shard) {
+            return;
+        }
         self.pulls += 1;
         let limits = &context.shared.options.limits;
         let assembly = SnapshotAssembly::new(offer.tokens, limits.shard.transfer);

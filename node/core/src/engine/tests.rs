@@ -14,4 +14,5 @@ mod stopping;
 mod takeover;
 mod three;
 mod transfers;
+mod unreachable_packs;
 mod world;

@@ -42,6 +42,8 @@ struct Pending {
     urgent: bool,
     /// Shards that the batch deletes.
     deleted: Vec<ShardId>,
+    /// Shards from which the batch removes unreachable packs.
+    without_packs: Vec<ShardId>,
     durable: Durable,
 }
 
@@ -189,6 +191,20 @@ impl Writer {
     pub(super) fn is_deleting(&self, shard: ShardId) -> bool {
         let writing = self.writing.as_ref().map(|writing| &writing.pending);
         writing.into_iter().chain([&self.next]).any(|pending| pending.deleted.contains(&shard))
+    }
+
+    /// Adds changes that remove unreachable packs of a shard. They are synced, so that no crash can repeat them after a
+    /// transfer has written the packs again.
+    pub(super) fn remove_packs(&mut self, shard: ShardId, changes: Vec<Change>) {
+        self.next.batch.changes.extend(changes);
+        self.next.batch.sync = true;
+        self.next.without_packs.push(shard);
+    }
+
+    /// Whether a removal of a shard's packs is not on the disk yet.
+    pub(super) fn is_removing_packs(&self, shard: ShardId) -> bool {
+        let writing = self.writing.as_ref().map(|writing| &writing.pending);
+        writing.into_iter().chain([&self.next]).any(|pending| pending.without_packs.contains(&shard))
     }
 
     /// Writes the promise that a damaged replica never votes or acknowledges again. Other replicas rely on

@@ -10,6 +10,8 @@
 //! replaced. After it has read everything, it checks the damaged objects again, so that operators learn of those that
 //! no node could repair. It stores its progress, and continues after a restart.
 //!
+//! The scrubber sees every pack. So it also plans the [removal](PackRemoval) of those that no history contains.
+//!
 //! **Deliberately absent.** The logs of the shards are not checked: their entries are deleted within minutes,
 //! and each start of the node reads them all. Replicas are not compared by hashes of ranges:
 //! `docs/decisions/0018-a-scrubber-and-no-hash-trees.md` has the reasons.
@@ -22,13 +24,15 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Batch, DiskError, Instant, ShardId, Table, Token};
 use gritmesh_shard::keys::token_range;
-use gritmesh_shard::{Damage, Proposer, ShardStateError, check_page, intact_pack};
+use gritmesh_shard::{Damage, IntactPack, PackRemoval, Proposer, ShardStateError, check_page, intact_pack};
+use gritmesh_sharding::SnapshotMeta;
 use gritmesh_store::LEAF_BYTES;
 use gritmesh_store::exchange::Piece;
 
 pub(super) use progress::Progress;
 
 use super::{Node, objects};
+use crate::engine::Event;
 use crate::objects::{claim_page, claims_of, read_claim};
 use crate::records::SCRUB;
 use crate::shard::ShardEvent;
@@ -170,7 +174,7 @@ impl Scrubber {
         let (bytes, next) = match checked {
             Ok(page) => {
                 page.damaged.into_iter().for_each(|error| self.report(node, shard, error));
-                (page.bytes, page.next)
+                (page.bytes + remove_unreachable(node, shard, page.packs).unwrap_or(0), page.next)
             }
             // The disk does not say which rows are damaged, so the whole replica is replaced. Its other rows
             // need no check.
@@ -295,4 +299,23 @@ impl Scrubber {
         let batch = Batch { changes: vec![self.progress.to_change()], sync: false };
         node.environment.disk.write(batch.into(), Box::new(drop));
     }
+}
+
+/// Asks the engine to remove those of the packs that no history contains. Returns the number of bytes that the search
+/// has read. `None` if there was no search.
+fn remove_unreachable(node: &Node, shard: ShardId, mut packs: Vec<IntactPack>) -> Option<usize> {
+    let (limits, now_ms) = (&node.options.limits.scrub, node.unix_time().0);
+    packs.retain(|pack| Duration::from_millis(now_ms.abs_diff(pack.time_unix_ms)) >= limits.recent);
+    if packs.is_empty() {
+        return None;
+    }
+    // An error is ignored here, because the other readers of the disk report it.
+    let snapshot = node.environment.disk.snapshot().ok()?;
+    let applied = SnapshotMeta::read(&*snapshot, shard).ok()??.index;
+    let removal = PackRemoval::plan(&*snapshot, applied, &packs, limits.searched_steps);
+    let bytes = removal.read_bytes();
+    if !removal.is_empty() {
+        node.machines.tell_engine(shard, Event::RemovePacks((shard, removal)));
+    }
+    Some(bytes)
 }

@@ -16,13 +16,11 @@ use crate::keys::{self, ActorKey};
 use crate::loose_object;
 use crate::objects::{check_pack, object_rows};
 use crate::rows::HeadRow;
-use crate::step_index::{IndexedStep, indexed_steps, is_alone};
+use crate::step_index::{IndexedStep, STEPS_PER_READ, indexed_steps, is_alone};
 
 /// The error for a pack or a loose object that the replica does not need.
 pub(super) const UNREQUESTED: ShardStateError =
     ShardStateError::Malformed { what: "a pack that was not requested" };
-/// Number of rows of the step index in one read.
-const STEPS_PER_READ: usize = 1_000;
 
 /// An actor whose head was received.
 #[derive(Debug)]
