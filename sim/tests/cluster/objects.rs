@@ -109,6 +109,26 @@ fn a_node_that_was_down_gets_the_pieces_that_it_missed() {
     assert!(cluster.read(2, second).unwrap() == content(2));
 }
 
+#[test]
+fn a_piece_with_several_claims_is_copied_once() {
+    const UPLOADS: usize = 4;
+    let mut cluster = Cluster::start(11, 3, NodeOptions::default());
+    cluster.0.crash(2);
+    cluster.0.advance(Duration::from_secs(5));
+    for _ in 0..UPLOADS {
+        cluster.store(0, 1);
+    }
+    // Writes to a node that is down are retried for a while.
+    cluster.0.advance(Duration::from_secs(60));
+    cluster.0.restart(2);
+    cluster.settles(PIECES);
+    cluster.0.advance(Duration::from_secs(5));
+    let disk = cluster.0.world().disk_contents(NodeIndex(2));
+    let claims = disk.scan(disk_tables::PIECE, &[1][..]..&[2][..], usize::MAX).unwrap();
+    assert_eq!(claims.len(), UPLOADS * PIECES);
+    assert_eq!(total(&cluster.0, "gritmesh_copied_pieces_total"), PIECES as u64);
+}
+
 /// The operator replaces all disks one after another, each as soon as the cluster reports complete redundancy.
 #[test]
 fn complete_redundancy_means_that_the_next_disk_may_be_lost() {

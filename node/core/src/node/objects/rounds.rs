@@ -21,7 +21,7 @@ use futures::channel::oneshot;
 use futures::{StreamExt, stream};
 use gritmesh_actor::Actor;
 use gritmesh_runtime::{DiskError, NodeId, Token};
-use gritmesh_store::exchange::{Answer, Claim, Holding, PieceOperation, PieceOutcome};
+use gritmesh_store::exchange::{Answer, Claim, Holding, Piece, PieceOperation, PieceOutcome};
 
 use super::expiry::UploadExpiry;
 use super::places::{Places, can_hold, places};
@@ -242,22 +242,25 @@ async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: 
     let Ok(PieceOutcome::Offered(answers)) = node.machines.begin_operation(offer).await else { return false };
     // For each claim, the number of other holders that have the piece.
     let mut copies = vec![0; claims.len()];
-    let mut lacking: Vec<(usize, NodeId)> = Vec::new();
+    // For each copy that a holder lacks, the positions of the claims on its piece.
+    let mut lacking: BTreeMap<(Piece, NodeId), Vec<usize>> = BTreeMap::new();
     for (holder, holdings) in answers {
         for (at, holding) in holdings.into_iter().enumerate() {
             match holding {
                 Holding::Has => copies[at] += 1,
-                Holding::Lacks => lacking.push((at, holder)),
+                Holding::Lacks => lacking.entry((claims[at].piece.clone(), holder)).or_default().push(at),
                 Holding::Expects => {}
             }
         }
     }
     node.transfers.copies.round.lock().lacks(lacking.len());
     let offered = &*claims;
-    let sends = lacking.into_iter().map(|(at, to)| async move { (at, send(node, &offered[at], to).await) });
+    let sends = lacking.into_iter().map(|((_, to), positions)| copy(node, offered, positions, to));
     let mut sends = stream::iter(sends).buffer_unordered(node.options.limits.objects.window.max(1));
-    while let Some((at, is_sent)) = sends.next().await {
-        copies[at] += usize::from(is_sent);
+    while let Some(stored) = sends.next().await {
+        for at in stored {
+            copies[at] += 1;
+        }
     }
     let are_reached = places.all > 0 && places.holders.len() == places.all;
     let is_everywhere = |at: usize| copies[at] == others.len();
@@ -273,6 +276,26 @@ async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: 
 
 fn is_still_at(node: &Node, known: &Places, claim: &Claim) -> bool {
     places(node, &claim.piece) == *known
+}
+
+/// Copies a piece and its claims to a holder. `positions` selects these claims from `offered`. Returns the positions of
+/// those that the holder now has on disk.
+async fn copy(node: &Node, offered: &[Claim], mut positions: Vec<usize>, to: NodeId) -> Vec<usize> {
+    let Some(sent) = positions.pop() else { return Vec::new() };
+    if !send(node, &offered[sent], to).await {
+        return Vec::new();
+    }
+    let mut stored = vec![sent];
+    if !positions.is_empty() {
+        // The holder has the piece now, so an offer is enough to store the other claims.
+        let claims = positions.iter().map(|at| offered[*at].clone()).collect();
+        let outcome = node.machines.begin_operation(PieceOperation::Offer { claims, to: vec![to] }).await;
+        if let Ok(PieceOutcome::Offered(answers)) = outcome {
+            let holdings = positions.into_iter().zip(answers.into_values().flatten());
+            stored.extend(holdings.filter(|(_, holding)| *holding == Holding::Has).map(|(at, _)| at));
+        }
+    }
+    stored
 }
 
 /// Waits for the copy rate limit, and sends a piece to a holder that lacks it. Returns whether the holder now has the

@@ -45,8 +45,9 @@ fn unreadable(node: &Node, from: NodeId, claims: &[Claim]) -> BTreeSet<Piece> {
         places(node, &claim.piece).holders.contains(&from)
             && matches!(node.environment.disk.get(disk_tables::PIECE, &claim_key(claim)), Ok(Some(_)))
     };
-    let pieces = claims.iter().filter(|claim| !is_known(claim)).map(|claim| &claim.piece);
-    pieces.filter(|piece| !matches!(read(node, piece), Answer::Found { .. })).cloned().collect()
+    let pieces: BTreeSet<&Piece> =
+        claims.iter().filter(|claim| !is_known(claim)).map(|claim| &claim.piece).collect();
+    pieces.into_iter().filter(|piece| !matches!(read(node, piece), Answer::Found { .. })).cloned().collect()
 }
 
 /// Sends an answer to the node that has asked.
