@@ -153,7 +153,7 @@ pub enum Violation {
     ReminderCalls,
     /// A node is considered dead although all processes run and reach each other.
     FalseDeath,
-    /// A node still has unfinished tasks or calls long after the last call.
+    /// A node still has unfinished tasks or calls, or unreachable packs, long after the last call.
     Leak,
     /// The nodes exchange messages endlessly.
     Storm,

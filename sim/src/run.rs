@@ -46,6 +46,7 @@ mod report;
 mod sessions;
 mod short_stalls;
 mod storms;
+mod unreachable_packs;
 mod updates;
 
 use std::sync::Arc;
@@ -305,6 +306,8 @@ fn scrub_often(limits: &mut NodeLimits) {
     let scrub = &mut limits.scrub;
     (scrub.round_every, scrub.look_every) = (Duration::from_secs(5), Duration::from_secs(1));
     (scrub.page_pause, scrub.repair_time) = (Duration::from_millis(1), Duration::from_secs(1));
+    // The removal of packs then races with the newest steps, and spares no history.
+    (scrub.recent, scrub.searched_steps) = (Duration::ZERO, u64::MAX);
 }
 
 /// The options of all nodes of a run.
@@ -371,6 +374,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
             phases.read_inventories();
             phases.read_couriers();
             phases.restore_copies(plan);
+            phases.remove_packs(plan);
             phases.must_upload(&seed.child("ranges"));
             phases.age_objects(&seed.child("ageing"));
             phases.mix_builds(&seed.child("mixed builds"));

@@ -17,8 +17,10 @@ use super::disks;
 use super::load;
 use super::partitions;
 use super::phases::Phases;
+use super::unreachable_packs;
 use crate::cluster::Sim;
 use crate::faults::{Classes, Plan};
+use crate::history::Violation;
 use crate::world::NodeIndex;
 
 /// Time limit for the scrubbers to find all rotten data, and for the nodes to repair it.
@@ -49,6 +51,17 @@ impl Phases<'_> {
         let lacking = rotten.or_else(|| self.restore_pieces(plan.classes));
         let at = self.sim.now();
         self.history.lock().not_restored = lacking.map(|lacking| (at, lacking));
+    }
+
+    /// Waits until no replica has a pack that it does not need. Only the scrubbers of runs with rotting data are fast
+    /// enough for that. If bits flip, damaged rows can keep a pack on its disk.
+    pub(super) fn remove_packs(&mut self, plan: &Plan) {
+        if plan.classes.rotting_disks
+            && !plan.classes.flipped_bits
+            && let Some(pack) = self.wait_while(SCRUBBED_WITHIN, unreachable_packs::find)
+        {
+            self.history.lock().violations.push((self.sim.now(), Violation::Leak, pack));
+        }
     }
 
     /// Restarts one node after the other until every holder has its pieces. If a copy is still missing after the last

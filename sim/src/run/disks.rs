@@ -119,7 +119,7 @@ pub(super) fn rows(sim: &Sim) -> Vec<ReplicaRows> {
 
 /// Adds the rows of the table Object that are identical on all replicas: the index of each history, and the objects of
 /// steps that were cut. Packs and location rows may differ. A replica keeps the packs of steps that were never
-/// committed. If several packs contain an object, its location row may name any of them.
+/// committed until its scrubber finds them. If several packs contain an object, its location row may name any of them.
 pub(super) fn add_histories(sim: &Sim, replicas: &mut [ReplicaRows]) {
     /// The length of the keys of packs and locations. All other keys are longer.
     const PACK_KEY_BYTES: usize = 40;
