@@ -254,22 +254,24 @@ fn the_packs_of_an_interrupted_transfer_are_removed_and_fetched_again() {
 
 #[test]
 fn a_removal_at_any_time_during_a_transfer_is_harmless() {
-    // The removal is planned before the transfer, and arrives after this number of the third node's writes.
-    for writes in 0..6 {
+    // The removal is planned before the transfer, and arrives after this number of pauses and writes.
+    for (turns, is_overtaken) in (0..8).flat_map(|turns| [(turns, false), (turns, true)]) {
         let (mut world, missed) = after_interrupted_transfer();
         let removal = plan(&world, 2);
         world.heal();
         world.writes = false;
-        for _ in 0..writes {
-            world.advance_ms(300);
-            if !world.sites[2].writes.is_empty() {
-                world.finish(2);
+        for _ in 0..turns {
+            match world.sites[2].writes.is_empty() {
+                true => world.advance_ms(300),
+                false => world.finish(2),
             }
         }
         world.feed(2, [removal]);
         world.advance_ms(300);
-        // The disk may write the objects of a transfer before a batch that it got earlier.
-        world.sites[2].writes.make_contiguous().reverse();
+        // The disk may write the objects of a transfer and a batch in either order.
+        if is_overtaken {
+            world.sites[2].writes.make_contiguous().reverse();
+        }
         world.writes = true;
         world.advance_ms(6_000);
         assert_kept(&world, 2, &missed);
