@@ -72,7 +72,7 @@ impl<A> StateCell<A> {
                 }
                 let initial = encode_fields(codec, &mut state, durable.oldest_value);
                 let initial = initial.map_err(|reason| mismatch(&reason))?;
-                durable.initial = codec.filled_collections().is_empty().then_some(initial);
+                durable.initial = codec.initial_collections(1).is_empty().then_some(initial);
             }
         }
         Ok(Self { state, durable: Some(Box::new(durable)) })

@@ -208,18 +208,13 @@ impl<A> StateCodec<A> {
         self.collection_fields().into_iter().filter(migrates).flat_map(|field| field.names).copied().collect()
     }
 
-    /// The collections of a state. Serde does not report which fields are collections, so the initial state is
-    /// visited.
+    /// The collections of a state. Serde does not report which fields they are, so the initial state is visited.
     pub(crate) fn collection_fields(&self) -> Vec<CollectionInfo> {
         self.initial_collections(0)
     }
 
-    /// The collections that `Default` fills.
-    pub(crate) fn filled_collections(&self) -> Vec<CollectionInfo> {
-        self.initial_collections(1)
-    }
-
-    fn initial_collections(&self, entries_min: u64) -> Vec<CollectionInfo> {
+    /// The collections that have at least `entries_min` entries in the initial state.
+    pub(crate) fn initial_collections(&self, entries_min: u64) -> Vec<CollectionInfo> {
         let collections = catch_panic(|| {
             let (mut state, mut found) = ((self.start)(), Vec::new());
             let _never_fails = self.visit(&mut state, &mut |collection, contents| {
@@ -241,7 +236,7 @@ impl<A> StateCodec<A> {
             None => encoded,
             Some(older) => {
                 // The old build keeps only this form. A collection that it lacks would be filled from `Default` again.
-                let names: Vec<_> = self.filled_collections().iter().map(|field| field.names).collect();
+                let names: Vec<_> = self.initial_collections(1).iter().map(|field| field.names).collect();
                 let older = codec::with_empty_fields(older.map_err(|error| error.to_string())?, &names);
                 let older = Version::new(version.readable_from, 0).put(older);
                 older_form::put(&older, &encoded)
