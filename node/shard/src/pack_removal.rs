@@ -24,6 +24,7 @@ use crate::command::{Command, Commands};
 use crate::disk_tables;
 use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
+use crate::loose_object;
 use crate::objects::{DiskObjects, check_pack};
 use crate::rows::HeadRow;
 use crate::scrub::IntactPack;
@@ -143,6 +144,10 @@ fn unreachable(
         [(key, row)] => {
             let (address, head) =
                 (ActorKey::read(key.clone().into())?.address()?, HeadRow::decode(row.clone())?);
+            // An interrupted transfer can leave the index of another history.
+            if indexed_id(reads, token, head.number)? != Some(head.id) {
+                return Ok(Vec::new());
+            }
             // If the index lacks the row of a kept step, nothing shows which pack belongs to the history.
             let is_certain = |number| !(head.oldest()..=head.number).contains(&number);
             unlisted.retain(|(pack, has_rival)| {
@@ -169,7 +174,8 @@ fn unreachable(
 /// The newest kept step that has the object, for each of the `wanted` objects that any kept step has.
 ///
 /// # Errors
-/// If the index has a gap, or the pack of such a step is damaged. The unreachable pack may then be the only copy.
+/// If the index has a gap, or the pack of such a step or a wanted loose object is damaged. The unreachable pack may then
+/// be the only copy.
 fn places(
     reads: &dyn Reads,
     (token, head): (Token, &HeadRow),
@@ -189,6 +195,15 @@ fn places(
         let pack = DiskObjects::new(reads, token).pack(step)?;
         *read_bytes += pack.bytes().len();
         check_pack(token, pack.bytes())?;
+    }
+    for id in wanted.iter().filter(|id| !places.contains_key(id)) {
+        let Some(row) = reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))? else { continue };
+        *read_bytes += row.len();
+        loose_object::decode(token, id, &row).ok_or(ShardStateError::Damaged {
+            token,
+            id: *id,
+            missing: false,
+        })?;
     }
     Ok(places)
 }

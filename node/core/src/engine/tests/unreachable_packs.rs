@@ -228,6 +228,35 @@ fn nothing_is_removed_from_a_history_that_lacks_a_row() {
     }
 }
 
+#[test]
+fn the_index_of_another_history_condemns_no_pack() {
+    let (mut world, mut other) = (three(), three());
+    let [kept, foreign] = [1, 2].map(|state| step(&world, "alice", state));
+    commit(&mut world, &kept);
+    commit(&mut other, &foreign);
+    fill_log(&mut world, "a");
+    let key = keys::indexed_step(kept.actor.token(), 1);
+    let row = other.sites[1].disk.get(disk_tables::OBJECT, &key).unwrap().unwrap();
+    world.sites[1].disk.apply(&[Change::put(disk_tables::OBJECT, key, row)]);
+    scrub(&mut world, 1);
+    assert!(has(&world, 1, &kept));
+}
+
+#[test]
+fn a_pack_stays_while_a_loose_copy_of_its_object_is_damaged() {
+    let mut world = three();
+    let (_, rival) = rivals(&mut world);
+    fill_log(&mut world, "a");
+    store(&world, 1, &rival);
+    let key = keys::loose_object(rival.actor.token(), &rival.located[0]);
+    world.sites[1].disk.apply(&[Change::put(disk_tables::OBJECT, key.clone(), vec![0; 50])]);
+    scrub(&mut world, 1);
+    assert!(has(&world, 1, &rival));
+    world.sites[1].disk.apply(&[Change::delete(disk_tables::OBJECT, key)]);
+    scrub(&mut world, 1);
+    assert!(!has(&world, 1, &rival));
+}
+
 /// The third node was down while a step was committed, and has its pack from an interrupted transfer.
 fn after_interrupted_transfer() -> (World, Box<StepCommand>) {
     let mut world = three();
