@@ -81,7 +81,7 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{Environment, NodeId, NodeInfo};
 
-#[cfg(test)]
+#[cfg(any(test, feature = "worlds"))]
 pub(crate) use bulk::check;
 pub use dynamic_call::{DynamicAnswer, DynamicCall};
 

@@ -1,4 +1,7 @@
-//! Simulated worlds that contain a single machine each. A run of one seed takes milliseconds.
+//! Simulated worlds that contain one kind of machine each. A run of one seed takes milliseconds.
+
+mod engines;
 
 pub use crate::engine::write_behind::world::play as play_write_behind;
 pub use crate::objects::world::play as play_holder;
+pub use engines::play as play_engines;
