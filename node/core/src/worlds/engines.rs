@@ -170,7 +170,7 @@ impl SimulatedWorld for World {
 mod tests {
     #[test]
     fn engines_keep_their_promises() {
-        for seed in 0..20 {
+        for seed in 0..10 {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }

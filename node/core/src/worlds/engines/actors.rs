@@ -80,7 +80,7 @@ impl Actors {
             None => self.load(actor, scene)?,
         };
         // A node opens a second history, for example, to store a dead letter. Its step loses against steps in flight.
-        let has_rival = self.has_steps_in_flight(actor) && !activation.is_stale && scene.rng.chance(0.03);
+        let has_rival = self.has_steps_in_flight(actor) && !activation.is_stale && scene.rng.chance(0.1);
         match has_rival && matches!(call.cause, Cause::Write) {
             true => self.open(actor, scene).map(|mut rival| self.turn(&mut rival, call, scene))?,
             false => self.turn(&mut activation, call, scene),

@@ -110,7 +110,8 @@ impl Cluster {
         let scene = &mut self.scene;
         let (actor, any) = (scene.rng.below(ACTORS as u64) as usize, scene.rng.below(NODES as u64) as usize);
         let leader = scene.leader(scene.conditions.shard_of(actor));
-        let node = node.unwrap_or(if scene.rng.chance(0.8) { leader } else { any });
+        let usual = if scene.rng.chance(0.8) { leader } else { any };
+        let node = node.unwrap_or(usual);
         for _ in 0..count {
             let key = scene.rng.next_u64().to_le_bytes();
             let (origin, cause) = match scene.rng.below(4) {

@@ -1,4 +1,4 @@
-//! A slow disk with only the guarantees of [`Disk`](gritmesh_runtime::Disk).
+//! A slow disk with only the guarantees of [`Disk`].
 //!
 //! A batch is visible some time before its result is reported, and is durable only after a sync. Loads overtake
 //! batches, and batches overtake loads.

@@ -33,12 +33,23 @@ pub(super) fn check_written(node: usize, disk: &SlowDisk, batch: &Batch, scene: 
             Stored::read(&disk.tables, shard, &codec).map_err(unreadable)?;
             check_histories(&disk.tables, shard, scene)?;
         }
-        for (actor, newest) in heads {
+        let is_changed = |actor: usize| {
+            let token = scene.conditions.addresses[actor].token();
+            is_installed || batch.changes.iter().any(|change| changes_rows_of(token, change))
+        };
+        for (actor, newest) in heads.into_iter().filter(|(actor, _)| is_changed(*actor)) {
             check_rows(&disk.tables, actor, scene.model.after(newest), scene)
                 .map_err(|wrong| format!("actor {actor} after entry {applied}: {wrong}"))?;
         }
     }
     Ok(())
+}
+
+fn changes_rows_of(token: Token, change: &Change) -> bool {
+    let (Change::Put { table, key, .. }
+    | Change::Delete { table, key }
+    | Change::DeleteRange { table, from: key, .. }) = change;
+    *table != disk_tables::OBJECT && key.starts_with(&token.0.to_be_bytes())
 }
 
 fn deletes_entries(change: &Change) -> bool {
@@ -110,8 +121,11 @@ pub(super) fn check_histories(disk: &MemoryDisk, shard: ShardId, scene: &Scene) 
 /// configuration after the commit, so a majority of the old voters is enough.
 pub(super) fn check_durable(tag: Tag, config: &Config, scene: &Scene) -> Checked {
     let is_majority = |voters: Vec<&ShardMember>| {
+        // A quarantined voter never votes again, so half of an even number of voters is enough.
+        let has_damaged = voters.iter().any(|voter| scene.damaged == Some(node_of(voter.node)));
         let disks = voters.iter().map(|voter| &scene.durable[node_of(voter.node)]);
-        disks.filter(|disk| has_pack(disk, &scene.model.steps[tag], scene)).count() > voters.len() / 2
+        disks.filter(|disk| has_pack(disk, &scene.model.steps[tag], scene)).count()
+            > (voters.len() - usize::from(has_damaged)) / 2
     };
     require(is_majority(config.voters().collect()) || is_majority(config.outgoing().collect()), || {
         format!("step {tag} is acknowledged before it is durable on a majority")

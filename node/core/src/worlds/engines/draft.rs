@@ -43,7 +43,7 @@ fn sends(actor: usize, arguments: &[u8], data: &mut ActorData, scene: &mut Scene
     let Scene { rng, conditions, .. } = scene;
     let count = pick(rng, &[0, 0, 0, 0, 1, 2]);
     let send = |_| {
-        let (to, durable) = (rng.below(ACTORS as u64) as usize, rng.chance(0.7));
+        let (to, durable) = (rng.below(ACTORS as u64) as usize, rng.chance(0.55));
         data.sent[to] += u64::from(durable);
         let [from, to] = [actor, to].map(|actor| conditions.addresses[actor].clone());
         Outgoing { from, to, method: "take".into(), arguments: arguments.to_vec(), durable }

@@ -46,7 +46,8 @@ pub(super) fn inject(cluster: &mut Cluster, faults: &[Fault], node: Option<usize
     let scene = &mut cluster.scene;
     let shard = pick(&mut scene.rng, &scene.conditions.shards());
     let (leader, any) = (scene.leader(shard), scene.rng.below(NODES as u64) as usize);
-    let node = node.unwrap_or(if scene.rng.chance(0.4) { leader } else { any });
+    let usual = if scene.rng.chance(0.5) { leader } else { any };
+    let node = node.unwrap_or(usual);
     let other = (node + 1 + scene.rng.below(NODES as u64 - 1) as usize) % NODES;
     let until = scene.now() + Duration::from_millis(pick(&mut scene.rng, &[50, 250, 700, 1_500]));
     match pick(&mut scene.rng, faults) {
@@ -61,7 +62,7 @@ pub(super) fn inject(cluster: &mut Cluster, faults: &[Fault], node: Option<usize
                 (scene.cut_until[node][other], scene.cut_until[other][node]) = (until, until);
             }
             // A leader that is cut off collects entries that will never be committed.
-            cluster.call(Some(node), 20);
+            (0..3).for_each(|_| cluster.call(Some(node), 8));
         }
         Fault::OneWayCut => scene.cut_until[node][other] = until,
         Fault::Stall => cluster.processes[node].iter_mut().for_each(|process| process.busy_until = until),

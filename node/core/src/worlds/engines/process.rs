@@ -36,6 +36,8 @@ pub(super) struct Process {
     calls: BTreeMap<String, Call>,
     last_call: u64,
     served: BTreeSet<ShardId>,
+    /// The last packets with Raft messages, and their senders.
+    recent: VecDeque<(usize, Vec<u8>)>,
 }
 
 impl Process {
@@ -65,6 +67,7 @@ impl Process {
             calls: BTreeMap::new(),
             last_call: 0,
             served: BTreeSet::new(),
+            recent: VecDeque::new(),
         };
         process.drain(disk, scene)?;
         process.inbox.push_back(Event::Routes(Arc::clone(&scene.routes)));
@@ -86,6 +89,8 @@ impl Process {
             Local::Packet { from, body, .. } => {
                 let messages = LogMessages::read(&body).map(<[u8]>::to_vec).collect();
                 self.tell(Event::Consensus { from: node_id(from), messages });
+                self.recent.truncate(3);
+                self.recent.push_front((from, body));
             }
             // This is the fast path, on which no engine is involved.
             Local::Call(call) if self.actors.is_loaded(call.actor) => self.run(call, scene)?,
@@ -181,6 +186,10 @@ impl Process {
         let step = &scene.model.steps[tag];
         require(step.volatile == 0, || format!("step {tag} has not sent its volatile messages"))?;
         let shard = scene.conditions.shard_of(step.actor);
+        if scene.leader(shard) != self.id.node {
+            // A later leader may have cut the step, or moved the shard to other disks.
+            return Ok(());
+        }
         let mut replicas = self.engine.replicas().into_iter().filter(|replica| replica.shard == shard);
         replicas.try_for_each(|replica| disk_checks::check_durable(tag, &replica.status.config, scene))
     }
@@ -229,7 +238,7 @@ impl Process {
         self.calls.remove(&*envelope.header.method).ok_or_else(|| "a call ends twice".to_owned())
     }
 
-    /// Lets a fault follow some of the rare events.
+    /// Lets a fault or late duplicates follow some of the rare events.
     fn handle_mark(&self, shard: ShardId, mark: Mark, scene: &mut Scene) -> Checked {
         use Mark::{
             BecomesJoint, FetchesState, HandsOver, InstallsState, IsRemoved, Leads, ReplacesRows, Transfers,
@@ -247,6 +256,12 @@ impl Process {
         );
         if is_critical && scene.rng.chance(0.15) {
             scene.schedule(2 * scene.conditions.disk_ms, WorldEvent::Fault(Some(self.id.node)));
+        }
+        if is_critical && !scene.is_calm && scene.rng.chance(0.5) {
+            for (from, body) in self.recent.iter().cloned() {
+                let packet = Local::Packet { from, is_bulk: false, body };
+                scene.schedule(scene.conditions.disk_ms, WorldEvent::Local(self.id, packet));
+            }
         }
         let has_actors = || scene.conditions.actors_of(shard).any(|actor| self.actors.is_loaded(actor));
         require(mark != Transfers || !has_actors(), || format!("shard {shard} moves with actors in memory"))
