@@ -19,11 +19,9 @@
 //!                                              frames, Write ◄───────┘   └──► committed ──► state ──► callbacks
 //! ```
 //!
-//! The modules: `router` routes calls, and [`shard`](crate::shard) has one object for each shard. `context`
-//! holds what the shards share: `agenda` lists the shards to advance, `writer` writes their records,
-//! `write_behind` delays the records that the log can repeat, `recovery` and `backlog_window` pace the reads of pending
-//! messages, `full_peers` tracks peers with full disks, and `returned_peers` those that may have restarted. `receivers`
-//! fetches snapshots for lagging replicas, `quarantine` holds damaged ones, and `replicas` adds and removes replicas.
+//! `router` routes calls, and [`shard`](crate::shard) has one object for each shard. `context` holds what the shards
+//! share, such as the `writer` of their records and the `agenda` of those to advance. `receivers` fetches snapshots for
+//! lagging replicas, `quarantine` holds damaged ones, and `replicas` adds and removes replicas.
 //!
 //! **Deliberately absent.** Membership and placement ([`crate::control`]), and commands ([`gritmesh_shard`]).
 
@@ -32,6 +30,7 @@ mod backlog_window;
 pub(crate) mod context;
 pub(crate) mod effect;
 mod event;
+mod evictions;
 mod full_peers;
 pub(crate) mod inspection;
 pub(crate) mod options;
@@ -67,8 +66,7 @@ pub(crate) use router::Sent;
 pub(crate) use routes::Routes;
 
 use crate::machine::Machine;
-use crate::shard::advance::Frames;
-use crate::shard::{Shard, ShardError, ShardEvent, Shards, expiry};
+use crate::shard::{Shard, ShardError, ShardEvent, Shards, advance::Frames, expiry};
 use crate::watcher::Mark;
 use crate::wire::LogMessages;
 use context::{Context, Shared};
@@ -332,6 +330,7 @@ impl Engine {
 
     /// Passes an event to a shard.
     fn handle_shard_event(&mut self, now: Instant, id: ShardId, event: ShardEvent, out: &mut Effects) {
+        self.shared.evictions.handle(id, &event);
         let Some(shard) = self.shards.get_mut(&id) else { return event.refuse(id, out) };
         let result = event.apply(shard, &mut Context { now, shared: &mut self.shared, out });
         self.handle_error(now, id, result, out);

@@ -50,8 +50,8 @@ pub(crate) use outputs::Outputs;
 pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;
 
-use crate::engine::context::Context;
-use crate::engine::effect::{Effect, Effects, Metric, Outbound, Run};
+use crate::engine::context::{Context, Shared};
+use crate::engine::effect::{Effect, Effects, Metric, Outbound};
 use crate::engine::inspection::{ReplicaReport, ShardRole, SnapshotFetch};
 use crate::engine::options::Options;
 use crate::engine::receivers::Received;
@@ -105,8 +105,10 @@ impl Shard {
     }
 
     /// Creates the shard on this node after its leader has added a new replica here.
-    pub(crate) fn join(id: ShardId, replica: ReplicaId, now: Instant, options: &Options) -> Self {
-        Self::new(id, FIRST_LEVEL, Replica::join(options.replica_setup(id), replica, now), options)
+    pub(crate) fn join(id: ShardId, replica: ReplicaId, now: Instant, shared: &Shared) -> Self {
+        let replica = Replica::join(shared.options.replica_setup(id), replica, now);
+        let serving = Serving::after(shared.evictions.running(id));
+        Self { serving, ..Self::new(id, FIRST_LEVEL, replica, &shared.options) }
     }
 
     fn new(id: ShardId, level: u8, replica: Replica, options: &Options) -> Self {
@@ -119,7 +121,7 @@ impl Shard {
             config,
             tables: Tables::new((id, level), options.format_level, state, applied),
             commits: Commits::new(id, applied, options.limits.engine.refused),
-            serving: Serving::new(),
+            serving: Serving::after(0),
             rebalancer: Rebalancer::new(),
             outputs: None,
             snapshots: Snapshots::new(id),
@@ -209,7 +211,7 @@ impl Shard {
     pub(crate) fn handle_evicted(&mut self, context: &mut Context<'_>) {
         match self.serving.handle_evicted() {
             Evicted::Waits => return,
-            Evicted::Again => return context.out.push(Run::Evict { shard: self.id, leads: true }),
+            Evicted::Again => return context.shared.evictions.begin(self.id, true, context.out),
             Evicted::Done => context.shared.agenda.advance(self.id),
         }
         match self.serving.leads() {

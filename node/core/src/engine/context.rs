@@ -9,6 +9,7 @@ use gritmesh_sharding::{Config, Tombstone};
 
 use super::agenda::Agenda;
 use super::effect::Effects;
+use super::evictions::Evictions;
 use super::full_peers::FullPeers;
 use super::options::Options;
 use super::recovery::RecoveryTurns;
@@ -25,6 +26,7 @@ pub(crate) struct Shared {
     pub(crate) routes: Option<Arc<Routes>>,
     pub(crate) agenda: Agenda,
     pub(crate) writer: Writer,
+    pub(crate) evictions: Evictions,
     pub(crate) full_peers: FullPeers,
     pub(crate) returned_peers: ReturnedPeers,
     pub(crate) recovery: RecoveryTurns,
@@ -54,6 +56,7 @@ impl Shared {
             routes: None,
             agenda: Agenda::new(),
             writer: Writer::new(options.index, options.tables_pause, limits.engine),
+            evictions: Evictions::default(),
             full_peers: FullPeers::new(limits.engine.full_heard_for),
             returned_peers: ReturnedPeers::new(&options.replicas),
             recovery: RecoveryTurns::new(limits.engine),

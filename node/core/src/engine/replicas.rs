@@ -148,7 +148,7 @@ impl Engine {
             }
             return false;
         }
-        self.shards.insert(id, Shard::join(id, header.to, now, &shared.options));
+        self.shards.insert(id, Shard::join(id, header.to, now, shared));
         out.push(Effect::Report(Report::Holds { shard: id, holds: true }));
         true
     }

@@ -259,7 +259,7 @@ impl Shard {
         self.snapshots.clear();
         self.drop_outputs(context);
         context.out.push(Effect::Report(Report::LostLeadership(shard)));
-        context.out.push(Run::Evict { shard, leads: false });
+        context.shared.evictions.begin(shard, false, context.out);
     }
 
     /// Reports the shard's members and leader, if this node leads it.
@@ -370,7 +370,7 @@ impl Shard {
         let until = context.now + context.shared.options.limits.engine.hand_over;
         let can_lead = context.shared.returned_peers.can_lead(context.now, to);
         if can_lead && self.serving.hand_over(to, until) {
-            context.out.push(Run::Evict { shard: self.id, leads: true });
+            context.shared.evictions.begin(self.id, true, context.out);
             context.out.push(Effect::Reach(self.id, Mark::HandsOver));
             context.shared.agenda.wake_by(until);
         }

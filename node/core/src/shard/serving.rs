@@ -63,7 +63,7 @@ struct LeadershipTransfer {
 }
 
 /// The removal of the shard's actors from memory. Until it has ended, some of them may still run.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Eviction {
     /// The number of running evictions. Each removes the actors that were in memory when it started.
     rounds: u32,
@@ -116,11 +116,12 @@ impl Eviction {
 }
 
 impl Serving {
-    pub(super) fn new() -> Self {
+    /// Creates the state of a replica that does not lead. `rounds` evictions of earlier replicas are still running.
+    pub(super) const fn after(rounds: u32) -> Self {
         Self {
             leads: false,
             phase: Phase::Inactive,
-            eviction: Eviction::default(),
+            eviction: Eviction { rounds, has_delivered: false },
             readable_from: 0,
             transfer: None,
             lease: Instant::ZERO,

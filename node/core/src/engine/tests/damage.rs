@@ -207,6 +207,25 @@ fn a_leader_that_finds_damage_loses_its_leadership() {
 }
 
 #[test]
+fn a_new_replica_serves_only_after_the_actors_of_the_damaged_one_have_left_memory() {
+    let (mut world, _) = written();
+    let before = id(&world, 0).unwrap();
+    world.evicts = false;
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::RecordsDamaged("a head".into()))]);
+    world.evicts = true;
+    world.advance_ms(3_000);
+    world.want(&ALL, OTHER);
+    world.feed(1, [Event::Shard(ZERO, ShardEvent::SetTarget { voters: ALL.to_vec(), leader: ME })]);
+    world.advance_ms(2_000);
+    assert!(world.leads(0) && id(&world, 0) != Some(before));
+    let serves = |world: &World| world.sites[0].engine.shards_here().iter().any(|(_, here)| here.serves);
+    assert!(!serves(&world));
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
+    world.advance_ms(1_000);
+    assert!(serves(&world));
+}
+
+#[test]
 fn a_single_node_serves_its_other_shards_and_keeps_the_damaged_records() {
     let mut world = World::alone(2);
     let mut writer = world.writer_in(ZERO);

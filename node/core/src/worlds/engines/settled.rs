@@ -35,11 +35,12 @@ fn replica(cluster: &Cluster, shard: ShardId, node: usize) -> Option<ReplicaRepo
 
 fn check_replica(cluster: &Cluster, shard: ShardId, node: usize) -> Checked {
     let (target, found) = (&cluster.targets[&shard], replica(cluster, shard, node));
-    let is_right = found.as_ref().map_or(!target.contains(&node), |replica| {
+    let holds = target.contains(&node);
+    let is_right = found.as_ref().map_or(!holds, |replica| {
         let ReplicaStatus { config, last, leader, .. } = &replica.status;
         let is_wanted = |node| target.contains(&node_of(node));
         let has_voters = config.members.iter().all(|it| it.role == MemberRole::Voter && is_wanted(it.node));
-        let is_placed = has_voters && config.members.len() == target.len() && target.contains(&node);
+        let is_placed = has_voters && config.members.len() == target.len() && holds;
         let is_led =
             leader.map(node_of) == Some(target[0]) && (replica.serving == "serves") == (node == target[0]);
         is_placed && is_led && replica.persisted == *last && replica.pull.is_none()
