@@ -381,4 +381,9 @@ mod tests {
     fn gossip_does_not_bring_a_refutation_to_the_node_that_suspects() {
         super::play_single_faults(7_702_326_953_893_111_190);
     }
+
+    #[test]
+    fn a_member_that_is_down_forwards_an_answer() {
+        super::play(1_234_567_890_123_457_439);
+    }
 }

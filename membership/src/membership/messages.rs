@@ -177,7 +177,10 @@ impl Membership {
         for (member, relay) in answers {
             if members.is_active(&member) {
                 self.suspicions.handle_answer(member, context.now);
-                changed |= self.detours.handle_answer(member, relay, context);
+                // A member that counts as down may still forward an answer. It must not become a relay.
+                if relay.is_none_or(|relay| members.is_active(&relay)) {
+                    changed |= self.detours.handle_answer(member, relay, context);
+                }
             }
         }
         changed |= self.detours.handle_view(members.view().version, |member| members.is_active(member));

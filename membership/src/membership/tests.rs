@@ -792,4 +792,5 @@ proptest! {
 mod false_reports;
 mod names;
 mod old_timers;
+mod relays;
 mod types;

@@ -1,0 +1,19 @@
+//! Tests of which members become the relays of a detour.
+
+use super::*;
+
+/// A member that was declared down may still run, and forward an answer before it learns of its death.
+#[test]
+fn a_member_that_is_down_does_not_become_a_relay() {
+    let mut bench = Bench::member(3);
+    bench.handle(Event::Lost { peer: info(2).node_id, reason: LossReason::Unreachable });
+    let dead = SwimMember::new(Identity::new(info(2)), 0, State::Down);
+    bench.receive(4, &Message::Observation { members: vec![dead] });
+    bench.handle(Event::Connected(&hello(2, Some(CLUSTER))));
+    let forwarded = || foca::Message::ForwardedAck { origin: Identity::new(info(3)), probe_number: 1 };
+    bench.receive_packet(4, bench.identity(), forwarded());
+    bench.advance(millis(600));
+    bench.receive_packet(2, bench.identity(), forwarded());
+    assert_eq!(bench.state(2), Some(MemberState::Down));
+    assert_eq!(bench.machine.detours(), [(info(3).node_id, vec![info(4).node_id])].into());
+}
