@@ -97,23 +97,22 @@ impl Shard {
                 ShardError::unreadable(self.id, "an entry of its log", &error)
             })?;
         }
-        if progress.voted {
-            context.out.push(Effect::Reach(self.id, Mark::Votes));
-        }
+        context.out.extend(progress.voted.then_some(Effect::Reach(self.id, Mark::Votes)));
         if self.tables.advance_to(progress.applied_to) {
             context.shared.writer.note_applied(self.id, progress.applied_to);
         }
         if let Some(config) = progress.config {
             context.out.extend(marks_of(&self.config, &config).map(|mark| Effect::Reach(self.id, mark)));
             self.config = config;
-            self.describe(context);
+            // A deposed leader must not claim its successor's term. A new leader reports the shard below.
+            if progress.role.is_none() {
+                self.describe(context);
+            }
         }
         if let Some(role) = progress.role {
             self.handle_role_change(&role, context);
         }
-        for to in progress.snapshot_wanted {
-            self.offer_snapshot(to, context)?;
-        }
+        progress.snapshot_wanted.into_iter().try_for_each(|to| self.offer_snapshot(to, context))?;
         if let Some((from, meta)) = progress.install {
             self.fetch_snapshot(from, meta, receivers, context);
         }

@@ -170,7 +170,8 @@ impl SimulatedWorld for World {
 mod tests {
     #[test]
     fn engines_keep_their_promises() {
-        for seed in 0..10 {
+        // In the last two seeds, a leader is deposed while it applies a change of the members.
+        for seed in (0..10).chain([541, 598]) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use gritmesh_runtime::FailureCode;
 
-use super::world::{ME, OTHER, Seen, THIRD, World, ZERO, delivered, on_commit};
+use super::world::{FOURTH, ME, OTHER, Seen, THIRD, World, ZERO, delivered, on_commit};
 use crate::engine::Event;
 use crate::shard::ShardEvent;
+use crate::wire::LogMessages;
 
 fn want_other() -> Event {
     Event::Shard(ZERO, ShardEvent::SetTarget { voters: vec![ME, OTHER, THIRD], leader: OTHER })
@@ -245,4 +246,34 @@ fn an_observer_gets_a_lease_within_one_round_trip() {
     let (observer, observed) = on_commit();
     world.feed(0, [Event::Shard(ZERO, ShardEvent::Observe(observer))]);
     assert_eq!(*observed.lock(), [Ok(())], "the test lets no time pass");
+}
+
+/// Its report could outrank that of the real leader, because both would have the same version.
+#[test]
+fn a_leader_that_is_deposed_while_it_applies_a_change_does_not_claim_the_new_term() {
+    let mut world = World::three();
+    world.sites.iter_mut().for_each(|site| site.frames.clear());
+    world.writes = false;
+    let voters = vec![ME, OTHER, THIRD, FOURTH];
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters, leader: ME })]);
+    world.isolate(0);
+    world.writes = true;
+    // The leader stalls, and the others elect a new one.
+    for _ in 0..500 {
+        world.now += Duration::from_millis(10);
+        (1..3).for_each(|site| world.feed(site, [Event::Tick]));
+    }
+    let before = world.replica(0).unwrap();
+    assert!(world.leads(0) && (world.leads(1) || world.leads(2)));
+    world.reported_voters.clear();
+    // One batch brings the acknowledgements of the change, and then the new term.
+    let late = [(1, OTHER), (2, THIRD)].map(|(site, from)| {
+        let frames = world.sites[site].frames.iter().filter(|(to, _)| *to == ME);
+        let messages = frames.flat_map(|(_, body)| LogMessages::read(body).map(<[u8]>::to_vec)).collect();
+        Event::Consensus { from, messages }
+    });
+    world.feed(0, late);
+    let after = world.replica(0).unwrap();
+    assert!(after.term > before.term && after.config.epoch > before.config.epoch, "{after:?}");
+    assert!(world.reported_voters.is_empty(), "only a leader reports");
 }
