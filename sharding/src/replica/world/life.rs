@@ -40,10 +40,10 @@ pub fn play(seed: u64) -> Result<(), String> {
     let plan = Plan {
         floods,
         wakes: hibernates,
-        // Bursts are smaller if messages are small or the latency is high. Otherwise a follower could not catch up.
+        // Bursts are smaller with small messages, a short log or a high latency. Otherwise no follower could catch up.
         burst: match (is_narrow, latency > Duration::ZERO) {
             (true, true) => 1,
-            (false, false) if kept_entries >= 1000 => 20,
+            (false, false) if limits.kept_entries >= 1000 => 20,
             _ => 3,
         },
         limits,
