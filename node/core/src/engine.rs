@@ -264,9 +264,7 @@ impl Engine {
         match self.receivers.handle_loaded(number, result, &mut context) {
             Ok(Loaded::Unknown) => {}
             Ok(Loaded::Fetching(id)) => self.install(now, id, out),
-            Ok(Loaded::Abandoned(id)) if self.is_here(id) => {}
-            // The replica was removed during this write, so delete the objects that the write has stored.
-            Ok(Loaded::Abandoned(id)) => self.shared.remove_objects(id),
+            Ok(Loaded::Abandoned(id)) => self.remove_late_objects(id),
             Err(error) => self.halt(now, format!("the disk failed: {error}"), out),
         }
     }
@@ -337,7 +335,9 @@ impl Engine {
     }
 
     fn handle_routes(&mut self, now: Instant, routes: Arc<Routes>, out: &mut Effects) {
-        self.shared.routes = Some(routes);
+        if self.shared.routes.replace(routes).is_none() {
+            self.find_late_objects(now);
+        }
         let context = &mut Context { now, shared: &mut self.shared, out };
         // A new leader serves its shard only after it has learned the shard's token range from the routes.
         self.shards.values_mut().for_each(|shard| shard.handle_routes(context));

@@ -128,15 +128,17 @@ impl Shared {
         self.numbers
     }
 
-    /// Removes the objects of a shard that has no replica here.
+    /// Removes the objects of a shard that has no replica here. The transfer to a new replica waits for the removal.
     pub(super) fn remove_objects(&mut self, shard: ShardId) {
         let Some((start, end)) = self.tokens(shard) else { return };
         let range = token_range(start, end);
-        self.writer.changes([Change::DeleteRange {
-            table: disk_tables::OBJECT,
-            from: range.start,
-            to: range.end,
-        }]);
+        // A range deletion slows down later reads, so a range without objects is skipped.
+        let first = self.options.disk.scan(disk_tables::OBJECT, &range.start..&range.end, 1);
+        if !first.is_ok_and(|rows| rows.is_empty()) {
+            let deletion =
+                Change::DeleteRange { table: disk_tables::OBJECT, from: range.start, to: range.end };
+            self.writer.remove_packs(shard, vec![deletion]);
+        }
     }
 
     /// Discards all pending work.

@@ -359,7 +359,7 @@ impl Engine {
 }
 
 /// The shards of an engine that have any record on the disk.
-fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError> {
+pub(super) fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError> {
     let mut shards = Vec::new();
     let mut from = vec![0; 4];
     loop {

@@ -204,6 +204,35 @@ fn objects_written_after_the_removal_of_their_replica_are_deleted() {
     assert_eq!(rows(&world, 2), BTreeSet::new(), "otherwise they would never be deleted");
 }
 
+/// Like [`loading`], but the third node's replica is removed, and only then do the objects reach the disk. Returns the
+/// number of their write, whose result the engine has not got yet.
+fn loaded_after_removal() -> (World, u64) {
+    let mut world = loading();
+    let (number, load) = world.sites[2].writes.pop_front().expect("objects are being written");
+    world.writes = true;
+    world.want(&[ME, OTHER], ME);
+    world.advance_ms(6_000);
+    assert!(world.take(2).contains(&Seen::Holds(ZERO, false)));
+    world.sites[2].disk.apply(&load.changes);
+    (world, number)
+}
+
+#[test]
+fn objects_of_a_removed_replica_are_deleted_after_a_crash() {
+    let (mut world, _) = loaded_after_removal();
+    world.restart(2);
+    world.settle();
+    assert_eq!(rows(&world, 2).len(), 0);
+}
+
+#[test]
+fn the_deletion_of_late_objects_is_synced() {
+    let (mut world, number) = loaded_after_removal();
+    world.handle(2, vec![Event::Persisted { number, result: Ok(()) }]);
+    let (_, deletion) = world.sites[2].writes.front().expect("the objects are being deleted");
+    assert!(deletion.sync);
+}
+
 /// The size at which the third node of [`lagging_with_answers`] writes received rows. It is less than one chunk.
 const LOAD_BYTES: usize = 100_000;
 
