@@ -170,8 +170,9 @@ impl SimulatedWorld for World {
 mod tests {
     #[test]
     fn engines_keep_their_promises() {
-        // In the last two seeds, a leader is deposed while it applies a change of the members.
-        for seed in (0..10).chain([541, 598]) {
+        // In 76, objects reach a disk after their replica's removal. In 98 and 448, a head's step was cut. In 541 and
+        // 598, a leader is deposed while it applies a change of the members.
+        for seed in (0..10).chain([76, 98, 448, 541, 598]) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }

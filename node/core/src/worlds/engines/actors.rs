@@ -206,7 +206,12 @@ impl Actors {
     pub(super) fn check_served(&self, shard: ShardId, scene: &Scene) -> Checked {
         scene.conditions.actors_of(shard).try_for_each(|actor| {
             require(!self.is_loaded(actor), || format!("shard {shard} is served beside an old activation"))?;
-            require(disk_checks::stored(&self.disk, actor, scene)?.number >= self.acknowledged[actor], || {
+            let stored = disk_checks::stored(&self.disk, actor, scene)?;
+            let has_pack = |tag: Tag| disk_checks::has_pack(&self.disk, &scene.model.steps[tag], scene);
+            require(stored.newest.is_none_or(has_pack), || {
+                format!("actor {actor} is served without its pack")
+            })?;
+            require(stored.number >= self.acknowledged[actor], || {
                 format!("shard {shard} is served before the steps of actor {actor} are on the disk")
             })
         })

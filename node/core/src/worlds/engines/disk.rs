@@ -3,13 +3,15 @@
 //! A batch is visible some time before its result is reported, and is durable only after a sync. Loads overtake
 //! batches, and batches overtake loads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use gritmesh_runtime::{Batch, Change, Disk, DiskError, Instant, Rng, ShardId};
+use gritmesh_store::ObjectId;
 use gritmesh_testkit::MemoryDisk;
 
 use super::scene::{Local, ProcessId, Scene, WorldEvent};
+use crate::disk_tables;
 use crate::engine::{Event, Persist};
 
 pub(super) struct SlowDisk {
@@ -26,6 +28,8 @@ pub(super) struct SlowDisk {
     pub(super) free_at: Instant,
     /// For each shard, the newest snapshot that was requested. Rows of this snapshot may be on the disk already.
     pub(super) fetched: BTreeMap<ShardId, u64>,
+    /// The steps whose entries have arrived with the [mark of a cut](gritmesh_shard::attach_packs) instead of a pack.
+    pub(super) marked: BTreeSet<ObjectId>,
 }
 
 impl SlowDisk {
@@ -39,6 +43,7 @@ impl SlowDisk {
             loads: BTreeMap::new(),
             free_at: Instant::ZERO,
             fetched: BTreeMap::new(),
+            marked: BTreeSet::new(),
         }
     }
 
@@ -46,6 +51,7 @@ impl SlowDisk {
         let usual_ms = scene.conditions.disk_ms;
         match persist {
             Persist::Write { number, batch, .. } => {
+                self.marked.extend(batch.changes.iter().flat_map(marked_steps));
                 self.waiting.push_back((number, batch));
                 for phase in [Local::Write, Local::EndWrite] {
                     self.free_at = self.free_at.max(scene.now()) + scene.delay(usual_ms) / 2;
@@ -107,6 +113,17 @@ impl SlowDisk {
         self.sync();
         let loaded = self.loads.values().flat_map(|rows| rows.iter()).filter(|_| rng.chance(0.5));
         self.durable.apply(&loaded.cloned().collect::<Vec<_>>());
-        *self = Self { fetched: std::mem::take(&mut self.fetched), ..Self::new(self.durable.clone()) };
+        let (fetched, marked) = (std::mem::take(&mut self.fetched), std::mem::take(&mut self.marked));
+        *self = Self { fetched, marked, ..Self::new(self.durable.clone()) };
     }
+}
+
+/// The marked steps of a log entry. The mark is the highest length of a pack, and the step's id follows it.
+fn marked_steps(change: &Change) -> impl Iterator<Item = ObjectId> {
+    let entry: &[u8] = match change {
+        Change::Put { table: disk_tables::LOG, value, .. } => value,
+        _ => &[],
+    };
+    let after_marks = (0..entry.len()).filter_map(move |at| entry[at..].strip_prefix(&[u8::MAX; 4]));
+    after_marks.filter_map(|rest| rest.first_chunk().copied().map(ObjectId::from_bytes))
 }

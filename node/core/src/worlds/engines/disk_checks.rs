@@ -38,7 +38,9 @@ pub(super) fn check_written(node: usize, disk: &SlowDisk, batch: &Batch, scene: 
             is_installed || batch.changes.iter().any(|change| changes_rows_of(token, change))
         };
         for (actor, newest) in heads.into_iter().filter(|(actor, _)| is_changed(*actor)) {
-            check_rows(&disk.tables, actor, scene.model.after(newest), scene)
+            newest
+                .map_or(Ok(()), |tag| check_pack(disk, &scene.model.steps[tag], scene))
+                .and_then(|()| check_rows(&disk.tables, actor, scene.model.after(newest), scene))
                 .map_err(|wrong| format!("actor {actor} after entry {applied}: {wrong}"))?;
         }
     }
@@ -87,12 +89,25 @@ pub(super) fn stored<'a>(disk: &MemoryDisk, actor: usize, scene: &'a Scene) -> C
     Ok(scene.model.after(head.map(|head| scene.model.tag_of(&head.id)).transpose()?))
 }
 
+/// Checks that a head has its pack. The only exception is a step that was cut on another disk before its entry was sent
+/// to this one. The replica must apply that cut before it serves.
+fn check_pack(disk: &SlowDisk, step: &Step, scene: &Scene) -> Checked {
+    let shard = scene.conditions.shard_of(step.actor);
+    let is_cut = || {
+        let known = scene.heads.iter().filter(|((of, _), _)| *of == shard);
+        let mut heads = known.flat_map(|(_, heads)| scene.conditions.actors_of(shard).zip(heads));
+        let is_after = |head: &HeadRow| head.oldest() > step.data.number as u64;
+        heads.any(|(actor, head)| actor == step.actor && head.as_ref().is_some_and(is_after))
+    };
+    require(has_pack(&disk.tables, step, scene) || disk.marked.contains(&step.id) && is_cut(), || {
+        "the newest step has no pack".to_owned()
+    })
+}
+
 /// Checks that the other rows of an actor match its head.
 fn check_rows(disk: &MemoryDisk, actor: usize, data: &ActorData, scene: &Scene) -> Checked {
     let address = &scene.conditions.addresses[actor];
     let tokens = (address.token(), address.token());
-    let has_pack = data.newest.is_none_or(|tag| has_pack(disk, &scene.model.steps[tag], scene));
-    require(has_pack, || "the newest step has no pack".to_owned())?;
     let answers = rows(disk, disk_tables::IDEMPOTENCY_RECORD, tokens)?.len();
     require(answers == data.answers, || format!("{answers} of {} answers are stored", data.answers))?;
     let due = |(_, row): KeyValue| ReminderRow::decode(row).map(|row| row.due_unix_ms).map_err(unreadable);
@@ -132,7 +147,7 @@ pub(super) fn check_durable(tag: Tag, config: &Config, scene: &Scene) -> Checked
     })
 }
 
-fn has_pack(disk: &MemoryDisk, step: &Step, scene: &Scene) -> bool {
+pub(super) fn has_pack(disk: &MemoryDisk, step: &Step, scene: &Scene) -> bool {
     let key = keys::object(scene.conditions.addresses[step.actor].token(), &step.id);
     matches!(disk.get(disk_tables::OBJECT, &key), Ok(Some(_)))
 }
