@@ -27,6 +27,7 @@
 
 mod agenda;
 mod backlog_window;
+pub(crate) mod chunk_check;
 pub(crate) mod context;
 pub(crate) mod effect;
 mod event;
@@ -45,6 +46,7 @@ mod routed_call;
 mod router;
 mod routes;
 pub(crate) mod slot;
+mod stored_shards;
 #[cfg(test)]
 mod tests;
 pub(crate) mod write_behind;
@@ -66,7 +68,8 @@ pub(crate) use router::Sent;
 pub(crate) use routes::Routes;
 
 use crate::machine::Machine;
-use crate::shard::{Shard, ShardError, ShardEvent, Shards, advance::Frames, expiry};
+use crate::shard::advance::Frames;
+use crate::shard::{Shard, ShardError, ShardEvent, Shards, expiry, log_persisted};
 use crate::watcher::Mark;
 use crate::wire::LogMessages;
 use context::{Context, Shared};
@@ -264,7 +267,9 @@ impl Engine {
         match self.receivers.handle_loaded(number, result, &mut context) {
             Ok(Loaded::Unknown) => {}
             Ok(Loaded::Fetching(id)) => self.install(now, id, out),
-            Ok(Loaded::Abandoned(id)) => self.remove_late_objects(id),
+            Ok(Loaded::Abandoned(id)) if self.is_here(id) => {}
+            // The replica was removed during this write, so delete the objects that the write has stored.
+            Ok(Loaded::Abandoned(id)) => self.shared.remove_objects(id),
             Err(error) => self.halt(now, format!("the disk failed: {error}"), out),
         }
     }
@@ -328,7 +333,9 @@ impl Engine {
 
     /// Passes an event to a shard.
     fn handle_shard_event(&mut self, now: Instant, id: ShardId, event: ShardEvent, out: &mut Effects) {
-        self.shared.evictions.handle(id, &event);
+        if matches!(event, ShardEvent::Evicted) {
+            self.shared.evictions.end(id);
+        }
         let Some(shard) = self.shards.get_mut(&id) else { return event.refuse(id, out) };
         let result = event.apply(shard, &mut Context { now, shared: &mut self.shared, out });
         self.handle_error(now, id, result, out);
@@ -336,7 +343,8 @@ impl Engine {
 
     fn handle_routes(&mut self, now: Instant, routes: Arc<Routes>, out: &mut Effects) {
         if self.shared.routes.replace(routes).is_none() {
-            self.find_late_objects(now);
+            let is_here = |id| self.shards.contains_key(&id) || self.quarantine.holds(id);
+            stored_shards::remove_late_objects(now, &mut self.shared, is_here);
         }
         let context = &mut Context { now, shared: &mut self.shared, out };
         // A new leader serves its shard only after it has learned the shard's token range from the routes.
@@ -386,15 +394,6 @@ impl Engine {
             self.last_expired = id;
             let Some(shard) = self.shards.get_mut(&id) else { continue };
             expiry::expire(shard, unix.0, &mut limits.further_looks, context);
-        }
-    }
-}
-
-/// Tells the replicas which of their log writes are on the disk.
-fn log_persisted(shards: &mut Shards, numbers: Vec<(ShardId, u64)>, context: &mut Context<'_>) {
-    for (id, number) in numbers {
-        if let Some(shard) = shards.get_mut(&id) {
-            shard.handle_log_persisted(number, context);
         }
     }
 }

@@ -81,8 +81,6 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{Environment, NodeId, NodeInfo};
 
-#[cfg(any(test, feature = "worlds"))]
-pub(crate) use bulk::check;
 pub use dynamic_call::{DynamicAnswer, DynamicCall};
 
 use crate::metrics::Metrics;

@@ -45,7 +45,7 @@ use gritmesh_sharding::{Config, Replica, ReplicaId, ReplicaStatus, Stored};
 
 pub(crate) use commits::{Commit, not_led, notify};
 pub(crate) use error::ShardError;
-pub(crate) use event::{DueCut, ShardEvent, callback};
+pub(crate) use event::{DueCut, ShardEvent, callback, log_persisted};
 pub(crate) use outputs::Outputs;
 pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use gritmesh_runtime::ShardId;
 
 use super::effect::{Effects, Run};
-use crate::shard::ShardEvent;
 
 #[derive(Debug, Default)]
 pub(crate) struct Evictions(BTreeMap<ShardId, u32>);
@@ -21,10 +20,8 @@ impl Evictions {
     }
 
     /// Notes the end of an eviction, whether the shard has a replica here or not.
-    pub(super) fn handle(&mut self, shard: ShardId, event: &ShardEvent) {
-        if let ShardEvent::Evicted = event
-            && let Some(running) = self.0.get_mut(&shard)
-        {
+    pub(super) fn end(&mut self, shard: ShardId) {
+        if let Some(running) = self.0.get_mut(&shard) {
             *running = running.saturating_sub(1);
         }
     }

@@ -1,34 +1,12 @@
-//! Removes the unreachable packs that the scrubber has found, unless the replica may need them by now. Also
-//! removes the objects of a transfer that reach the disk after the deletion of their replica.
+//! Removes the unreachable packs that the scrubber has found, unless the replica may need them by now.
 
-use gritmesh_runtime::{Instant, ShardId};
+use gritmesh_runtime::ShardId;
 use gritmesh_shard::PackRemoval;
 use gritmesh_sharding::KeptCommands;
 
-use super::Engine;
 use super::context::Context;
 use super::receivers::SnapshotReceivers;
-use super::replicas::stored_shards;
-use crate::shard::{Shard, Shards};
-
-impl Engine {
-    /// Deletes the objects that a transfer has written, if their replica was removed during the write.
-    pub(super) fn remove_late_objects(&mut self, id: ShardId) {
-        if !self.is_here(id) {
-            self.shared.remove_objects(id);
-        }
-    }
-
-    /// Deletes the late objects that a crash has left beside tombstones. This needs the token ranges in the routes.
-    /// After a read error, the objects stay until the next start.
-    pub(super) fn find_late_objects(&mut self, now: Instant) {
-        for id in stored_shards(&self.shared.options).unwrap_or_default() {
-            if !self.is_here(id) && matches!(Shard::restore(id, now, &self.shared.options), Ok(None)) {
-                self.shared.remove_objects(id);
-            }
-        }
-    }
-}
+use crate::shard::Shards;
 
 /// Adds the removal to the next batch. So it follows the changes of all entries that the log has now, and an entry that
 /// arrives later writes its pack again. Packs that stay are found again in the scrubber's next round.

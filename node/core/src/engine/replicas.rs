@@ -4,21 +4,18 @@
 //! restarts. It ends when a leader removes it from the shard. If its records are damaged or need a newer
 //! release of Gritmesh, [`quarantine`](super::quarantine) keeps it inactive.
 
-use gritmesh_runtime::{
-    ActorAddress, Change, DiskError, Failure, FailureCode, Instant, NodeId, ShardId, Table,
-};
+use gritmesh_runtime::{ActorAddress, Change, Failure, FailureCode, Instant, NodeId, ShardId, Table};
 use gritmesh_shard::{FIRST_LEVEL, PairName, PendingReminder, stored_level};
 use gritmesh_sharding::{self as sharding, MessageHeader, QuarantinedReplica, SHARDS_MAX, Tombstone};
 
 use super::context::Context;
 use super::effect::{Effect, Effects, Metric, Report, Run};
 use super::inspection::{ReplicaReport, ShardRole};
-use super::options::Options;
 use super::quarantine::send;
 use super::receivers::SnapshotReceivers;
 use super::router::Sent;
+use super::stored_shards::stored_shards;
 use super::{Engine, Event};
-use crate::disk_tables;
 use crate::shard::{Commit, Follower, Outputs, Shard, ShardError, ShardEvent, notify};
 use crate::watcher::Mark;
 
@@ -355,31 +352,6 @@ impl Engine {
 
     pub(crate) fn replicas(&self) -> Vec<ReplicaReport> {
         self.shards.iter().map(|(id, shard)| shard.report(self.receivers.here(*id))).collect()
-    }
-}
-
-/// The shards of an engine that have any record on the disk.
-pub(super) fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError> {
-    let mut shards = Vec::new();
-    let mut from = vec![0; 4];
-    loop {
-        let rows = match options.disk.scan(disk_tables::REPLICA, &from[..]..&[u8::MAX; 8][..], 1) {
-            Ok(rows) => rows,
-            // The damaged records may belong to any shard, so return every possible shard of this engine.
-            Err(error) if error.is_damage() => {
-                let all = 0..SHARDS_MAX as u32;
-                return Ok(all.map(ShardId).filter(|shard| options.serves(*shard)).collect());
-            }
-            Err(error) => return Err(error),
-        };
-        let Some((key, _)) = rows.first() else { return Ok(shards) };
-        let Some(number) = key.first_chunk::<4>() else { return Ok(shards) };
-        let shard = u32::from_be_bytes(*number);
-        if options.serves(ShardId(shard)) {
-            shards.push(ShardId(shard));
-        }
-        let Some(next) = shard.checked_add(1) else { return Ok(shards) };
-        from = next.to_be_bytes().to_vec();
     }
 }
 

@@ -7,35 +7,15 @@
 use std::sync::Arc;
 
 use gritmesh_runtime::{NodeId, Reads, ShardId, Token, TrafficClass};
-use gritmesh_shard::{
-    Chunk, Cursor, Proposer, ShardStateError, SnapshotAssembly, TransferRequest, intact_pack, next_chunk,
-    repair, stored_level,
-};
+use gritmesh_shard::{Cursor, Proposer, TransferRequest, intact_pack, next_chunk, repair, stored_level};
 use gritmesh_store::ObjectId;
 
 use super::copies::Urgency;
 use super::{Node, copies, history_cuts, objects};
-use crate::engine::receivers::Checked;
+use crate::engine::chunk_check::check;
 use crate::engine::{BulkTask, Event, StreamId};
 use crate::shard::ShardEvent;
 use crate::wire::Bulk;
-
-/// Checks a chunk of a snapshot, if there is one. Then prepares a request to the leader, if a new stream is needed.
-///
-/// # Errors
-/// If the chunk is invalid, or this node's disk cannot be read.
-pub(crate) fn check(
-    mut assembly: SnapshotAssembly,
-    chunk: Option<Vec<u8>>,
-    disk: &dyn Reads,
-) -> Result<Checked, ShardStateError> {
-    let (mut rows, is_first) = (Vec::new(), chunk.is_none());
-    if let Some(chunk) = chunk {
-        rows = assembly.take(Chunk::decode(chunk.into())?, disk)?;
-    }
-    let request = if is_first || assembly.needs_request() { assembly.request(disk)? } else { None };
-    Ok(Checked { assembly, rows, request })
-}
 
 pub(super) fn received(node: &Node, from: NodeId, body: &[u8]) {
     let bulk = match Bulk::from_bytes(body) {

@@ -10,7 +10,7 @@ use gritmesh_shard::{
     letters_full,
 };
 
-use super::{Commit, Outputs, Shard, ShardError, not_led, notify};
+use super::{Commit, Outputs, Shard, ShardError, Shards, not_led, notify};
 use crate::engine::context::Context;
 use crate::engine::effect::{BulkTask, Effect, Effects, Metric, Outbound, Run, StreamId};
 use crate::wire::Bulk;
@@ -153,6 +153,15 @@ impl ShardEvent {
                 out.push(Outbound::Bulk { to: from, bulk });
             }
             _ => {}
+        }
+    }
+}
+
+/// Tells the replicas which of their log writes are on the disk.
+pub(crate) fn log_persisted(shards: &mut Shards, numbers: Vec<(ShardId, u64)>, context: &mut Context<'_>) {
+    for (id, number) in numbers {
+        if let Some(shard) = shards.get_mut(&id) {
+            shard.handle_log_persisted(number, context);
         }
     }
 }

@@ -226,7 +226,7 @@ fn objects_of_a_removed_replica_are_deleted_after_a_crash() {
 }
 
 #[test]
-fn the_deletion_of_late_objects_is_synced() {
+fn late_objects_are_deleted_with_a_sync() {
     let (mut world, number) = loaded_after_removal();
     world.handle(2, vec![Event::Persisted { number, result: Ok(()) }]);
     let (_, deletion) = world.sites[2].writes.front().expect("the objects are being deleted");

@@ -23,6 +23,7 @@ use gritmesh_store::ObjectId;
 use gritmesh_testkit::MemoryDisk;
 use parking_lot::Mutex;
 
+use crate::engine::chunk_check::check;
 use crate::engine::effect::Outbound;
 use crate::engine::{
     BulkTask, Caller, Effect, Effects, Engine, Event, Options, Persist, Report, RoutedCall, Routes, Run,
@@ -30,7 +31,6 @@ use crate::engine::{
 };
 use crate::limits::NodeLimits;
 use crate::machine::Machine;
-use crate::node::check;
 use crate::options::Sabotage;
 use crate::shard::{Commit, ShardEvent};
 use crate::wire::{Bulk, LogMessages, ShardLocation};

@@ -8,8 +8,8 @@ use gritmesh_testkit::MemoryDisk;
 
 use super::conditions::{Checked, node_of, pick, unix_ms, unreadable};
 use super::scene::{Local, ProcessId, Scene, WorldEvent};
+use crate::engine::chunk_check::check;
 use crate::engine::{BulkTask, Event, StreamId};
-use crate::node::check;
 use crate::shard::{DueCut, ShardEvent, callback};
 use crate::wire::Bulk;
 
