@@ -131,7 +131,7 @@ fn the_old_build_changes_the_older_form_and_the_new_build_migrates_it_again() {
     let world = World::default();
     let new = host::<second::Order>(&world, None);
     assert_eq!(add_cents(&world, &new, 305), Some(305));
-    let older = json!({ "#version": 1, "total": 3, "cents": 5, "lines": null });
+    let older = json!({ "#version": 1, "total": 3, "cents": 5 });
     let both = json!({ "#version": 2, "#older_form": older, "total": 305, "lines": null });
     assert_eq!(codec::to_json(&state(&new)).unwrap(), both);
     let same = host::<second::Order>(&world, Some(&new));
