@@ -33,7 +33,7 @@ impl<S: Send + 'static> Activation<S> {
         match entered {
             Entered::Queued => {}
             // A rerouted call may arrive after its deadline. It then takes the next branch, whose task refuses it.
-            Entered::Took(state) if here && self.info.host.clock().now() < job.header().deadline => {
+            Entered::Took(state) if here && self.info.host.may_begin(job.header().deadline) => {
                 let turn = job.begin(state, self);
                 self.run_here(turn, turns, &mut TaskContext::from_waker(Waker::noop()));
             }

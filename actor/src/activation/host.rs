@@ -8,7 +8,7 @@ pub(crate) mod step;
 use std::any::{Any, TypeId};
 use std::sync::Arc;
 
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Spawn};
 
 use crate::activation::directory::Directory;
 use crate::activation::handler_watch::HandlerWatch;
@@ -38,6 +38,11 @@ pub struct DeadLetter<'a> {
 pub trait Host: Send + Sync + 'static {
     /// The clock to which the deadlines of calls refer.
     fn clock(&self) -> &dyn Clock;
+
+    /// Whether a call with this deadline may still begin on the thread of its caller.
+    fn may_begin(&self, deadline: Instant) -> bool {
+        self.clock().now() < deadline
+    }
 
     /// The executor for handlers that wait.
     fn spawn(&self) -> &dyn Spawn;

@@ -152,6 +152,7 @@ pub enum Sabotage {
     /// Bug: a follower reports that it leads its shard when the members of the shard change.
     ClaimLeadership,
     /// Bug: the timeout of a peer's call counts from the start of the clock, not from the arrival of the call.
+    /// An idle actor runs such a call although it is late.
     MisreadTimeouts,
     /// Bug: dead letters are not stored.
     LoseLetters,

@@ -109,6 +109,10 @@ impl Sabotage {
         if matches!(self, Self::MisreadTimeouts) { Instant::ZERO } else { now }
     }
 
+    pub(crate) const fn begins_late_calls(self) -> bool {
+        matches!(self, Self::MisreadTimeouts)
+    }
+
     pub(crate) const fn retry_pause(self, pause: Duration) -> Duration {
         if matches!(self, Self::RetryAtOnce) { Duration::from_micros(5) } else { pause }
     }

@@ -8,7 +8,7 @@ use gritmesh_actor::{
     ActorLimits, Chain, DeadLetter, Directory, Envelope, HandlerWatch, Header, Host, InvocationSource,
     ObjectAccess, Outgoing, Persistence, ReplyTo,
 };
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Spawn};
 
 use super::{Node, durable, objects, other_builds};
 use crate::engine::Event;
@@ -17,6 +17,10 @@ use crate::wire::Reply;
 impl Host for Node {
     fn clock(&self) -> &dyn Clock {
         &*self.environment.clock
+    }
+
+    fn may_begin(&self, deadline: Instant) -> bool {
+        self.options.sabotage.begins_late_calls() || self.environment.clock.now() < deadline
     }
 
     fn spawn(&self) -> &dyn Spawn {

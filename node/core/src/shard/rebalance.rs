@@ -34,8 +34,8 @@ pub(super) fn rebalance(shard: &mut Shard, context: &mut Context<'_>) {
     }
     let Shard { replica, config, rebalancer, .. } = shard;
     let (now, me) = (context.now, context.shared.options.me);
-    let keeps_lost = context.shared.options.sabotage.keeps_lost_replicas();
-    let action = match replica.has_quarantined_members() && !keeps_lost {
+    let action = match replica.has_quarantined_members() {
+        true if context.shared.options.sabotage.keeps_lost_replicas() => Action::None,
         true => remove_lost(now, replica, config),
         false => pursue_goal(now, me, rebalancer, replica, config),
     };
