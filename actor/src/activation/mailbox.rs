@@ -116,7 +116,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
 
     /// Whether queries may run while the current turn waits. They may not after a rollback, because another node may
     /// have made newer steps. They also may not if `waiting_max` queries already wait in their own tasks.
-    pub(crate) const fn may_run_queries(&self, waiting_max: u32) -> bool {
+    pub(crate) fn may_run_queries(&self, waiting_max: u32) -> bool {
         !self.rolled_back && self.waiting_queries < waiting_max
     }
 
