@@ -23,18 +23,7 @@
 //! the view with the lists of actor types (`members`). The encoding is hand-written (`wire`, `message`,
 //! `swim::codec`): almost all messages are pings, so their size determines the traffic.
 //!
-//! **Measured** with the default [`Options`] in the simulated world of `scenarios`, 0.2 to 1 ms latency:
-//!
-//! | what | result |
-//! |---|---|
-//! | silent crash known to all 5 nodes, 100 seeds | 1.66 to 1.86 s, median 1.76 s |
-//! | silent crash known to all 50 nodes; to all 1,000 nodes | 1.8 to 2.1 s; 1.8 s |
-//! | killed process known to all 5 nodes, 60 seeds | at most 155 ms |
-//! | stalls of 1.5 s, 300 of them | no node declared down |
-//! | stalls of 2 s for an hour | only the stalled node down; back at most 205 ms after it wakes (median 30) |
-//! | two parts of a partition, with 2 and 3 nodes, merged after it heals | at most 0.5 s |
-//! | joining 999 nodes: the new node knows all; all know the new node | 5 ms; 0.2 s |
-//! | gossip per node and second in an idle cluster | 491 B with 10 nodes, 500 B with 100, 509 B with 1,000 |
+//! **Measured.** The tests in `scenarios` check how fast members learn of crashes, joins and merges.
 //!
 //! A crashed node and a stalled one are both silent. So no node can detect a crash within two seconds and
 //! also tolerate a stall of two seconds. [`Options::detection`] is the compromise.
