@@ -17,6 +17,7 @@ mod actor_type;
 pub(crate) mod attachments;
 pub(crate) mod call;
 pub mod collections;
+mod commit_wait;
 pub(crate) mod context;
 pub(crate) mod described;
 pub(crate) mod environment;

@@ -18,6 +18,7 @@ use crate::activation::sink::Sink;
 use crate::activation::turn::SinkTurn;
 use crate::activation::{Activation, Entered};
 use crate::api::actor::{Actor, Handler};
+use crate::api::commit_wait::CommitWait;
 use crate::api::reference::{ActorRef, check_key};
 use crate::api::typed_call::{TypedPayload, run};
 use crate::call::envelope::{Envelope, Payload};
@@ -58,6 +59,7 @@ impl<'a, A: Handler<M>, M: Message> Call<'a, A, M> {
     }
 
     /// Changes how long the caller waits for the answer. The default is a setting of the node, usually 30 s.
+    /// For a call of a durable handler, this includes the wait for the earlier steps of its actor.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = Some(deadline);
         self
@@ -120,7 +122,7 @@ enum Stage<M: Message> {
     Start(Option<CallRequest<M>>),
     /// The caller is a durable handler, and earlier steps of its actor are still uncommitted. So the call is
     /// not made yet.
-    Committing(Option<CallRequest<M>>, oneshot::Receiver<Result<(), Failure>>),
+    Committing(Option<CallRequest<M>>, CommitWait),
     Waiting(oneshot::Receiver<Outcome<M>>),
 }
 
@@ -159,18 +161,20 @@ impl<A: Handler<M>, M: Message> CallFuture<'_, A, M> {
                         Some(turn) => match record_call(this.reference, turn, &mut request) {
                             Ok(committed) => {
                                 this.retry = RefusalRetry::of(turn, &request);
-                                this.stage = Stage::Committing(Some(request), committed);
+                                this.stage = Stage::Committing(Some(request), CommitWait::new(committed));
                                 continue;
                             }
                             Err(failure) => return Poll::Ready(Err(failure.into())),
                         },
                     }
                 }
-                Stage::Committing(request, committed) => match ready!(committed.poll_unpin(cx)) {
-                    Ok(Ok(())) => start(this.reference, request.take().expect("a call starts once"), cx),
-                    Ok(Err(failure)) => return Poll::Ready(Err(not_committed(&failure).into())),
-                    Err(oneshot::Canceled) => return Poll::Ready(Err(dropped())),
-                },
+                Stage::Committing(request, wait) => {
+                    let timeout = &mut request.as_mut().expect("a call starts once").deadline;
+                    match ready!(wait.poll(this.reference, timeout, cx)) {
+                        Ok(()) => start(this.reference, request.take().expect("a call starts once"), cx),
+                        Err(failure) => return Poll::Ready(Err(failure.into())),
+                    }
+                }
                 Stage::Waiting(answer) => {
                     let answer = ready!(answer.poll_unpin(cx));
                     let answer = answer.unwrap_or_else(|oneshot::Canceled| Err(dropped()));
@@ -226,13 +230,6 @@ fn record_call<A: Actor, M: Message>(
         request.key = key;
     }
     Ok(committed)
-}
-
-/// The failure of a call that was not made, because an earlier step of the calling actor was not committed.
-pub(crate) fn not_committed(failure: &Failure) -> Failure {
-    let detail =
-        format!("the call was not made: an earlier step of the calling actor was not committed: {failure}");
-    Failure::new(FailureCode::NotDelivered, detail)
 }
 
 impl<A: Handler<M>, M: Message> fmt::Debug for CallFuture<'_, A, M> {

@@ -1,5 +1,6 @@
 //! Tests of durable actors. The store is in memory, and a test can delay its commits.
 
+mod call_deadlines;
 mod closing;
 mod collection_names;
 mod collections;

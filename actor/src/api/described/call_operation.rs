@@ -10,7 +10,7 @@ use futures::channel::oneshot;
 use gritmesh_runtime::{Failure, FailureCode};
 
 use crate::activation::encoded_payload::EncodedPayload;
-use crate::api::call::not_committed;
+use crate::api::commit_wait::{CommitWait, stopped};
 use crate::api::described::request::GuestMessage;
 use crate::api::described::state::DescribedState;
 use crate::api::reference::ActorRef;
@@ -42,11 +42,12 @@ impl CallOperation {
     async fn attempt(mut self) -> Result<Vec<u8>, Failure> {
         let host = Arc::clone(self.reference.host());
         poll_fn(|cx| host.spawn().poll_proceed(cx)).await;
-        let refusals = self.begin().await?;
+        let mut timeout = self.timeout;
+        let refusals = self.begin(&mut timeout).await?;
         let key = self.key.take();
         let mut repeats = 0;
         loop {
-            let answer = self.submit(key_of_attempt(key.as_ref(), repeats)).await;
+            let answer = self.submit(key_of_attempt(key.as_ref(), repeats), timeout).await;
             let is_refused = matches!(&answer, Err(failure) if failure.code == FailureCode::ActorError);
             // If the calling handler is being retried, the refusal may be the recorded answer of an earlier attempt,
             // because a durable receiver always gives the same answer to the same key. So repeat the call with a new
@@ -55,12 +56,14 @@ impl CallOperation {
                 return answer;
             }
             repeats += 1;
+            timeout = self.timeout;
         }
     }
 
     /// Records the call of a durable handler, and waits until all earlier steps of its actor are committed.
-    /// Returns how many times the handler has already refused the message that it handles.
-    async fn begin(&mut self) -> Result<u32, Failure> {
+    /// Returns how many times the handler has already refused the message that it handles. Reduces `timeout` by
+    /// the time of the wait.
+    async fn begin(&mut self, timeout: &mut Option<Duration>) -> Result<u32, Failure> {
         let is_durable = self.message.is_durable;
         self.reference.check_chain(is_durable && self.is_query)?;
         let Some(turn) = self.reference.turn().cloned() else { return Ok(0) };
@@ -69,15 +72,15 @@ impl CallOperation {
         if self.key.is_none() {
             self.key = key;
         }
-        let committed = committed.await.unwrap_or_else(|oneshot::Canceled| Err(stopped()));
-        committed.map_err(|failure| not_committed(&failure))?;
+        let mut wait = CommitWait::new(committed);
+        poll_fn(|cx| wait.poll(&self.reference, timeout, cx)).await?;
         Ok(turn.origin.refusals().unwrap_or(0))
     }
 
-    async fn submit(&self, key: Option<Arc<[u8]>>) -> Result<Vec<u8>, Failure> {
+    async fn submit(&self, key: Option<Arc<[u8]>>, timeout: Option<Duration>) -> Result<Vec<u8>, Failure> {
         let GuestMessage { method, arguments, is_durable, .. } = &self.message;
         let is_durable_query = *is_durable && self.is_query;
-        let deadline = self.reference.check_call(key.as_deref(), self.timeout, is_durable_query)?;
+        let deadline = self.reference.check_call(key.as_deref(), timeout, is_durable_query)?;
         let header = self.reference.header(Cow::Owned(method.clone()), deadline, false, key);
         let (sender, answer) = oneshot::channel();
         let host = Arc::clone(self.reference.host());
@@ -94,8 +97,4 @@ fn key_of_attempt(key: Option<&Arc<[u8]>>, repeats: u32) -> Option<Arc<[u8]>> {
         0 => Some(Arc::clone(key)),
         _ => Some([&key[..], &[0], &repeats.to_le_bytes()].concat().into()),
     }
-}
-
-fn stopped() -> Failure {
-    Failure::new(FailureCode::Unknown, "the node stopped while the call was under way")
 }

@@ -33,7 +33,7 @@ pub(super) struct Ticket {
     caller: Caller,
     /// The run that has made the call.
     pub(super) parent: Option<usize>,
-    /// The call must not time out earlier. The timeout of a handler's call may begin late, after a commit.
+    /// The call must not time out earlier. The timeout of a handler's call may begin late, or again in a repetition.
     pub(super) due: Instant,
     /// The actor's committed version when the call was made.
     floor: u64,
