@@ -180,6 +180,8 @@ fn turn_for<S: Send + 'static>(next: Next<S>, activation: &Arc<Activation<S>>) -
         Next::Run(job, state) => Some(job.begin_boxed(state, activation)),
         Next::Load(chain) => Some(Box::new(LifecycleTurn(activation.behaviour.load(activation, chain)))),
         Next::Deactivate(state) => {
+            // The runner may have yielded since this was decided. A rollback in the meantime discards the state.
+            let Next::Deactivate(state) = activation.next(TurnEnd::State(state)) else { return None };
             Some(Box::new(LifecycleTurn(activation.behaviour.deactivate(activation, state))))
         }
         Next::Done => None,

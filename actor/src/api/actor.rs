@@ -51,6 +51,9 @@ pub trait Actor: Sized + Send + 'static {
     /// durable actor is deleted, if its step is refused, or if another node leads its shard now. Never called in
     /// a WebAssembly module, because a node may drop a module between any two calls. Changes that this function
     /// makes to a durable state are not stored.
+    ///
+    /// If the actor must leave its node, this function does not wait for pending commits. So the state may contain
+    /// steps that are refused later. Do not pass it on as if it were committed.
     fn deactivate(&mut self, _ctx: &mut Context<'_>) -> impl Future<Output = ()> + Send {
         async {}
     }

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::CallError;
+use gritmesh_actor::{ActorLimits, CallError, Context, Registry, actor, handlers};
 use gritmesh_runtime::FailureCode;
+use serde::{Deserialize, Serialize};
 
 use super::ledger::{Ledger, world};
+use crate::host::LocalHost;
+use crate::probe::Probe;
+use crate::virtual_time::World;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -148,4 +152,49 @@ fn an_eviction_after_a_rollback_lets_no_query_read_the_outdated_state() {
     assert_eq!(query.take(), None, "the query waits for the next activation");
     world.advance(10 * MS);
     assert!(matches!(query.take(), Some(Ok(_))));
+}
+
+/// Reports its total to a probe when it is deactivated.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Till {
+    total: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Till {
+    async fn add_slowly(&mut self, number: u64, ctx: &mut Context<'_>) {
+        ctx.sleep(10 * MS).await;
+        self.total += number;
+    }
+
+    async fn deactivate(&mut self, ctx: &mut Context<'_>) {
+        ctx.actor::<Probe>("a").note(self.total).await.ok();
+    }
+}
+
+#[test]
+fn a_rollback_after_the_last_turn_of_a_closing_actor_prevents_deactivate() {
+    for (rolls_back, reported) in [(false, vec![2]), (true, vec![])] {
+        let world = World::default();
+        let registry = Registry::new().with::<Till>().with::<Probe>();
+        // The actor's task yields after each turn, so the caller continues before `deactivate` begins.
+        let limits = ActorLimits { turns_at_once: 1, ..ActorLimits::PRODUCTION };
+        let host = LocalHost::with_limits(world.clone(), world.clone(), registry, limits);
+        host.attach_store();
+        let (till, same_host) = (host.actor::<Till>("a"), Arc::clone(&host));
+        let caller = world.begin(async move {
+            till.add_slowly(2).await.unwrap();
+            let closing = same_host.activation("till/a").unwrap();
+            if rolls_back {
+                closing.roll_back();
+            }
+        });
+        host.activation("till/a").unwrap().close(None);
+        world.advance(10 * MS);
+        assert_eq!(caller.take(), Some(()));
+        assert!(host.activation("till/a").is_none());
+        let probe = host.actor::<Probe>("a");
+        assert_eq!(world.block_on(async move { probe.seen().await }), Ok(reported));
+    }
 }

@@ -94,7 +94,6 @@ impl LoneHost {
         let Some(activation) = self.activation(actor) else { return };
         let (shared, mut model) = (Arc::clone(&self.model), self.model.lock());
         model.guards += 1;
-        model.actors[actor].life.is_closing = true;
         let life = model.actors[actor].life.number;
         drop(model);
         activation.close(Some(ReleaseGuard::new(move || {

@@ -68,14 +68,12 @@ pub(super) struct Life {
     pub(super) has_opened: bool,
     /// Whether code of the actor runs that is not a query.
     pub(super) is_running: bool,
-    pub(super) is_closing: bool,
     /// When a handler has last ended.
     pub(super) used: Instant,
     /// Whether a fault may have cost the activation its state, so that it need not run `deactivate` or queries.
     pub(super) is_disturbed: bool,
     /// The first ticket after a rollback.
     rolled_back: Option<usize>,
-    must_not_deactivate: bool,
     origin: InvocationSource,
     /// The step that the current turn may make.
     expected: Option<Expected>,
@@ -243,15 +241,13 @@ impl Model {
         let life = &mut self.actors[actor].life;
         life.rolled_back.get_or_insert(self.calls.tickets.len());
         life.is_disturbed = true;
-        // A closing activation without a handler may already have decided to run `deactivate`.
-        life.must_not_deactivate |= life.is_running || !life.is_closing;
     }
 
     /// Checks the start of `deactivate`, which sees the state `seen`.
     pub(super) fn handle_deactivate(&mut self, actor: usize, seen: Option<&Data>) {
         let life = &mut self.actors[actor].life;
         let require = |holds, otherwise| self.findings.require(holds, otherwise, &(actor, seen));
-        require(!life.must_not_deactivate, "`deactivate` runs after a rollback");
+        require(life.rolled_back.is_none(), "`deactivate` runs after a rollback");
         require(!life.is_running, "`deactivate` runs during a handler");
         let is_right = life.head.take().is_some_and(|head| seen.is_none_or(|seen| *seen == head.data));
         require(is_right, "`deactivate` sees the wrong state");
