@@ -30,7 +30,7 @@ pub use error::CodecError;
 pub use fields::{header, start_of};
 pub use known_shapes::known_shapes;
 pub use numbers::read_json;
-pub use repeated_fields::{decode_stored, has_empty_field, with_empty_fields};
+pub use repeated_fields::{RenamedCollections, decode_stored, has_empty_field, with_empty_fields};
 pub use rewrite::{abridged, canonical};
 pub use shape::Shape;
 pub use unknown_fields::{UnknownFields, known_fields};

@@ -30,6 +30,27 @@ pub fn has_empty_field(bytes: &[u8], names: &[&str]) -> bool {
     fields.iter().any(|field| field.value() == NOTHING && names.contains(&field.name()))
 }
 
+/// The collections of a state that have more than one name.
+///
+/// A build that knows only the former name must find the collection, or it fills the collection from `Default`. So
+/// the stored state has the empty field under that name.
+#[derive(Debug, Default)]
+pub struct RenamedCollections(Vec<&'static [&'static str]>);
+
+impl RenamedCollections {
+    /// Records the collection with these names, if it was renamed. The former name is the first.
+    pub fn note(&mut self, names: &'static [&'static str]) {
+        if names.len() > 1 {
+            self.0.push(names);
+        }
+    }
+
+    /// Gives the empty fields of the recorded collections their former names in an encoded state.
+    pub fn with_former_names(&self, state: Vec<u8>) -> Vec<u8> {
+        with_empty_fields(state, &self.0)
+    }
+}
+
 /// Gives an encoded struct an empty field for each collection. Each element of `collections` has the names of one
 /// collection. The field gets the first name, and replaces empty fields with the other names. If the struct already has
 /// a field with the first name, that field stays.

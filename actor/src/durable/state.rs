@@ -12,7 +12,7 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
-use crate::call::codec::{has_empty_field, header, with_empty_fields};
+use crate::call::codec::{RenamedCollections, has_empty_field, header};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::{Contents, StoredCollection};
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched};
@@ -347,19 +347,20 @@ fn remove_initial_entries<A>(codec: &StateCodec<A>, state: &mut A, stored: &[u8]
 
 /// Encodes the plain fields. Fails if one of them holds a collection that a handler has moved there.
 fn encode_fields<A>(codec: &StateCodec<A>, state: &mut A, oldest_value: u32) -> Result<Vec<u8>, String> {
-    let mut renamed = Vec::new();
+    let mut renamed = RenamedCollections::default();
     let mut mark = |state: &mut A, is_saved| {
         let _never_fails = codec.visit(state, &mut |collection, contents| {
             contents.is_saved = is_saved;
-            renamed.extend((is_saved && collection.names.len() > 1).then_some(collection.names));
+            if is_saved {
+                renamed.note(collection.names);
+            }
             Ok(())
         });
     };
     mark(state, true);
     let encoded = codec.encode(state, oldest_value);
     mark(state, false);
-    // A build that knows only the former name must find the collection, or it fills the collection from `Default`.
-    Ok(with_empty_fields(encoded?, &renamed))
+    Ok(renamed.with_former_names(encoded?))
 }
 
 /// The first store failure during the handler, even if the handler ignored the error.

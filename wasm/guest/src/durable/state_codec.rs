@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::call::codec::unknown_fields::Structs;
-use crate::call::codec::{self, CodecError, Shape, UnknownFields, known_shapes};
+use crate::call::codec::{self, CodecError, RenamedCollections, Shape, UnknownFields, known_shapes};
 use crate::call::failure::{Failure, FailureCode};
 use crate::durable::contents::{CollectionField, Contents};
 use crate::durable::older_form::OlderForm;
@@ -207,17 +207,18 @@ impl<A> StateCodec<A> {
     /// Returns `None` if a collection has initial entries. The fields must then always be stored: otherwise the actor
     /// would look new at its next load, and a collection that became empty would get its initial entries again.
     pub(crate) fn initial(&self) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut state, mut has_entries, mut renamed) = ((self.start)(), false, Vec::new());
+        let (mut state, mut has_entries, mut renamed) =
+            ((self.start)(), false, RenamedCollections::default());
         self.visit(&mut state, &mut |collection, contents| {
             has_entries |= contents.len() > 0;
-            renamed.extend((collection.names.len() > 1).then_some(collection.names));
+            renamed.note(collection.names);
             Ok(())
         })?;
         if has_entries {
             return Ok(None);
         }
         let encoded = (self.encode)(&state).map_err(|reason| mismatch(&reason.to_string()))?;
-        Ok(Some(codec::with_empty_fields(encoded, &renamed)))
+        Ok(Some(renamed.with_former_names(encoded)))
     }
 
     /// Stores collections that a handler has replaced, and encodes the plain fields. `stored` holds the plain fields
@@ -232,11 +233,13 @@ impl<A> StateCodec<A> {
         self.visit(state, &mut |collection, contents| {
             contents.store(collection.names, &|| self.values_of(collection), moved.next().flatten())
         })?;
-        let mut renamed = Vec::new();
+        let mut renamed = RenamedCollections::default();
         let mut mark = |state: &mut A, is_saved| {
             self.visit(state, &mut |collection, contents| {
                 contents.is_saved = is_saved;
-                renamed.extend((is_saved && collection.names.len() > 1).then_some(collection.names));
+                if is_saved {
+                    renamed.note(collection.names);
+                }
                 Ok(())
             })
         };
@@ -244,8 +247,7 @@ impl<A> StateCodec<A> {
         let encoded = (self.encode)(state);
         mark(state, false)?;
         let encoded = encoded.map_err(|reason| mismatch(&reason.to_string()))?;
-        // A build that knows only the former name must find the collection, or it fills the collection from `Default`.
-        let encoded = codec::with_empty_fields(encoded, &renamed);
+        let encoded = renamed.with_former_names(encoded);
         let structs = Structs::listed_by(self.structs);
         // The node preserves unknown top-level fields, so this code handles only those of nested structs.
         Ok(match stored.filter(|stored| !structs.is_empty() && **stored != encoded[..]) {
