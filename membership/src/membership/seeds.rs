@@ -1,5 +1,5 @@
 //! Seed addresses: an operator gives them to this node, so that it finds its cluster. This node dials each of
-//! them until it is connected.
+//! them until it is connected. It looks up a host name again from time to time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,6 +10,11 @@ use gritmesh_runtime::{Instant, Rng};
 /// The longest pause between two lookups of a host name while there are no other members. It must be shorter than
 /// `Options::found_after`: the name's addresses must stay the same for that time before this node founds a cluster.
 const NAME_RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// The pause between two lookups of a host name while there are other members. They may be only one side of a
+/// partition. If both sides have forgotten each other or have restarted, only the name leads to the other side. That is
+/// rare, so the pause is long.
+const NAME_REFRESH: Duration = Duration::from_secs(5 * 60);
 
 /// Maximum number of addresses that this node dials for one host name. A large cluster may have more nodes, but a node
 /// needs to reach only some of them to join.
@@ -26,6 +31,8 @@ struct Seed {
     led_back: bool,
     dialled: bool,
     pause: Duration,
+    /// The sum of the pauses between the checks since the last dial.
+    since_dial: Duration,
 }
 
 #[derive(Debug)]
@@ -105,6 +112,7 @@ impl Seeds {
                 led_back: false,
                 dialled: false,
                 pause: retry.0,
+                since_dial: Duration::ZERO,
             }
         };
         let own = own.iter().filter_map(|text| text.parse().ok()).collect();
@@ -188,7 +196,8 @@ impl Seeds {
     }
 
     /// Checks one seed address. Returns the address to dial now, if any, and the time until the next check.
-    /// `None` if no further check is needed. A name is dialled repeatedly until there are other members.
+    /// `None` if no further check is needed. A name is dialled repeatedly until there are other members, and after
+    /// that once in [`NAME_REFRESH`].
     pub(super) fn next_dial(
         &mut self,
         index: usize,
@@ -200,14 +209,17 @@ impl Seeds {
         let (reached, longest_pause) = match seed.kind {
             Kind::Address(address) => ((connectivity.connected)(address), longest),
             Kind::Name(_) => {
-                (connectivity.has_members && seed.dialled && !seed.failed, longest.min(NAME_RETRY_MAX))
+                let is_fresh = seed.dialled && !seed.failed && seed.since_dial < NAME_REFRESH;
+                (connectivity.has_members && is_fresh, longest.min(NAME_RETRY_MAX))
             }
         };
         if reached {
             seed.pause = first;
+            seed.since_dial = seed.since_dial.saturating_add(longest);
             return Some((None, longest));
         }
         (seed.dialled, seed.failed, seed.led_back) = (true, false, false);
+        seed.since_dial = Duration::ZERO;
         // A jitter of up to 10 % keeps the nodes of a restarted cluster from dialling at the same time.
         let wait = seed.pause + seed.pause.mul_f64(rng.below(100) as f64 / 1000.0);
         seed.pause = (seed.pause * 2).min(longest_pause);
@@ -279,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_not_dialled_again_after_a_successful_dial() {
+    fn a_name_is_not_dialled_again_soon_after_a_successful_dial() {
         let mut rng = RandomSeed::from_number(1).rng();
         let mut list = seeds(&["host:1"], &[]);
         let member = Connectivity { connected: &|_| false, has_members: true };

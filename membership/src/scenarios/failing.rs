@@ -5,7 +5,7 @@ use std::time::Duration;
 use gritmesh_runtime::{NodeId, Seed};
 use gritmesh_testkit::SimulatedWorld;
 
-use crate::testing::world::{Node, World, millis};
+use crate::testing::world::{NAME, Node, World, millis};
 use crate::{Event, MemberState};
 
 fn describe(name: &str, mut took: Vec<Duration>) -> Duration {
@@ -165,6 +165,23 @@ fn a_healed_partition_merges_again() {
         assert!(world.agree(5), "the cluster stays merged, seed {seed}");
     }
     describe("partition 2/3 merged after heal", took);
+}
+
+/// Each side still has members, so only the seed name can lead it to the other side.
+#[test]
+fn sides_that_have_forgotten_each_other_merge_through_a_seed_name() {
+    let mut world = World::new(18);
+    world.options.limits.remembered = Duration::from_secs(5);
+    world.options.expect = 5;
+    (1..=5).for_each(|number| world.launch(number, vec![NAME.to_owned()], 1, None));
+    world.advance(Duration::from_secs(20));
+    assert!(world.agree(5), "the cluster forms: {:?}", world.sizes());
+    world.partition(&[4, 5]);
+    world.advance(Duration::from_secs(30));
+    let known = [1, 2, 3, 4, 5].map(|number| world.node(number).machine.view().members.len());
+    assert_eq!(known, [3, 3, 3, 2, 2], "each side forgets the other one");
+    world.heal();
+    world.expect_within(Duration::from_secs(310), |world| world.agree(5));
 }
 
 #[test]

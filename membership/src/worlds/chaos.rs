@@ -30,7 +30,8 @@ pub(super) fn play(seed: u64) {
             limit.value.read(limit.small[rng.below(limit.small.len() as u64) as usize]);
         }
     });
-    // Two sides that have forgotten each other do not merge while their connections last.
+    // Two sides that have forgotten each other merge only over a new connection. Unlike a real network, this world
+    // does not close the connection to a forgotten member.
     world.options.limits.remembered = MembershipLimits::PRODUCTION.remembered;
     world.options.expect = size.into();
     world.write_max = millis([1, 400][rng.below(2) as usize]);
