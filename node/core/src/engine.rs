@@ -344,7 +344,7 @@ impl Engine {
     fn handle_routes(&mut self, now: Instant, routes: Arc<Routes>, out: &mut Effects) {
         if self.shared.routes.replace(routes).is_none() {
             let is_here = |id| self.shards.contains_key(&id) || self.quarantine.holds(id);
-            stored_shards::remove_late_objects(now, &mut self.shared, is_here);
+            stored_shards::delete_rows_left(&mut self.shared, is_here);
         }
         let context = &mut Context { now, shared: &mut self.shared, out };
         // A new leader serves its shard only after it has learned the shard's token range from the routes.

@@ -1,5 +1,6 @@
 //! The state that the shards of an engine share: one disk, one write batch, one view of the cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gritmesh_runtime::{Change, DiskSpace, Failure, FailureCode, Instant, NodeId, ShardId, Token};
@@ -24,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     /// The routes of the cluster. None until Control has published them.
     pub(crate) routes: Option<Arc<Routes>>,
+    /// The removed replicas whose rows cannot be deleted before the first routes tell their token ranges.
+    pub(super) rows_left: BTreeMap<ShardId, RowsLeft>,
     pub(crate) agenda: Agenda,
     pub(crate) writer: Writer,
     pub(crate) evictions: Evictions,
@@ -42,6 +45,15 @@ pub(crate) struct Shared {
     numbers: u64,
 }
 
+/// What is known about the rows of a removed replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowsLeft {
+    /// It was removed before the start of this engine. The disk shows whether a crash has left rows.
+    Possible,
+    /// It was removed since the start. Some of its rows may not even be on the disk yet.
+    Certain,
+}
+
 /// The state that a shard can use while it handles an event.
 pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
@@ -54,6 +66,7 @@ impl Shared {
         let limits = &options.limits;
         Self {
             routes: None,
+            rows_left: BTreeMap::new(),
             agenda: Agenda::new(),
             writer: Writer::new(options.index, options.tables_pause, limits.engine),
             evictions: Evictions::default(),
@@ -97,6 +110,9 @@ impl Shared {
 
     /// Removes a replica and leaves only its tombstone.
     pub(super) fn delete_replica(&mut self, shard: ShardId, tombstone: Tombstone) {
+        if self.routes.is_none() {
+            self.rows_left.insert(shard, RowsLeft::Certain);
+        }
         let ranges = self.key_ranges(shard);
         self.writer.delete_shard(shard, &ranges);
         self.writer.changes(tombstone.destroy_replica(shard));

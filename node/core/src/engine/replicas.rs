@@ -8,7 +8,7 @@ use gritmesh_runtime::{ActorAddress, Change, Failure, FailureCode, Instant, Node
 use gritmesh_shard::{FIRST_LEVEL, PairName, PendingReminder, stored_level};
 use gritmesh_sharding::{self as sharding, MessageHeader, QuarantinedReplica, SHARDS_MAX, Tombstone};
 
-use super::context::Context;
+use super::context::{Context, RowsLeft};
 use super::effect::{Effect, Effects, Metric, Report, Run};
 use super::inspection::{ReplicaReport, ShardRole};
 use super::quarantine::send;
@@ -33,7 +33,9 @@ impl Engine {
             out.extend((level > FIRST_LEVEL).then_some(Effect::Report(Report::Level(level))));
             match Shard::restore(id, now, &self.shared.options) {
                 Ok(Some(shard)) => self.add(id, shard, out),
-                Ok(None) | Err(ShardError::Removed) => {}
+                Ok(None) | Err(ShardError::Removed) => {
+                    self.shared.rows_left.insert(id, RowsLeft::Possible);
+                }
                 Err(ShardError::Unreadable(why)) => {
                     self.halt(now, format!("the replica of shard {id} cannot be restored: {why}"), out);
                 }
@@ -143,6 +145,10 @@ impl Engine {
             if let Some(answer) = destroyed.and_then(|destroyed| destroyed.answer(message)) {
                 send(from, answer, out);
             }
+            return false;
+        }
+        // Rows of the removed replica may remain until the routes arrive. A new replica would take them for its own.
+        if destroyed.is_some() && shared.routes.is_none() {
             return false;
         }
         self.shards.insert(id, Shard::join(id, header.to, now, shared));

@@ -1,12 +1,11 @@
 //! What a starting engine finds on its disk: replicas, and the remains of removed ones.
 
-use gritmesh_runtime::{DiskError, Instant, ShardId};
+use gritmesh_runtime::{Change, DiskError, ShardId};
 use gritmesh_sharding::SHARDS_MAX;
 
-use super::context::Shared;
+use super::context::{RowsLeft, Shared};
 use super::options::Options;
 use crate::disk_tables;
-use crate::shard::Shard;
 
 /// The shards of an engine that have any record on the disk.
 pub(super) fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError> {
@@ -33,12 +32,30 @@ pub(super) fn stored_shards(options: &Options) -> Result<Vec<ShardId>, DiskError
     }
 }
 
-/// Deletes the objects that a transfer has written after the removal of its replica, if a crash has left them beside the
-/// tombstone. This needs the token ranges in the routes. After a read error, the objects stay until the next start.
-pub(super) fn remove_late_objects(now: Instant, shared: &mut Shared, is_here: impl Fn(ShardId) -> bool) {
-    for id in stored_shards(&shared.options).unwrap_or_default() {
-        if !is_here(id) && matches!(Shard::restore(id, now, &shared.options), Ok(None)) {
-            shared.remove_objects(id);
+/// Deletes what removed replicas have left beside their tombstones, as soon as the routes tell the token ranges. A
+/// replica that is removed before that leaves all its rows. A crash can leave the objects of a late write of a transfer.
+pub(super) fn delete_rows_left(shared: &mut Shared, is_here: impl Fn(ShardId) -> bool) {
+    for (id, left) in std::mem::take(&mut shared.rows_left) {
+        if is_here(id) {
+            continue;
+        }
+        let ranges = shared.key_ranges(id);
+        // A range deletion slows down later reads, so a shard without rows is skipped.
+        if left == RowsLeft::Certain || ranges.iter().any(|range| may_have_rows(&shared.options, range)) {
+            shared.writer.delete_shard(id, &ranges);
+            shared.writer.changes(ranges);
+        }
+    }
+}
+
+/// Whether the disk has rows that the change would affect, or cannot be read.
+fn may_have_rows(options: &Options, change: &Change) -> bool {
+    match change {
+        Change::DeleteRange { table, from, to } => {
+            !options.disk.scan(*table, &from[..]..&to[..], 1).is_ok_and(|rows| rows.is_empty())
+        }
+        Change::Put { table, key, .. } | Change::Delete { table, key } => {
+            !matches!(options.disk.get(*table, key), Ok(None))
         }
     }
 }

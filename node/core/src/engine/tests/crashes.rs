@@ -1,11 +1,13 @@
 //! Tests the state after a crash and a restart.
 
+use gritmesh_shard::verify_actor;
 use gritmesh_sharding::ReplicaLimits;
 use gritmesh_testkit::MemoryDisk;
 
-use super::world::{Seen, World, ZERO};
+use super::world::{ME, OTHER, Seen, THIRD, World, ZERO};
 use crate::disk_tables;
 use crate::engine::Event;
+use crate::shard::ShardEvent;
 
 /// Copies of an engine's disk after each batch, with the number of steps acknowledged by then.
 fn history() -> Vec<(MemoryDisk, usize)> {
@@ -155,4 +157,48 @@ fn restored_shards_are_served_once_their_token_ranges_are_known() {
     assert_eq!((world.leads(0), world.leader()), (true, None));
     world.feed(0, [Event::Routes(routes)]);
     assert_eq!(world.leader(), Some(0));
+}
+
+/// Three nodes with one actor. The third has restarted, and has lost its replica before it has learned the routes.
+fn removed_without_routes() -> World {
+    let mut world = World::three();
+    let mut alice = world.writer(0, "alice");
+    world.commit(0, &mut alice, b"one");
+    world.advance_ms(700);
+    assert_eq!(world.steps(2, "alice"), 1);
+    world.gossips = false;
+    world.restart_without_routes(2);
+    world.want(&[ME, OTHER], ME);
+    world.advance_ms(6_000);
+    assert!(world.take(2).contains(&Seen::Holds(ZERO, false)));
+    world
+}
+
+#[test]
+fn a_replica_that_is_removed_before_the_routes_arrive_leaves_no_rows() {
+    for restarts in [false, true] {
+        let mut world = removed_without_routes();
+        if restarts {
+            world.restart_without_routes(2);
+        }
+        world.publish();
+        world.advance_ms(700);
+        let mut rows = world.sites[2].disk.rows().into_keys();
+        assert_eq!(rows.find(|(table, _)| disk_tables::OF_ACTORS.contains(table)), None);
+    }
+}
+
+#[test]
+fn no_replica_joins_beside_the_rows_of_a_removed_one() {
+    let mut world = removed_without_routes();
+    let voters = vec![ME, OTHER, THIRD];
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters: voters.clone(), leader: ME })]);
+    world.advance_ms(500);
+    assert!(world.replica(2).is_none());
+    world.gossips = true;
+    world.publish();
+    world.want(&voters, ME);
+    world.advance_ms(700);
+    let alice = world.writer(0, "alice").address;
+    assert!(verify_actor(&world.sites[2].disk, &alice, u64::MAX).unwrap().is_whole);
 }
