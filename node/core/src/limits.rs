@@ -343,8 +343,8 @@ limits! {
         /// The scrubber does not try to remove the packs of younger steps. This only saves work: most of them are in
         /// the log, and are about to be committed.
         recent: Duration = Duration::from_secs(60), small ["1ms"];
-        /// The longest history that the scrubber searches for the objects of an unreachable pack. It reads the index
-        /// of the history without a pause. In a longer history, such a pack stays.
+        /// The most steps of a history that the scrubber reads, without a pause, to prove that a pack is unreachable. It
+        /// reads fewer if they average more than 1 KiB. A pack that needs a longer proof stays.
         searched_steps: u64 = 50_000, small ["30"];
     }
 }

@@ -11,6 +11,10 @@
 //! of the log has its step, because a restart [needs](crate::attach_packs) it even if the step was refused. The
 //! location rows of the pack's objects become what they are on a replica that never had the pack.
 //!
+//! The step index says which packs a history contains. But a transfer that has ended early can leave rows of another
+//! history in it. So the plan first proves the rows that it relies on, along the hash chain from the head. The usual
+//! garbage is near the head, and no location row names it, so its proof is short even in a long history.
+//!
 //! **Deliberately absent.** The removal of packs that the step index lists: cuts, purges and transfers delete them.
 //! The removal of damaged packs, and of those of actors that share a token: their histories are not certain.
 
@@ -28,7 +32,10 @@ use crate::loose_object;
 use crate::objects::{DiskObjects, check_pack};
 use crate::rows::HeadRow;
 use crate::scrub::IntactPack;
-use crate::step_index::{STEPS_PER_READ, indexed_id, indexed_steps, location_rows};
+use crate::step_index::{STEPS_PER_READ, indexed_steps, is_indexed, location_rows};
+
+/// A proof may read this many bytes of packs for each step of its limit. This bounds it if the packs are large.
+const PROOF_BYTES_PER_STEP: u64 = 1_024;
 
 /// Packs that no history contained after some entry of the log.
 #[derive(Debug)]
@@ -49,7 +56,8 @@ struct UnreachablePack {
 
 impl PackRemoval {
     /// Finds the unreachable ones among `packs`, which are in the order of their keys. `snapshot` has the state after
-    /// the entry `applied`. If a history has more than `steps_max` steps, its packs with located objects stay.
+    /// the entry `applied`. A pack stays if the decision needs more than the newest `steps_max` steps of a history, or
+    /// if their packs are too large.
     pub fn plan(snapshot: &dyn Reads, applied: u64, packs: &[IntactPack], steps_max: u64) -> Self {
         let mut removal = Self { applied, packs: Vec::new(), read_bytes: 0 };
         for packs in packs.chunk_by(|one, next| one.token == next.token) {
@@ -132,51 +140,140 @@ fn unreachable(
 ) -> Result<Vec<UnreachablePack>, ShardStateError> {
     let mut unlisted = Vec::new();
     for pack in packs {
-        let listed = indexed_id(reads, pack.token, pack.number)?;
-        if listed != Some(pack.id) {
-            unlisted.push((pack, listed.is_some()));
+        if !is_indexed(reads, pack.token, pack.number, &pack.id)? {
+            unlisted.push(pack);
         }
     }
-    let Some(token) = unlisted.first().map(|(pack, _)| pack.token) else { return Ok(Vec::new()) };
+    let Some(token) = unlisted.first().map(|pack| pack.token) else { return Ok(Vec::new()) };
     let range = keys::token_range(token, token);
-    let head = match &reads.scan(disk_tables::HEAD, &range.start..&range.end, 2)?[..] {
-        [] => None,
+    let places = match &reads.scan(disk_tables::HEAD, &range.start..&range.end, 2)?[..] {
+        [] => Places::new(),
         [(key, row)] => {
             let (address, head) =
                 (ActorKey::read(key.clone().into())?.address()?, HeadRow::decode(row.clone())?);
-            // An interrupted transfer can leave the index of another history.
-            if indexed_id(reads, token, head.number)? != Some(head.id) {
-                return Ok(Vec::new());
-            }
-            // If the index lacks the row of a kept step, nothing shows which pack belongs to the history.
-            let is_certain = |number| !(head.oldest()..=head.number).contains(&number);
-            unlisted.retain(|(pack, has_rival)| {
-                pack.actor_key == address.as_key()
-                    && (*has_rival || is_certain(pack.number))
-                    && (pack.located.is_empty() || head.steps() <= steps_max)
-            });
-            Some(head)
+            unlisted.retain(|pack| pack.actor_key == address.as_key());
+            retain_proven(reads, (token, &head), &mut unlisted, steps_max, read_bytes)?
         }
         _ => return Ok(Vec::new()),
     };
-    let wanted: BTreeSet<ObjectId> = unlisted.iter().flat_map(|(pack, _)| &pack.located).copied().collect();
-    let places = match head.filter(|_| !wanted.is_empty()) {
-        Some(head) => places(reads, (token, &head), &wanted, read_bytes)?,
-        None => BTreeMap::new(),
-    };
-    let with_places = |(pack, _): (&IntactPack, bool)| {
-        let located = pack.located.iter().map(|id| (*id, places.get(id).copied())).collect();
+    let with_places = |pack: &IntactPack| {
+        let located = pack.located.iter().map(|id| (*id, places.get(id).copied().flatten())).collect();
         UnreachablePack { token, id: pack.id, located }
     };
     Ok(unlisted.into_iter().map(with_places).collect())
 }
 
+/// For some objects, the step that the location row must name after the removal. `None` if there must be no row.
+type Places = BTreeMap<ObjectId, Option<ObjectId>>;
+
+/// Keeps those of an actor's `unlisted` packs that its history certainly lacks. Returns the places of their objects.
+fn retain_proven(
+    reads: &dyn Reads,
+    (token, head): (Token, &HeadRow),
+    unlisted: &mut Vec<&IntactPack>,
+    steps_max: u64,
+    read_bytes: &mut usize,
+) -> Result<Places, ShardStateError> {
+    let objects = |packs: &[&IntactPack]| -> BTreeSet<ObjectId> {
+        packs.iter().flat_map(|pack| &pack.located).copied().collect()
+    };
+    let mut places = lasting_places(reads, token, &objects(unlisted), read_bytes)?;
+    // The oldest row of the index on which the removal of a pack relies.
+    let oldest_row = |pack: &IntactPack| {
+        if pack.located.iter().any(|id| !places.contains_key(id)) {
+            head.oldest()
+        } else if (head.oldest()..=head.number).contains(&pack.number) {
+            pack.number
+        } else {
+            head.number
+        }
+    };
+    unlisted.retain(|pack| head.number.saturating_sub(oldest_row(pack)) < steps_max);
+    let Some(oldest) = unlisted.iter().map(|pack| oldest_row(pack)).min() else { return Ok(places) };
+    let bytes_max = steps_max.saturating_mul(PROOF_BYTES_PER_STEP);
+    let proven = prove_index(reads, (token, head), oldest, bytes_max, read_bytes)?;
+    unlisted.retain(|pack| oldest_row(pack) >= proven);
+    let objects = objects(unlisted);
+    let wanted: BTreeSet<ObjectId> = objects.iter().filter(|id| !places.contains_key(id)).copied().collect();
+    if !wanted.is_empty() {
+        let found = search_places(reads, (token, head), &wanted, read_bytes)?;
+        places.extend(found.into_iter().map(|(id, step)| (id, Some(step))));
+    }
+    // If a loose object is damaged, the unreachable pack may be the only copy.
+    for id in objects.iter().filter(|id| places.get(id).copied().flatten().is_none()) {
+        let Some(row) = reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))? else { continue };
+        *read_bytes += row.len();
+        loose_object::decode(token, id, &row).ok_or(ShardStateError::Damaged {
+            token,
+            id: *id,
+            missing: false,
+        })?;
+    }
+    Ok(places)
+}
+
+/// The places that no removal changes, and that need no search: the object has no location row, or the row names an
+/// intact pack that the index lists.
+fn lasting_places(
+    reads: &dyn Reads,
+    token: Token,
+    objects: &BTreeSet<ObjectId>,
+    read_bytes: &mut usize,
+) -> Result<Places, ShardStateError> {
+    let (mut places, mut by_step) = (Places::new(), BTreeMap::<ObjectId, Vec<ObjectId>>::new());
+    for id in objects {
+        let Some(row) = reads.get(disk_tables::OBJECT, &keys::object(token, id))? else {
+            places.insert(*id, None);
+            continue;
+        };
+        if let Ok(step) = <[u8; keys::ID_BYTES]>::try_from(row.as_slice()) {
+            by_step.entry(ObjectId::from_bytes(step)).or_default().push(*id);
+        }
+    }
+    for (step, ids) in by_step {
+        let Ok(pack) = DiskObjects::new(reads, token).pack(&step) else { continue };
+        *read_bytes += pack.bytes().len();
+        if is_indexed(reads, token, pack.step()?.number(), &step)? {
+            let (_, _, located) = check_pack(token, pack.bytes())?;
+            let located: BTreeSet<ObjectId> = located.into_iter().collect();
+            places.extend(ids.into_iter().filter(|id| located.contains(id)).map(|id| (id, Some(step))));
+        }
+    }
+    Ok(places)
+}
+
+/// Compares the index with the hash chain, from the head down to the step `oldest`, or until it has read `bytes_max`.
+/// Returns the number of the oldest row that is proven.
+///
+/// # Errors
+/// If a row is missing or lists another step, or a pack is missing or damaged.
+fn prove_index(
+    reads: &dyn Reads,
+    (token, head): (Token, &HeadRow),
+    oldest: u64,
+    bytes_max: u64,
+    read_bytes: &mut usize,
+) -> Result<u64, ShardStateError> {
+    let (mut id, mut number, start) = (head.id, head.number, *read_bytes);
+    loop {
+        if !is_indexed(reads, token, number, &id)? {
+            return Err(ShardStateError::Broken { id, what: "the index does not list it" });
+        }
+        if number <= oldest || (*read_bytes - start) as u64 >= bytes_max {
+            return Ok(number);
+        }
+        let pack = DiskObjects::new(reads, token).pack(&id)?;
+        *read_bytes += pack.bytes().len();
+        id = pack.step()?.previous().ok_or(ShardStateError::NotFound)?;
+        number -= 1;
+    }
+}
+
 /// The newest kept step that has the object, for each of the `wanted` objects that any kept step has.
 ///
 /// # Errors
-/// If the index has a gap, or the pack of such a step or a wanted loose object is damaged. The unreachable pack may then
-/// be the only copy.
-fn places(
+/// If the index has a gap, or the pack of such a step is damaged. The unreachable pack may then be the only copy.
+fn search_places(
     reads: &dyn Reads,
     (token, head): (Token, &HeadRow),
     wanted: &BTreeSet<ObjectId>,
@@ -195,15 +292,6 @@ fn places(
         let pack = DiskObjects::new(reads, token).pack(step)?;
         *read_bytes += pack.bytes().len();
         check_pack(token, pack.bytes())?;
-    }
-    for id in wanted.iter().filter(|id| !places.contains_key(id)) {
-        let Some(row) = reads.get(disk_tables::OBJECT, &keys::loose_object(token, id))? else { continue };
-        *read_bytes += row.len();
-        loose_object::decode(token, id, &row).ok_or(ShardStateError::Damaged {
-            token,
-            id: *id,
-            missing: false,
-        })?;
     }
     Ok(places)
 }

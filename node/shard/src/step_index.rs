@@ -114,11 +114,7 @@ pub(crate) fn is_indexed(
 ///
 /// # Errors
 /// If the disk cannot be read, or the row is damaged.
-pub(crate) fn indexed_id(
-    reads: &dyn Reads,
-    token: Token,
-    number: u64,
-) -> Result<Option<ObjectId>, ShardStateError> {
+fn indexed_id(reads: &dyn Reads, token: Token, number: u64) -> Result<Option<ObjectId>, ShardStateError> {
     let key = keys::indexed_step(token, number);
     let Some(row) = reads.get(disk_tables::OBJECT, &key)? else { return Ok(None) };
     Ok(Some(IndexedStep::read((key, row))?.id))

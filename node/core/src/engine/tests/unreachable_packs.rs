@@ -242,6 +242,56 @@ fn the_index_of_another_history_condemns_no_pack() {
     assert!(has(&world, 1, &kept));
 }
 
+/// Commits a step of one actor for each state.
+fn history(world: &mut World, states: &[u8]) -> Vec<StepCommand> {
+    let mut steps = Vec::new();
+    for state in states {
+        let next = step(world, "alice", *state);
+        commit(world, &next);
+        steps.push(*next);
+    }
+    steps
+}
+
+/// Overwrites a row of the step index, as a late write of a transfer from the other world would.
+fn copy_index_row(other: &World, world: &World, token: Token, number: u64) {
+    let key = keys::indexed_step(token, number);
+    let row = other.sites[1].disk.get(disk_tables::OBJECT, &key).unwrap().unwrap();
+    world.sites[1].disk.apply(&[Change::put(disk_tables::OBJECT, key, row)]);
+}
+
+#[test]
+fn older_index_rows_of_another_history_cost_no_pack() {
+    for steps_max in [1, 2, 3, u64::MAX] {
+        let (mut world, mut other) = (three(), three());
+        let token = history(&mut world, &[1, 2, 3])[0].actor.token();
+        fill_log(&mut world, "a");
+        for (number, foreign) in (1..).zip(history(&mut other, &[4, 5])) {
+            store(&world, 1, &foreign);
+            copy_index_row(&other, &world, token, number);
+        }
+        let before = objects(&world, 1);
+        world.feed(1, [plan_up_to(&world, 1, steps_max)]);
+        assert_eq!(objects(&world, 1), before);
+    }
+}
+
+#[test]
+fn a_recent_step_that_was_never_committed_is_removed_from_a_long_history() {
+    let mut world = three();
+    history(&mut world, &[1, 2, 3]);
+    // Its state is that of a kept step.
+    let lost = step(&world, "alice", 1);
+    let kept = history(&mut world, &[4, 5]);
+    let key = keys::object(lost.actor.token(), &lost.head);
+    world.sites[1].disk.apply(&[Change::put(disk_tables::OBJECT, key, &lost.pack[..])]);
+    world.feed(1, [plan_up_to(&world, 1, 1)]);
+    assert!(has(&world, 1, &lost), "it is too far from the head");
+    world.feed(1, [plan_up_to(&world, 1, 2)]);
+    assert_eq!(objects(&world, 0), objects(&world, 1));
+    assert_kept(&world, 1, &kept[1]);
+}
+
 #[test]
 fn a_pack_stays_while_a_loose_copy_of_its_object_is_damaged() {
     let mut world = three();
