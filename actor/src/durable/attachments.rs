@@ -71,12 +71,16 @@ impl AttachmentList {
         Ok(self.stored.len() < ATTACHMENTS_MAX as u64 || self.get(name)?.is_some())
     }
 
-    /// Adds an attachment, or replaces the one with the same name.
-    pub(crate) fn insert(&mut self, name: &str, attachment: &Attachment) -> Result<(), Failure> {
+    /// Adds an attachment, or replaces the one with the same name. Returns false if there is no room. [`Self::list`]
+    /// would omit an attachment beyond the limit, and the cluster would delete its object.
+    pub(crate) fn insert(&mut self, name: &str, attachment: &Attachment) -> Result<bool, Failure> {
+        if !self.has_room(name)? {
+            return Ok(false);
+        }
         let encoded = codec::encode(attachment).map_err(|error| malformed(&error))?;
         self.remove(name)?;
         self.stored.put(name.as_bytes(), encoded);
-        Ok(())
+        Ok(true)
     }
 
     /// Removes an attachment. Returns whether it existed.

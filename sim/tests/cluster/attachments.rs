@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join;
 use gritmesh_actor::{
     Actor, AttachmentError, CallError, Context, LargeBlob, Map, StateError, actor, handlers,
 };
@@ -51,6 +52,28 @@ impl Album {
 
     async fn paste(&mut self, id: String, ctx: &mut Context<'_>) -> Result<u64, AttachmentError> {
         Ok(ctx.objects().attach("photo", &id).await?.bytes)
+    }
+
+    /// Attaches an object under the names `first..end`, one after the other.
+    async fn paste_many(
+        &mut self,
+        id: String,
+        first: u64,
+        end: u64,
+        ctx: &mut Context<'_>,
+    ) -> Result<(), AttachmentError> {
+        for number in first..end {
+            let name = number.to_string();
+            ctx.objects().attach(&name, &id).await?;
+        }
+        Ok(())
+    }
+
+    /// Attaches an object under two names at the same time. Returns the errors.
+    async fn paste_twice(&mut self, id: String, ctx: &mut Context<'_>) -> Vec<AttachmentError> {
+        let objects = ctx.objects();
+        let (left, right) = join(objects.attach("left", &id), objects.attach("right", &id)).await;
+        left.err().into_iter().chain(right.err()).collect()
     }
 
     async fn tear_out(&mut self, name: String, ctx: &mut Context<'_>) -> Result<bool, AttachmentError> {
@@ -234,6 +257,22 @@ fn an_object_of_two_actors_stays_until_both_are_deleted() {
     assert_eq!(shows.unwrap(), Ok(true));
     let node = Arc::clone(cluster.0.node(1).unwrap());
     assert_eq!(cluster.0.block_on(async { node.delete(second.address()).await }).unwrap(), Ok(()));
+    cluster.settles(0);
+}
+
+/// An actor lists at most 1,000 attachments. The catalog would release any further one, although the state contains it.
+#[test]
+fn objects_that_are_attached_at_once_do_not_exceed_the_limit_of_an_actor() {
+    let mut cluster = start(27);
+    let id = cluster.store(0, 1).to_string();
+    let album = album(&cluster, 0, "a");
+    for first in (0..999).step_by(27) {
+        let pasted = cluster.0.block_on(async { album.paste_many(id.clone(), first, first + 27).await });
+        assert_eq!(pasted.unwrap(), Ok(()));
+    }
+    let errors = cluster.0.block_on(async { album.paste_twice(id.clone()).await });
+    assert_eq!(errors.unwrap(), Ok(vec![AttachmentError::TooMany]));
+    assert_eq!(cluster.0.block_on(async { album.burn().await }).unwrap(), Ok(()));
     cluster.settles(0);
 }
 

@@ -31,7 +31,7 @@ impl AttachmentWriter {
     /// Completes the upload, and adds the object to the objects of the actor.
     ///
     /// # Errors
-    /// If a part of the object cannot be stored, the tenant has no room for it, or the handler has ended.
+    /// If a part of the object cannot be stored, the tenant or the actor has no room for it, or the handler has ended.
     pub async fn finish(self) -> Result<Attachment, AttachmentError> {
         let Self { name, content: LargeBlobWriter { upload, access, turn } } = self;
         let id = upload.finish().await?;
@@ -112,8 +112,9 @@ pub(super) async fn attach(
     id: String,
 ) -> Result<Attachment, AttachmentError> {
     let attachment = access.attach(id).await?;
-    turn.attachments(|attachments| attachments.insert(name, &attachment))?;
-    Ok(attachment)
+    // The handler may have added other objects since it began to add this one.
+    let is_added = turn.attachments(|attachments| attachments.insert(name, &attachment))?;
+    if is_added { Ok(attachment) } else { Err(AttachmentError::TooMany) }
 }
 
 /// Asks the cluster to keep an object for the actor, and returns its large blob. The cluster keeps the object while the
