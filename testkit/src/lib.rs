@@ -26,11 +26,13 @@
 //! **Deliberately absent.** Everything that knows a protocol, because this package depends on
 //! `gritmesh-runtime` alone. Only tests and the simulator use it, so the nodes of an application do not contain it.
 
+mod checked;
 mod clock;
 mod disk;
 mod recorded;
 mod timeline;
 
+pub use checked::{Checked, require};
 pub use clock::ManualClock;
 pub use disk::{MemoryDisk, TableRows};
 pub use recorded::assert_recorded;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use gritmesh_runtime::admission::Hello;
 use gritmesh_runtime::{Incarnation, Instant, LossReason, NodeId, NodeInfo};
+use gritmesh_testkit::require;
 
 use crate::membership::leftovers::refutations;
 use crate::message::Message;
@@ -104,8 +105,8 @@ impl Observer {
                 peer.heard = now;
             }
         }
-        demand(after.swim_errors == 0, || "foca reports an error".into())?;
-        demand(!self.has_left || out.iter().all(|it| *it == Effect::Left), || {
+        require(after.swim_errors == 0, || "foca reports an error".into())?;
+        require(!self.has_left || out.iter().all(|it| *it == Effect::Left), || {
             format!("{out:?} after leaving")
         })?;
         self.has_left |= leaves;
@@ -114,7 +115,7 @@ impl Observer {
         if has_changed {
             let is_announced =
                 out.contains(&Effect::ViewChanged) && machine.view().version > self.view.version;
-            demand(is_announced, || "the view changes without an announcement".into())?;
+            require(is_announced, || "the view changes without an announcement".into())?;
             self.check_changes(now, cause, machine.view())?;
             self.view = machine.view().clone();
         }
@@ -177,7 +178,7 @@ impl Observer {
     fn note_effect(&mut self, now: Instant, effect: &Effect) -> Result<(), String> {
         match effect {
             Effect::Send { to, body } => {
-                demand(*to != self.hello.info.node_id, || "it sends a message to itself".into())?;
+                require(*to != self.hello.info.node_id, || "it sends a message to itself".into())?;
                 let message =
                     Message::decode(body).map_err(|error| format!("it sends invalid bytes: {error}"))?;
                 if matches!(message, Message::Introduce { asks: true, .. }) {
@@ -191,7 +192,7 @@ impl Observer {
             Effect::Broadcast { key, version, .. } => {
                 let is_old = |(last, at)| last >= *version && now - at < self.options.limits.version_memory;
                 let last = self.broadcasts.insert(*key, (*version, now));
-                demand(!last.is_some_and(is_old), || format!("{effect:?} follows {last:?}"))?;
+                require(!last.is_some_and(is_old), || format!("{effect:?} follows {last:?}"))?;
             }
             _ => {}
         }
@@ -215,27 +216,31 @@ impl Observer {
         let was = self.subscribed.remove(&info.node_id);
         self.subscribed.extend(to.map(|state| (info.node_id, (info.incarnation, state))));
         let is_possible = from.iter().any(|state| was == state.map(|state| (info.incarnation, state)));
-        demand(is_possible, || format!("{event:?} follows {was:?}"))
+        require(is_possible, || format!("{event:?} follows {was:?}"))
     }
 
     /// Compares what the effects have announced with the state of the machine.
     fn check_announced(&self, machine: &Membership) -> Result<(), String> {
         let (own, members) = (&self.hello.info, &self.view.members);
-        demand(self.hello == machine.hello(), || "the hello changes without an announcement".into())?;
-        demand(members[&own.node_id].info == *own, || "its own member differs from its hello".into())?;
+        require(self.hello == machine.hello(), || "the hello changes without an announcement".into())?;
+        require(members[&own.node_id].info == *own, || "its own member differs from its hello".into())?;
         let others = || self.view.active().filter(|(node, _)| **node != own.node_id);
         let states = others().map(|(node, member)| (*node, (member.info.incarnation, member.state)));
         let are_equal = states.eq(self.subscribed.clone()) && self.active == self.view.active().count();
-        demand(are_equal, || format!("subscribers know {:?}, but the view is {members:?}", self.subscribed))?;
+        require(are_equal, || {
+            format!("subscribers know {:?}, but the view is {members:?}", self.subscribed)
+        })?;
         let are_current = others().all(|(node, member)| self.addresses.get(node) == Some(&member.info))
             && self.addresses.keys().all(|node| members.contains_key(node));
-        demand(are_current, || format!("the network knows {:?}, but the view is {members:?}", self.addresses))
+        require(are_current, || {
+            format!("the network knows {:?}, but the view is {members:?}", self.addresses)
+        })
     }
 
     fn check_detours(&mut self, machine: &Membership, out: &[Effect]) -> Result<(), String> {
         let detours = machine.detours();
         let is_announced = detours == self.detours || out.contains(&Effect::DetoursChanged);
-        demand(is_announced, || format!("the detours become {detours:?} without an announcement"))?;
+        require(is_announced, || format!("the detours become {detours:?} without an announcement"))?;
         for (target, relays) in &detours {
             let is_usable = |(index, relay): (usize, &NodeId)| {
                 relay != target && self.subscribed.contains_key(relay) && !relays[..index].contains(relay)
@@ -243,7 +248,7 @@ impl Observer {
             let leads_there = self.subscribed.contains_key(target)
                 && !relays.is_empty()
                 && relays.iter().enumerate().all(is_usable);
-            demand(leads_there, || format!("the detour to {target:?} leads through {relays:?}"))?;
+            require(leads_there, || format!("the detour to {target:?} leads through {relays:?}"))?;
         }
         self.detours = detours;
         Ok(())
@@ -263,7 +268,9 @@ impl Observer {
                 new.state.is_active() || self.may_be_gone(now, cause, old, peer)
             };
             let is_dated = new.since == now || (new.state, new.since) == (old.state, old.since);
-            demand(is_right && is_dated, || format!("{cause:?} changes {old:?} to {new:?}, after {peer:?}"))?;
+            require(is_right && is_dated, || {
+                format!("{cause:?} changes {old:?} to {new:?}, after {peer:?}")
+            })?;
         }
         Ok(())
     }
@@ -288,8 +295,4 @@ impl Observer {
             Cause::Other => false,
         }
     }
-}
-
-fn demand(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise()) }
 }

@@ -11,7 +11,7 @@ use futures::channel::oneshot;
 use gritmesh_runtime::{Disk, DiskError, Instant, NodeId, Reads, Rng, Seed, UnixTime};
 use gritmesh_store::ObjectId;
 use gritmesh_store::exchange::{Answer, Claim, Holding, Piece, UploadId};
-use gritmesh_testkit::MemoryDisk;
+use gritmesh_testkit::{Checked, MemoryDisk, require};
 
 use super::holder::{Done, Holder};
 use super::{Persist, claim_key, piece_key};
@@ -22,9 +22,6 @@ use crate::limits::ObjectLimits;
 const EVENTS: usize = 200;
 const PIECE_BYTES: usize = 100;
 const PEERS: u64 = 3;
-
-/// The result of a check. The error describes the promise that the holder has broken.
-type Checked = Result<(), String>;
 
 /// Runs the world of one seed.
 ///
@@ -48,10 +45,6 @@ fn claims() -> Vec<Claim> {
         Claim { piece, upload: UploadId::new(UnixTime(1), u64::from(number & 4)) }
     };
     (0..8).map(claim).collect()
-}
-
-fn require(holds: bool, broken: impl FnOnce() -> String) -> Checked {
-    if holds { Ok(()) } else { Err(broken()) }
 }
 
 /// A request that has no answer yet.

@@ -28,10 +28,10 @@ use std::time::Duration;
 
 use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{Instant, Seed};
-use gritmesh_testkit::{SimulatedWorld, Timeline};
+use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, require};
 
 use cluster::Cluster;
-use conditions::{ACTORS, Checked, NODES, pick};
+use conditions::{ACTORS, NODES, pick};
 use faults::Fault;
 use process::Process;
 use scene::{Call, Cause, WorldEvent};
@@ -134,7 +134,7 @@ impl World {
             for actor in idle.iter().copied() {
                 cluster.scene.route(Call { actor, origin: InvocationSource::Call, cause: Cause::Write });
             }
-            conditions::require(idle.is_empty(), || format!("the actors {idle:?} make no steps"))
+            require(idle.is_empty(), || format!("the actors {idle:?} make no steps"))
         })
     }
 

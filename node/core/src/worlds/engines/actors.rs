@@ -6,10 +6,10 @@ use std::sync::Arc;
 use gritmesh_actor::{DedupResult, Draft, OnCommit, Persistence};
 use gritmesh_runtime::{Failure, FailureCode, ShardId};
 use gritmesh_shard::Histories;
-use gritmesh_testkit::MemoryDisk;
+use gritmesh_testkit::{Checked, MemoryDisk, require};
 use parking_lot::Mutex;
 
-use super::conditions::{ACTORS, Checked, require};
+use super::conditions::ACTORS;
 use super::host::ModelHost;
 use super::model::{ActorData, Step, Tag};
 use super::scene::{Call, Cause, Local, ProcessId, Scene, WorldEvent};

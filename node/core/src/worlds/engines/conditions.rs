@@ -10,9 +10,6 @@ use crate::limits::NodeLimits;
 pub(super) const NODES: usize = 4;
 pub(super) const ACTORS: usize = 5;
 
-/// The result of a check. The error describes the promise that an engine has broken.
-pub(super) type Checked<T = ()> = Result<T, String>;
-
 pub(super) struct Conditions {
     /// The shards and their tokens. This table never learns of leaders.
     pub(super) table: ShardTable,
@@ -99,10 +96,6 @@ pub(super) const fn unix_ms(now: Instant) -> u64 {
 
 pub(super) fn pick<T: Copy>(rng: &mut Rng, among: &[T]) -> T {
     among[rng.below(among.len() as u64) as usize]
-}
-
-pub(super) fn require(holds: bool, broken: impl FnOnce() -> String) -> Checked {
-    if holds { Ok(()) } else { Err(broken()) }
 }
 
 /// Describes the error of a read. No disk of this world damages its rows.

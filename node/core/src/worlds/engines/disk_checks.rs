@@ -3,9 +3,9 @@
 use gritmesh_runtime::{Batch, Change, KeyValue, Reads, ShardId, Table, Token};
 use gritmesh_shard::{FORMAT_LEVEL, HeadRow, ReminderRow, head, keys, outbox, verify_actor};
 use gritmesh_sharding::{Config, ShardMember, SnapshotMeta, Stored};
-use gritmesh_testkit::MemoryDisk;
+use gritmesh_testkit::{Checked, MemoryDisk, require};
 
-use super::conditions::{ACTORS, Checked, node_of, require, unreadable};
+use super::conditions::{ACTORS, node_of, unreadable};
 use super::disk::SlowDisk;
 use super::model::{ActorData, Step, Tag};
 use super::scene::Scene;

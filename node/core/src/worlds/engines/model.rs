@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gritmesh_store::ObjectId;
+use gritmesh_testkit::{Checked, require};
 
-use super::conditions::{ACTORS, Checked, require};
+use super::conditions::ACTORS;
 
 /// The index of a step in the model. The step's messages contain it.
 pub(super) type Tag = usize;

@@ -8,9 +8,9 @@ use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{Failure, Instant, Rng, ShardId};
 use gritmesh_shard::{HeadRow, PendingMessage, PendingReminder};
 use gritmesh_sharding::{Descriptor, Hosting, Routing, RoutingMember, ShardTable};
-use gritmesh_testkit::{MemoryDisk, Timeline};
+use gritmesh_testkit::{Checked, MemoryDisk, Timeline, require};
 
-use super::conditions::{Checked, Conditions, NODES, node_id, node_of, require};
+use super::conditions::{Conditions, NODES, node_id, node_of};
 use super::model::Model;
 use crate::engine::{BulkTask, Event, Routes};
 use crate::shard::ShardEvent;

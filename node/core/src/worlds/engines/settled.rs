@@ -3,9 +3,10 @@
 use gritmesh_runtime::ShardId;
 use gritmesh_shard::stored_level;
 use gritmesh_sharding::{MemberRole, ReplicaStatus};
+use gritmesh_testkit::{Checked, require};
 
 use super::cluster::Cluster;
-use super::conditions::{Checked, NODES, node_of, require, unreadable};
+use super::conditions::{NODES, node_of, unreadable};
 use super::disk_checks::{applied, rows, stored};
 use crate::disk_tables;
 use crate::engine::ReplicaReport;
