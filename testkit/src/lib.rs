@@ -6,7 +6,8 @@
 //!
 //! **Design.** A [`SimulatedWorld`] contains a few machines. It owns a [`Timeline`], and says what its events
 //! do. [`MemoryDisk`] is a node's disk in memory. It passes the same conformance tests as the real disk, and
-//! the test chooses its faults.
+//! the test chooses its faults. A world makes its random choices with [`pick`], [`weighted_events`] and
+//! [`shrink_limits`], and checks promises with [`require`].
 //!
 //! The network, the crashes and the checked rules differ from world to world, so each world has its own code
 //! for them. But the methods have the same names in all worlds, and most of them also in the simulator of
@@ -29,11 +30,13 @@
 mod checked;
 mod clock;
 mod disk;
+mod draws;
 mod recorded;
 mod timeline;
 
 pub use checked::{Checked, require};
 pub use clock::ManualClock;
 pub use disk::{MemoryDisk, TableRows};
+pub use draws::{pick, shrink_limits, weighted_events};
 pub use recorded::assert_recorded;
 pub use timeline::{SimulatedWorld, Timeline};

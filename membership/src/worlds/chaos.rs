@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use foca::State;
-use gritmesh_runtime::{LimitSet, Rng, Seed};
-use gritmesh_testkit::SimulatedWorld;
+use gritmesh_runtime::{Rng, Seed};
+use gritmesh_testkit::{SimulatedWorld, shrink_limits};
 
 use crate::lies::lie;
 use crate::membership::leftovers::{identity, leftover};
@@ -25,11 +25,7 @@ pub(super) fn play(seed: u64) {
     let mut rng = Seed::from_number(seed).child("chaos of members").rng();
     let mut world = World::observed(seed);
     let size = 3 + rng.below(3) as u16;
-    world.options.limits.each(&mut |limit| {
-        if rng.chance(0.25) {
-            limit.value.read(limit.small[rng.below(limit.small.len() as u64) as usize]);
-        }
-    });
+    shrink_limits(&mut rng, &mut world.options.limits, 0.25);
     // Two sides that have forgotten each other merge only over a new connection. Unlike a real network, this world
     // does not close the connection to a forgotten member.
     world.options.limits.remembered = MembershipLimits::PRODUCTION.remembered;

@@ -28,10 +28,10 @@ use std::time::Duration;
 
 use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{Instant, Seed};
-use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, require};
+use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, pick, require};
 
 use cluster::Cluster;
-use conditions::{ACTORS, NODES, pick};
+use conditions::{ACTORS, NODES};
 use faults::Fault;
 use process::Process;
 use scene::{Call, Cause, WorldEvent};

@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gritmesh_runtime::{ActorAddress, Failure, Instant, Rng, Seed};
-use gritmesh_testkit::{SimulatedWorld, Timeline};
+use gritmesh_testkit::{SimulatedWorld, Timeline, pick};
 
 use super::{DeliveryEffect, PairName, PendingMessage};
 use crate::limits::ShardLimits;
-use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::draws::small_limits;
 use crate::worlds::violation::{Checked, demand, same};
 use leader::{Input, Leader};
 use receivers::Receivers;

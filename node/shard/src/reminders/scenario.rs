@@ -10,14 +10,14 @@ use std::time::Duration;
 use gritmesh_actor::MisfirePolicy;
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Rng, Seed, ShardId};
 use gritmesh_store::ObjectId;
-use gritmesh_testkit::{SimulatedWorld, Timeline};
+use gritmesh_testkit::{SimulatedWorld, Timeline, pick};
 
 use super::{PendingReminder, ReminderEffect, ReminderName, Reminders, SKIP_AFTER_MS, WallClock, next_due};
 use crate::command::Command;
 use crate::keys::ActorKey;
 use crate::outside::OutsideMessage;
 use crate::rows::ReminderRow;
-use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::draws::small_limits;
 use model::Model;
 
 const SHARD: ShardId = ShardId(1);

@@ -32,6 +32,7 @@ use std::panic::catch_unwind;
 use std::sync::atomic::Ordering;
 
 use gritmesh_runtime::{Rng, Seed, panic_message};
+use gritmesh_testkit::{pick, weighted_events};
 
 use activation::Activation;
 use cuts::Cuts;
@@ -42,7 +43,7 @@ use model::ACTORS;
 use queries::Queries;
 
 use crate::HistoryLimits;
-use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::draws::small_limits;
 use crate::worlds::violation::{Checked, demand};
 
 /// The number of events in one run.
@@ -122,9 +123,7 @@ impl World {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        let weighted =
-            |(event, weights): &(WorldEvent, [usize; 3])| vec![*event; pick(&mut self.rng, weights)];
-        let events: Vec<WorldEvent> = WEIGHTS.iter().flat_map(weighted).collect();
+        let events = weighted_events(&mut self.rng, &WEIGHTS);
         for number in 0..EVENTS {
             let event = pick(&mut self.rng, &events);
             self.handle_event(event).map_err(|wrong| format!("event {number}, {event:?}: {wrong}"))?;

@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use gritmesh_actor::{DedupResult, Draft, InvocationSource, Outgoing};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Rng, Seed, Table, Token};
-use gritmesh_testkit::MemoryDisk;
+use gritmesh_testkit::{MemoryDisk, pick, weighted_events};
 use parking_lot::Mutex;
 
-use super::draws::{pick, small_limits};
+use super::draws::small_limits;
 use super::violation::{Checked, same};
 use crate::{
     ActorKey, Command, DeliveryEffect, Fence, PairName, PendingMessage, PlannedPurge, ShardLimits, plan_purge,
@@ -125,9 +125,7 @@ impl World {
     }
 
     fn run(&mut self) -> Checked {
-        let weighted =
-            |(event, weights): &(WorldEvent, [usize; 3])| vec![*event; pick(&mut self.rng, weights)];
-        let events: Vec<WorldEvent> = WEIGHTS.iter().flat_map(weighted).collect();
+        let events = weighted_events(&mut self.rng, &WEIGHTS);
         for number in 0..EVENTS {
             let event = pick(&mut self.rng, &events);
             self.handle_event(event).map_err(|wrong| format!("event {number}, {event:?}: {wrong}"))?;

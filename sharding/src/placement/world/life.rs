@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::{Epoch, LimitSet, Seed, ShardId};
-use gritmesh_testkit::SimulatedWorld;
+use gritmesh_runtime::{Epoch, Seed, ShardId};
+use gritmesh_testkit::{SimulatedWorld, shrink_limits};
 
 use super::{Descriptor, Event, Options, SHARDS, Version, World, id};
 
@@ -26,11 +26,7 @@ const AWAY_MAX_MS: u64 = 25_000;
 /// If the tables are wrong in the end.
 pub fn play(seed: u64) {
     let (mut options, mut rng) = (Options::default(), Seed::from_number(seed).child("limits").rng());
-    options.limits.each(&mut |limit| {
-        if rng.chance(0.2) {
-            limit.value.read(limit.small[rng.below(limit.small.len() as u64) as usize]);
-        }
-    });
+    shrink_limits(&mut rng, &mut options.limits, 0.2);
     options.limits.needed_for = Duration::from_secs(10);
     let mut world = World::with_options(seed, NODES, options);
     world.broadcast_loss = [0.0, 0.3, 1.0][(seed % 3) as usize];

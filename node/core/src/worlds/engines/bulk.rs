@@ -4,9 +4,9 @@ use futures::channel::oneshot;
 use gritmesh_actor::{KeptHistory, OnCommit};
 use gritmesh_runtime::{Failure, NodeId, ShardId};
 use gritmesh_shard::{ActorKey, CutPlanner, TransferRequest, next_chunk, stored_level};
-use gritmesh_testkit::{Checked, MemoryDisk};
+use gritmesh_testkit::{Checked, MemoryDisk, pick};
 
-use super::conditions::{node_of, pick, unix_ms, unreadable};
+use super::conditions::{node_of, unix_ms, unreadable};
 use super::scene::{Local, ProcessId, Scene, WorldEvent};
 use crate::engine::chunk_check::check;
 use crate::engine::{BulkTask, Event, StreamId};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{NodeId, Rng, ShardId, UnixTime};
-use gritmesh_testkit::Checked;
+use gritmesh_testkit::{Checked, pick};
 
-use super::conditions::{ACTORS, NODES, node_id, pick, unix_ms};
+use super::conditions::{ACTORS, NODES, node_id, unix_ms};
 use super::disk::SlowDisk;
 use super::process::Process;
 use super::scene::{Call, Cause, Local, ProcessId, Scene, WorldEvent};

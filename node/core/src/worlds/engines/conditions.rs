@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Instant, LimitSet, NodeId, Rng, ShardId};
+use gritmesh_runtime::{ActorAddress, Instant, NodeId, Rng, ShardId};
 use gritmesh_sharding::ShardTable;
+use gritmesh_testkit::{pick, shrink_limits};
 
 use crate::limits::NodeLimits;
 
@@ -56,11 +57,7 @@ impl Conditions {
 
 fn limits(rng: &mut Rng) -> NodeLimits {
     let (mut limits, share) = (NodeLimits::default(), pick(rng, &[0.2, 0.6]));
-    limits.each(&mut |limit| {
-        if rng.chance(share) {
-            limit.value.read(pick(rng, limit.small));
-        }
-    });
+    shrink_limits(rng, &mut limits, share);
     // A run has only a few hundred steps, so some limits must be even smaller to be reached.
     limits.replica.kept_entries = pick(rng, &[2, 2, 10, 50]);
     limits.replica.cut_entries = pick(rng, &[1, 5]);
@@ -92,10 +89,6 @@ pub(super) const fn node_of(id: NodeId) -> usize {
 /// The time of all wall clocks.
 pub(super) const fn unix_ms(now: Instant) -> u64 {
     1_000_000 + now.as_nanos() / 1_000_000
-}
-
-pub(super) fn pick<T: Copy>(rng: &mut Rng, among: &[T]) -> T {
-    among[rng.below(among.len() as u64) as usize]
 }
 
 /// Describes the error of a read. No disk of this world damages its rows.

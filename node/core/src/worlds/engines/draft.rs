@@ -1,8 +1,9 @@
 //! Chooses what a step does.
 
 use gritmesh_actor::{Draft, InvocationSource, MisfirePolicy, Outgoing, ReminderChange, ReminderInfo};
+use gritmesh_testkit::pick;
 
-use super::conditions::{ACTORS, pick, unix_ms};
+use super::conditions::{ACTORS, unix_ms};
 use super::model::ActorData;
 use super::scene::{Call, Cause, Scene};
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Rng, ShardId};
 use gritmesh_sharding::SnapshotMeta;
-use gritmesh_testkit::Checked;
+use gritmesh_testkit::{Checked, pick};
 
 use super::cluster::Cluster;
-use super::conditions::{NODES, node_id, pick};
+use super::conditions::{NODES, node_id};
 use super::scene::{Local, WorldEvent};
 use crate::engine::Event;
 use crate::shard::ShardEvent;

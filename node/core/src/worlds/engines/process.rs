@@ -8,11 +8,11 @@ use gritmesh_actor::{Envelope, Header};
 use gritmesh_runtime::{Failure, FailureCode, Incarnation, Instant, Seed, ShardId, UnixTime};
 use gritmesh_shard::FORMAT_LEVEL;
 use gritmesh_sharding::ReplicaOptions;
-use gritmesh_testkit::{Checked, require};
+use gritmesh_testkit::{Checked, pick, require};
 
 use super::actors::Actors;
 use super::bulk::{self, BulkWork};
-use super::conditions::{node_id, node_of, pick, unix_ms};
+use super::conditions::{node_id, node_of, unix_ms};
 use super::disk::SlowDisk;
 use super::disk_checks;
 use super::host::NoPayload;

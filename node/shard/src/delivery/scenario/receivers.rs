@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gritmesh_runtime::{Failure, FailureCode, Rng};
+use gritmesh_testkit::pick;
 
 use crate::delivery::PairName;
-use crate::worlds::draws::pick;
 use crate::worlds::violation::{Checked, same};
 
 const CODES: [FailureCode; 7] = [

@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use gritmesh_runtime::{Instant, Rng};
 use gritmesh_store::{ObjectId, ObjectKind};
+use gritmesh_testkit::pick;
 
 use crate::command::{OutboxEntry, StepCommand};
 use crate::delivery::{Delivery, OutboxLimits, PairName};
 use crate::keys::ActorKey;
-use crate::worlds::draws::pick;
 use crate::worlds::violation::{Checked, same};
 
 pub(super) struct RoomModel {

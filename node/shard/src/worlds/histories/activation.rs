@@ -8,12 +8,12 @@ use bytes::Bytes;
 use gritmesh_actor::{Collection, Draft, InvocationSource, Persistence};
 use gritmesh_runtime::Rng;
 use gritmesh_store::ObjectId;
+use gritmesh_testkit::pick;
 
 use super::leader::{Leader, ProposedStep};
 use super::model::{ActorData, Fill, ModelStep, Place, address, entry_key, key};
 use crate::disk_tables;
 use crate::fixtures::on_commit;
-use crate::worlds::draws::pick;
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{Command, Histories, HistoryLimits, ReminderRow, StepCommand, keys};
 

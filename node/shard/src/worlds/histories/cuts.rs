@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use gritmesh_actor::KeptHistory;
 use gritmesh_runtime::Rng;
+use gritmesh_testkit::pick;
 
 use super::leader::Leader;
 use super::model::{ACTORS, ModelHistory, key};
 use crate::disk_tables;
 use crate::fixtures::ALL;
-use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::draws::small_limits;
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{
     Command, CutCommand, CutLimits, CutPlanner, DeadLetterRow, IdempotencyRow, PausedRow, ReadLimits,

@@ -1,14 +1,14 @@
 //! The follower: it applies the leader's entries, or catches up by a snapshot transfer.
 
 use gritmesh_runtime::Rng;
-use gritmesh_testkit::MemoryDisk;
+use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::disk_checks::{StoredShard, check_disk};
 use super::leader::Leader;
 use super::model::{ACTORS, key};
 use super::object_rows::stray_packs;
 use crate::fixtures::ALL;
-use crate::worlds::draws::{pick, small_limits};
+use crate::worlds::draws::small_limits;
 use crate::worlds::violation::{Checked, demand};
 use crate::{
     Chunk, Commands, Cursor, SnapshotAssembly, StateLimits, TransferLimits, TransferRequest, attach_packs,

@@ -9,13 +9,13 @@ use gritmesh_actor::{
 };
 use gritmesh_runtime::{Failure, FailureCode, Rng};
 use gritmesh_store::ObjectId;
+use gritmesh_testkit::pick;
 
 use super::activation::{Activation, KEYS, check_collection, check_reminders, check_state};
 use super::leader::Leader;
 use super::model::{ACTORS, COLLECTIONS, Fill, Place, address, entry_key, key};
 use super::values::{any_value, value};
 use crate::disk_tables;
-use crate::worlds::draws::pick;
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{DeadLetterRow, IdempotencyRow, ReminderRow, StepCommand, keys, replay_key};
 

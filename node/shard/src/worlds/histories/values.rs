@@ -2,9 +2,9 @@
 
 use gritmesh_runtime::Rng;
 use gritmesh_store::{INLINE_VALUE_BYTES_MAX, LEAF_BYTES};
+use gritmesh_testkit::pick;
 
 use super::model::Fill;
-use crate::worlds::draws::pick;
 
 /// A value that fits into a tree node, or is just long enough to need an object of its own.
 pub(super) fn value(rng: &mut Rng) -> Fill {
