@@ -159,9 +159,9 @@ mod tests {
 
     use bytes::Bytes;
     use gritmesh_runtime::{Instant, Seed, ShardId};
-    use gritmesh_store::{ObjectId, ObjectKind};
 
     use super::*;
+    use crate::delivery::scenario::room_model::sending_step;
     use crate::delivery::scenario::{address, message};
     use crate::{BackoffLimits, Delivery, DeliveryLimits};
 
@@ -199,21 +199,7 @@ mod tests {
                 let receiver = ActorKey::of(&pair.receiver);
                 OutboxEntry { receiver, sequence: *sequence, row: Bytes::new() }
             };
-            let step = StepCommand {
-                actor: ActorKey::of(&address("t", from)),
-                expected: None,
-                number: 1,
-                head: ObjectId::of(ObjectKind::Step, b""),
-                time_unix_ms: 0,
-                epoch: 1,
-                located: Vec::new(),
-                outbox: messages.iter().map(entry).collect(),
-                reminders: Vec::new(),
-                answer: None,
-                dead_letter: None,
-                deletes: false,
-                pack: Bytes::new(),
-            };
+            let step = sending_step(&address("t", from), messages.iter().map(entry).collect());
             let caused_by = caused_by.map(|number| ActorKey::of(&address("t", number)));
             let caused_by = caused_by.as_ref();
             let refusal = self.delivery.refusal(self.now, &step, caused_by, self.uncommitted, &LIMITS);

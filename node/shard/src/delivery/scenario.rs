@@ -7,7 +7,7 @@
 mod leader;
 mod pair_model;
 mod receivers;
-mod room_model;
+pub(super) mod room_model;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use gritmesh_runtime::{Instant, Rng};
+use gritmesh_runtime::{ActorAddress, Instant, Rng};
 use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_testkit::pick;
 
@@ -56,15 +56,20 @@ impl RoomModel {
 fn step(pair: &PairName, sequences: RangeInclusive<u64>) -> StepCommand {
     let entry =
         |sequence| OutboxEntry { receiver: ActorKey::of(&pair.receiver), sequence, row: Bytes::new() };
+    sending_step(&pair.sender, sequences.map(entry).collect())
+}
+
+/// A step that only sends these messages.
+pub(in crate::delivery) fn sending_step(sender: &ActorAddress, outbox: Vec<OutboxEntry>) -> StepCommand {
     StepCommand {
-        actor: ActorKey::of(&pair.sender),
+        actor: ActorKey::of(sender),
         expected: None,
         number: 1,
         head: ObjectId::of(ObjectKind::Step, b""),
         time_unix_ms: 0,
         epoch: 1,
         located: Vec::new(),
-        outbox: sequences.map(entry).collect(),
+        outbox,
         reminders: Vec::new(),
         answer: None,
         dead_letter: None,
