@@ -85,9 +85,15 @@ fn passed(play: fn(u64), seed: u64) -> Result<(), String> {
 mod tests {
     use super::*;
 
+    impl SmallWorld {
+        pub(crate) const fn toy(play: fn(u64) -> Result<(), String>) -> Self {
+            Self { name: "toy", runs: 1, play }
+        }
+    }
+
     #[test]
     fn a_violation_names_its_cause_and_the_command_that_repeats_it() {
-        let run = |play| SmallWorld { name: "toy", runs: 1, play }.run(7);
+        let run = |play| SmallWorld::toy(play).run(7);
         let told = "toy alone: wrong with 7; repeat it with `gritmesh sim worlds toy --from 7 --seeds 1`";
         assert_eq!(run(|_| Ok(())), Ok(()));
         assert_eq!(run(|seed| Err(format!("wrong with {seed}"))), Err(told.to_owned()));
