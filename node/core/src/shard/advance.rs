@@ -148,11 +148,11 @@ impl Shard {
                 Outcome::Refused { current: None, .. } if self.tables.level() >= PURGE_LEVEL => {}
                 Outcome::Refused { actor, .. } => refused.push(actor.address()?),
                 Outcome::LevelSet { level } => context.out.push(Effect::Report(Report::Level(*level))),
-                // `Delivery` must get the messages of a step before the step's caller is notified.
-                _ if self.serving.leads() => {
-                    damage = outcome::perform(self.id, self.outputs.as_mut(), (outcome, own), context)
-                        .err()
-                        .or(damage);
+                // `Delivery` must get the messages of a step before the step's caller is notified. A leader that was
+                // deposed in this batch owns no entry, and leaves the messages to its successor.
+                _ if own && self.serving.leads() => {
+                    let performed = outcome::perform(self.id, self.outputs.as_mut(), outcome, context);
+                    damage = performed.err().or(damage);
                 }
                 _ => {}
             }

@@ -8,12 +8,12 @@ use crate::engine::context::Context;
 use crate::engine::effect::{BulkTask, Effect, Metric, Run};
 use crate::watcher::Mark;
 
-/// Performs the effects of a committed command. `own` is true if this node proposed the command. `outputs` is `None`
-/// until the leader serves the shard.
+/// Performs the effects of a committed command that this leader has proposed. `outputs` is `None` until the leader
+/// serves the shard.
 pub(super) fn perform(
     shard: ShardId,
     outputs: Option<&mut Outputs>,
-    (outcome, own): (&Outcome, bool),
+    outcome: &Outcome,
     context: &mut Context<'_>,
 ) -> Result<(), ShardStateError> {
     match outcome {
@@ -22,7 +22,7 @@ pub(super) fn perform(
                 let task = BulkTask::CheckHistory { actor: step.actor.address()?, newest: step.number };
                 context.out.push(Run::Bulk(Box::new(task)));
             }
-            return outputs.map_or(Ok(()), |it| it.handle_committed(step, own, context));
+            return outputs.map_or(Ok(()), |it| it.handle_committed(step, context));
         }
         Outcome::Paused { actor, .. } => context.out.push(Run::EvictActor(actor.address()?)),
         Outcome::Purged { actor, is_done: true } => {

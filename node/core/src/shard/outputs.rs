@@ -81,16 +81,15 @@ impl Outputs {
         self.delivery.handle_applied(index);
     }
 
-    /// Adds the messages and reminders of a committed step. `own` says that this node has proposed it.
+    /// Adds the messages and reminders of a committed step that this node has proposed.
     pub(super) fn handle_committed(
         &mut self,
         step: &StepCommand,
-        own: bool,
         context: &mut Context<'_>,
     ) -> Result<(), ShardStateError> {
         self.cuts.handle_committed(step);
         for sent in &step.outbox {
-            let message = sent.pending(&step.actor, own)?;
+            let message = sent.pending(&step.actor, true)?;
             self.look_up_pair(&message.pair(), message.sequence, context)?;
             self.delivery.handle_committed(context.now, message, &mut context.shared.deliveries);
             self.record_deadline(context);

@@ -171,8 +171,9 @@ mod tests {
     #[test]
     fn engines_keep_their_promises() {
         // In 76, objects reach a disk after their replica's removal. In 98 and 448, a head's step was cut. In 541 and
-        // 598, a leader is deposed while it applies a change of the members.
-        for seed in (0..10).chain([76, 98, 448, 541, 598]) {
+        // 598, a leader is deposed while it applies a change of the members. In the last one, a leader is deposed in
+        // the batch that commits a step with a message.
+        for seed in (0..10).chain([76, 98, 448, 541, 598, 15_427_248_719_548_716_190]) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }
