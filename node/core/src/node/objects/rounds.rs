@@ -140,7 +140,8 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
         if last.is_none() {
             node.transfers.copies.round.lock().begin();
         }
-        let may_delete = is_settled || is_given_up(&node);
+        // A round can be long. Just after a change of the holders, two nodes may each rely on the other's copy.
+        let may_delete = (is_settled && holders_of_all_shards(&node) == holders) || is_given_up(&node);
         let page = run_page(&node, last.take(), may_delete, &mut garbage).await;
         match page {
             // An upload that began before a drain may still store pieces here, at keys that this round has
