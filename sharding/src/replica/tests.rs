@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
+use super::world::calm::simulate_calm;
 use super::world::life::{latency_of, play, simulate};
 use super::world::outdated::simulate_outdated_voter;
 use super::world::{Plan, World};
@@ -49,6 +50,14 @@ fn no_seed_violates_a_rule() {
 fn a_voter_with_an_outdated_configuration_is_not_elected() {
     for seed in 0..100 {
         let world = simulate_outdated_voter(seed);
+        assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
+    }
+}
+
+#[test]
+fn a_shard_works_while_a_majority_is_intact() {
+    for seed in 0..50 {
+        let world = simulate_calm(seed);
         assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
     }
 }

@@ -7,6 +7,7 @@
 
 #![cfg_attr(not(test), expect(dead_code, reason = "tests use more of this world than the simulator does"))]
 
+pub(super) mod calm;
 mod checks;
 mod damage;
 mod disk;
@@ -188,6 +189,8 @@ pub(super) struct Observations {
     configs: BTreeMap<Epoch, Config>,
     /// When the leader of each term last told another replica to take over, by its own clock.
     transfers: BTreeMap<u64, Instant>,
+    /// When the first node last got an answer to a heartbeat from the second, by its own clock.
+    answers: BTreeMap<(usize, usize), Instant>,
 }
 
 pub(super) struct World {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use gritmesh_runtime::NodeId;
+use gritmesh_runtime::{Instant, NodeId};
 
 use super::{SHARD, State, World, node, number_of};
 use crate::replica::member::{Reconfiguration, ReconfigureStep};
@@ -68,6 +68,7 @@ impl World {
         });
         if own {
             self.seen.acknowledged.insert(command);
+            self.check_acknowledged(at, index);
             let proposed = self.seen.proposed.get(&(index, term));
             self.timeline.demand(proposed == Some(&command), || {
                 format!("leader {at} applied {command} at {index}, but proposed {proposed:?} there")
@@ -120,14 +121,17 @@ impl World {
 
     /// Checks a replica that has just handled a message: it must not have voted while a leader may rely on
     /// its promise not to vote. The check derives the promises only from the messages, so it still knows them
-    /// after the replica restarts.
-    pub(super) fn check_vote(&mut self, at: usize, bytes: &[u8]) {
+    /// after the replica restarts. Also records the answers to heartbeats.
+    pub(super) fn check_vote(&mut self, at: usize, from: usize, bytes: &[u8]) {
         let (Some(replica), Ok(message)) = (&self.nodes[at].replica, Message::decode(bytes)) else { return };
         let (raft, sender, now) = (replica.consensus.raft(), message.header.from.0, self.now(at));
         if message.header.to != replica.id() || raft.term != message.term {
             return;
         }
         match message.body {
+            Body::HeartbeatAnswer { .. } => {
+                self.seen.answers.insert((at, from), now);
+            }
             Body::Heartbeat { round, .. } if raft.leader_id == sender => {
                 let promise = self.seen.promises.entry(replica.id()).or_default();
                 let round = HeartbeatRound { term: message.term, round };
@@ -200,13 +204,33 @@ impl World {
         let (status, proposed) =
             (leader.status(), leader.consensus.raft().raft_log.unstable_entries().last());
         let change = proposed.and_then(|entry| Reconfiguration::decode(&entry.context).ok());
-        let Some(ReconfigureStep::EnterJoint { promote, .. }) = change.map(|it| it.step) else { return };
+        let Some(ReconfigureStep::EnterJoint { promote, remove }) = change.map(|it| it.step) else { return };
+        // The removal of a quarantined voter does not wait for answers.
+        if !remove.iter().any(|replica| self.seen.quarantined.contains(replica)) {
+            self.check_answers(at, status.config.members.iter().filter(|it| !remove.contains(&it.replica)));
+        }
         for member in status.config.members.iter().filter(|member| promote.contains(&member.replica)) {
             let disk = &self.nodes[number_of(member.node)].durable;
             let Ok(Some(stored)) = Stored::read(disk, SHARD, &WholeCommands) else { continue };
             let log = (stored.replica, stored.hard.term, stored.base.0 + stored.entries.len() as u64);
             self.check_caught_up(&status, status.last - 1, log);
         }
+    }
+
+    /// Checks that a majority of the future voters has answered a leader within an election timeout. Otherwise the
+    /// change could stop the shard. A learner counts in any case, because its answers expire by ticks, not by time.
+    fn check_answers<'a>(&mut self, at: usize, voters: impl Iterator<Item = &'a ShardMember>) {
+        let is_recent = |answered: &Instant| self.now(at) - *answered < self.plan.options.election_timeout();
+        let answers = |voter: &ShardMember| {
+            let from = number_of(voter.node);
+            from == at
+                || voter.role == MemberRole::Learner
+                || self.seen.answers.get(&(at, from)).is_some_and(is_recent)
+        };
+        let (answering, silent): (Vec<&ShardMember>, Vec<_>) = voters.partition(|voter| answers(voter));
+        self.timeline.demand(answering.len() > silent.len(), || {
+            format!("node {at} changes the voters, but {silent:?} are silent and only {answering:?} answer")
+        });
     }
 
     /// Checks that a follower's log nearly reaches the index `last`, and that the follower needs no snapshot.

@@ -2,6 +2,7 @@
 //! checks read the records directly.
 
 use gritmesh_runtime::{Change, Reads};
+use gritmesh_testkit::MemoryDisk;
 use raft::prelude::Entry;
 use raft::{GetEntriesContext, Storage};
 
@@ -59,19 +60,28 @@ impl World {
                     hard.term > message.term || (hard.term, hard.vote) == (message.term, message.header.to.0)
                 })
             }
-            Body::AppendAnswer { index: index @ 1.., reject: false, .. } => {
-                let Change::DeleteRange { table, from, to } = record::delete_entries(SHARD, index, index)
-                else {
-                    return;
-                };
-                disk.scan(table, &from..&to, 1).is_ok_and(|rows| !rows.is_empty())
-                    || SnapshotMeta::read(disk, SHARD).ok().flatten().is_some_and(|meta| meta.index >= index)
-            }
+            Body::AppendAnswer { index: index @ 1.., reject: false, .. } => has_entry(disk, index),
             _ => true,
         };
         self.timeline
             .demand(is_durable, || format!("node {from} sends {:?} before it is durable", message.body));
     }
+
+    /// Checks that a leader's own disk has a command before the leader acknowledges it.
+    pub(super) fn check_acknowledged(&mut self, at: usize, index: u64) {
+        let is_durable = self.plan.lying_disk || has_entry(&self.nodes[at].durable, index);
+        self.timeline
+            .demand(is_durable, || format!("node {at} acknowledges entry {index} before it is durable"));
+    }
+}
+
+/// Whether a disk has an entry with this index, in its log or in its applied state.
+fn has_entry(disk: &MemoryDisk, index: u64) -> bool {
+    let Change::DeleteRange { table, from, to } = record::delete_entries(SHARD, index, index) else {
+        return false;
+    };
+    disk.scan(table, &from..&to, 1).is_ok_and(|rows| !rows.is_empty())
+        || SnapshotMeta::read(disk, SHARD).ok().flatten().is_some_and(|meta| meta.index >= index)
 }
 
 fn content(entry: &Entry) -> (u64, u64, (bool, &[u8])) {

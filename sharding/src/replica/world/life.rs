@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
+use super::calm::simulate_calm;
 use super::outdated::simulate_outdated_voter;
 use super::{Plan, World};
 use crate::replica::ReplicaLimits;
@@ -66,8 +67,12 @@ pub fn play(seed: u64) -> Result<(), String> {
     if world.timeline.violations.is_empty() {
         check_transfer(&mut world);
     }
-    if world.timeline.violations.is_empty() && draw(10, 4) == 1 {
-        world = simulate_outdated_voter(seed);
+    if world.timeline.violations.is_empty() {
+        match draw(10, 4) {
+            1 => world = simulate_outdated_voter(seed),
+            2 => world = simulate_calm(seed),
+            _ => {}
+        }
     }
     world.timeline.result().map_err(|wrong| format!("{wrong}; {}", world.describe()))
 }

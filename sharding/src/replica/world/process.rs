@@ -44,7 +44,7 @@ impl World {
             self.timeline.violations.push(format!("node {to} refused a message of node {from}: {error}"));
         }
         self.seen.messages += 1;
-        self.check_vote(to, bytes);
+        self.check_vote(to, from, bytes);
         self.pump(to, Vec::new());
     }
 
@@ -164,6 +164,8 @@ impl World {
 
     /// Performs the actions that a replica requests. `extra` is added to its next batch.
     pub(super) fn pump(&mut self, at: usize, mut extra: Vec<Change>) {
+        let last = |world: &Self| world.replica(at).map(|replica| replica.consensus.log().last());
+        let last_before = last(self);
         loop {
             let now = self.now(at);
             let Some(replica) = self.nodes[at].replica.as_mut() else { return };
@@ -217,6 +219,14 @@ impl World {
                 self.write(at, progress.changes, progress.sync, progress.number);
             }
         }
+        if last(self) < last_before {
+            // The next entries would overwrite anything that the disk has wrongly kept.
+            self.check_disk(at);
+        }
+        self.schedule_tick(at);
+    }
+
+    fn schedule_tick(&mut self, at: usize) {
         let deadline = self.nodes[at].replica.as_ref().and_then(Replica::next_deadline);
         if let Some(deadline) = deadline {
             let time = self.world_time(at, deadline).max(self.time() + 1);
