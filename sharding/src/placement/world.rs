@@ -1,6 +1,7 @@
 //! A simulation of several placement machines. The shards are simplified: a quorum decides, but there is no
 //! log. Views, delays, losses, partitions and crashes all follow from one seed.
 
+mod episodes;
 mod life;
 mod observer;
 mod quorum;
@@ -14,6 +15,7 @@ use gritmesh_runtime::{Instant, NodeId, Rng, Seed, ShardId};
 use gritmesh_testkit::{SimulatedWorld, Timeline};
 
 use super::{Candidate, Effect, Event, Options, Placement};
+use crate::ring::RingMember;
 use crate::table::{Descriptor, ShardTable, Version};
 pub use life::play;
 use observer::Observer;
@@ -25,6 +27,10 @@ struct World {
     rng: Rng,
     /// Nodes by number. `None` while the process is not running.
     nodes: Vec<Option<Process>>,
+    /// The id, the configured weight and the zone of each node.
+    members: Vec<RingMember>,
+    /// Stopped nodes that no view lists, even if they are voters: they have left, or were forgotten.
+    unlisted: BTreeSet<usize>,
     /// The side of each node in a partition. Nodes on different sides cannot reach each other.
     sides: Vec<u8>,
     starts: u64,
@@ -96,6 +102,10 @@ impl World {
             timeline: Timeline::default(),
             rng: Seed::from_number(seed).rng(),
             nodes: (0..count).map(|_| None).collect(),
+            members: (0..count)
+                .map(|at| RingMember { node: id(at), weight: 1, zone: String::new() })
+                .collect(),
+            unlisted: BTreeSet::new(),
             sides: vec![0; count],
             starts: 0,
             options,
@@ -117,7 +127,7 @@ impl World {
 
     fn number(&self, node: NodeId) -> usize {
         (0..self.nodes.len())
-            .find(|number| id(*number) == node)
+            .find(|number| self.members[*number].node == node)
             .expect("every id belongs to a simulated node")
     }
 
@@ -127,11 +137,12 @@ impl World {
         }
         self.starts += 1;
         self.stopping.remove(&number);
+        self.unlisted.remove(&number);
         let rng = Seed::from_number(self.rng.next_u64()).rng();
         self.nodes[number] = Some(Process {
             start: self.starts,
             machine: Placement::new(id(number), self.options.clone(), rng),
-            weight: 1,
+            weight: self.members[number].weight,
             observer: Observer::new(id(number), self.options.clone(), self.timeline.now),
             wanted: BTreeMap::new(),
         });
@@ -149,6 +160,12 @@ impl World {
         for shard in self.shards.iter_mut().filter(|shard| shard.leader == Some(number)) {
             shard.leader = None;
         }
+        self.views_change();
+    }
+
+    /// Removes a stopped node from all views. It has left for those nodes that still consider it alive.
+    fn unlist(&mut self, number: usize) {
+        self.unlisted.insert(number);
         self.views_change();
     }
 
@@ -174,24 +191,19 @@ impl World {
         }
     }
 
-    /// The candidates in a node's view. A stopped node that is a voter appears as dead. Any other stopped
-    /// node has left the cluster, and does not appear.
+    /// The candidates in a node's view. A stopped node that is a voter appears as dead, unless it is unlisted.
+    /// Any other stopped node has left the cluster, and does not appear.
     fn view_of(&self, viewer: usize) -> Vec<Candidate> {
         let candidate = |number: usize| {
             let process = self.nodes[number].as_ref();
             let is_voter = self.shards.iter().any(|shard| shard.voters.contains(&number));
-            if process.is_none() && !is_voter {
+            if process.is_none() && !is_voter || self.unlisted.contains(&number) {
                 return None;
             }
             let alive = process.is_some() && self.sides[number] == self.sides[viewer];
-            let weight = process.map_or(1, |process| process.weight);
-            Some(Candidate {
-                node: id(number),
-                weight,
-                zone: String::new(),
-                alive,
-                stops: self.stopping.contains(&number),
-            })
+            let RingMember { node, weight, zone } = self.members[number].clone();
+            let weight = process.map_or(weight, |process| process.weight);
+            Some(Candidate { node, weight, zone, alive, stops: self.stopping.contains(&number) })
         };
         (0..self.nodes.len()).filter_map(candidate).collect()
     }
@@ -226,8 +238,8 @@ impl World {
     }
 
     fn perform(&mut self, number: usize, effect: Effect) {
-        let peers = self.reachable(number);
-        let number_of = |node: NodeId| peers.iter().copied().find(|peer| id(*peer) == node);
+        let (peers, from) = (self.reachable(number), self.members[number].node);
+        let number_of = |node: NodeId| peers.iter().copied().find(|peer| self.members[*peer].node == node);
         match effect {
             Effect::SetTarget { shard, voters, leader } => {
                 self.check_target(number, shard, &voters);
@@ -251,11 +263,11 @@ impl World {
                 self.arrive_at(number_of(to), number, Event::Descriptor(descriptor));
             }
             Effect::SendSummary { to, hash } => {
-                self.arrive_at(number_of(to), number, Event::Summary { from: id(number), hash });
+                self.arrive_at(number_of(to), number, Event::Summary { from, hash });
             }
             Effect::SendTable { to, table } => {
                 let table = ShardTable::decode(&table.encode()).expect("the encoding is valid");
-                self.arrive_at(number_of(to), number, Event::TableFrom { from: id(number), table });
+                self.arrive_at(number_of(to), number, Event::TableFrom { from, table });
             }
             Effect::TableChanged | Effect::Drained => {}
             Effect::CheckLeadership(shard) => {

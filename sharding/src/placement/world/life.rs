@@ -1,24 +1,23 @@
 //! A simulated run: nodes start, stop, drain and are partitioned. Then all faults end, and every table must
-//! become correct.
+//! become correct. Some [episodes](super::episodes) follow.
 
 use std::time::Duration;
 
 use gritmesh_runtime::{Epoch, Seed, ShardId};
-use gritmesh_testkit::{SimulatedWorld, shrink_limits};
+use gritmesh_testkit::{SimulatedWorld, pick, shrink_limits};
 
 use super::{Descriptor, Event, Options, SHARDS, Version, World, id};
 
 const NODES: usize = 6;
 
 /// Maximum number of faults and changes in one run.
-const ACTS_MAX: u64 = 30;
+const ACTS_MAX: u64 = 24;
 
 /// Time after the last fault within which every table must become correct.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(60);
 
-/// The longest downtime of a node that must not cause its replacement: less than
-/// [`super::Options::replace_after`].
-const AWAY_MAX_MS: u64 = 25_000;
+/// Number of episodes at the end of a run.
+const EPISODES: usize = 2;
 
 /// Simulates one run of six nodes.
 ///
@@ -28,10 +27,18 @@ pub fn play(seed: u64) {
     let (mut options, mut rng) = (Options::default(), Seed::from_number(seed).child("limits").rng());
     shrink_limits(&mut rng, &mut options.limits, 0.2);
     options.limits.needed_for = Duration::from_secs(10);
+    options.replication = pick(&mut rng, &[1, 2, 3, 3, 3, 3, 4, 5]);
     let mut world = World::with_options(seed, NODES, options);
+    if rng.chance(0.3) {
+        for member in &mut world.members[1..] {
+            (member.weight, member.zone) =
+                (pick(&mut rng, &[1, 2, 3]), pick(&mut rng, &["a", "b", "c"]).into());
+        }
+    }
     world.broadcast_loss = [0.0, 0.3, 1.0][(seed % 3) as usize];
     world.view_skew = Duration::from_millis([1, 50, 700][(seed / 3 % 3) as usize]);
     world.advance(Duration::from_secs(1));
+    (0..=rng.below(NODES as u64) as usize).for_each(|number| world.start(number));
     for _ in 0..world.rng.below(ACTS_MAX) {
         world.act();
     }
@@ -46,16 +53,15 @@ pub fn play(seed: u64) {
     world.advance(CONVERGENCE_TIME);
     world.check_converged();
     let before = (world.copies, world.elections);
-    world.advance(CONVERGENCE_TIME);
+    world.advance(world.options.replace_after);
     assert_eq!(before, (world.copies, world.elections), "shards move in a stable view");
     let is_unfinished = |process: &super::Process| process.weight == 0 && !process.observer.is_drained;
     assert!(!world.nodes.iter().flatten().any(is_unfinished), "a drain does not end");
-    match world.rng.below(4) {
-        0 => world.planned_restart(),
-        1 => world.needs_another_voter(),
-        _ => world.short_absences(),
+    let number = pick(&mut rng, &world.serving());
+    (0..EPISODES).for_each(|_| world.episode(number));
+    if rng.chance(0.2) {
+        dead_node_without_replacement(seed);
     }
-    dead_node_without_replacement(seed);
 }
 
 /// One of three nodes stays away, and no other node can replace it. Every shard must keep its three voters,
@@ -89,7 +95,7 @@ impl World {
             8 => self.advance(Duration::from_secs(35)),
             9 => self.stop(number),
             10 if !self.stopping.contains(&number) && self.nodes[number].is_some() => {
-                self.process(number).weight = 1;
+                self.process(number).weight = self.members[number].weight;
                 self.handle(number, Event::Undrain);
                 self.views_change();
             }
@@ -104,6 +110,7 @@ impl World {
                 self.handle(leader, event);
             }
             14 => self.lie(number, shard),
+            15 if self.nodes[number].is_none() => self.unlist(number),
             _ => {
                 let millis = self.rng.below(2_000);
                 self.advance(Duration::from_millis(millis));
@@ -112,7 +119,7 @@ impl World {
     }
 
     /// A node announces that it stops and keeps its data.
-    fn stop(&mut self, number: usize) {
+    pub(super) fn stop(&mut self, number: usize) {
         if self.nodes[number].as_ref().is_some_and(|process| process.weight > 0) {
             self.stopping.insert(number);
             // A node knows of its own stop before it begins to drain.
@@ -133,58 +140,5 @@ impl World {
             number,
             Event::Descriptor(Descriptor { shard, version, leader: Some(node), replicas: vec![node] }),
         );
-    }
-
-    /// The running nodes that take shards.
-    fn serving(&self) -> Vec<usize> {
-        let serves = |number: &usize| self.nodes[*number].as_ref().is_some_and(|process| process.weight > 0);
-        (0..NODES).filter(serves).collect()
-    }
-
-    /// Checks that a node that stops on purpose hands over its leaderships, and that its restart copies no shard.
-    fn planned_restart(&mut self) {
-        let (serving, before) = (self.serving(), self.copies);
-        let number = serving[self.rng.below(serving.len() as u64) as usize];
-        self.stop(number);
-        self.advance(Duration::from_secs(20));
-        assert!(self.process(number).observer.is_drained, "node {number} does not finish its stop");
-        self.crash(number);
-        self.advance(Duration::from_secs(10));
-        self.start(number);
-        self.advance(Duration::from_secs(30));
-        self.check_converged();
-        assert!(serving.len() < 3 || before == self.copies, "a planned restart copies a shard");
-    }
-
-    /// Checks that a shard has an additional voter exactly as long as it needs the voter.
-    fn needs_another_voter(&mut self) {
-        let (voters, leader) =
-            (self.shards[0].voters.clone(), self.shards[0].leader.expect("the shard is led"));
-        let Some(needed) = self.serving().into_iter().find(|number| !voters.contains(number)) else { return };
-        let needed_for = self.options.limits.needed_for;
-        for _ in 0..2 {
-            self.handle(leader, Event::Needed { shard: ShardId(0), node: id(needed) });
-            self.advance(needed_for * 3 / 4);
-            let now = &self.shards[0].voters;
-            assert!(voters.iter().chain([&needed]).all(|it| now.contains(it)), "the voters are {now:?}");
-        }
-        self.advance(needed_for);
-        self.check_converged();
-    }
-
-    /// Checks that short absences of a node, even in succession, cause no copy of any shard.
-    fn short_absences(&mut self) {
-        let serving = self.serving();
-        let leaver = serving[self.rng.below(serving.len() as u64) as usize];
-        let before = self.copies;
-        for _ in 0..2 {
-            self.crash(leaver);
-            let away_ms = AWAY_MAX_MS - self.rng.below(AWAY_MAX_MS / 4);
-            self.advance(Duration::from_millis(away_ms));
-            self.start(leaver);
-            self.advance(Duration::from_secs(10));
-        }
-        self.check_converged();
-        assert_eq!(before, self.copies, "a node was replaced although it returned within the grace period");
     }
 }

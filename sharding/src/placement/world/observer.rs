@@ -15,6 +15,10 @@ pub(super) struct Observer {
     candidates: BTreeMap<NodeId, Candidate>,
     /// When each node was last alive in the view.
     last_alive: BTreeMap<NodeId, Instant>,
+    /// The nodes that were alive, or had stopped on purpose, in the last view that listed them.
+    may_have_left: BTreeSet<NodeId>,
+    /// The additional voters that a shard has ever needed.
+    needed: BTreeSet<(ShardId, NodeId)>,
     led: BTreeSet<ShardId>,
     held: BTreeSet<ShardId>,
     is_draining: bool,
@@ -32,6 +36,8 @@ impl Observer {
             started: now,
             candidates: BTreeMap::new(),
             last_alive: BTreeMap::new(),
+            may_have_left: BTreeSet::new(),
+            needed: BTreeSet::new(),
             led: BTreeSet::new(),
             held: BTreeSet::new(),
             is_draining: false,
@@ -47,7 +53,11 @@ impl Observer {
                 self.last_alive
                     .extend(self.candidates.values().filter(|it| it.alive).map(|it| (it.node, now)));
                 self.candidates = candidates.iter().map(|it| (it.node, it.clone())).collect();
+                self.may_have_left.retain(|node| !self.candidates.contains_key(node));
+                self.may_have_left
+                    .extend(candidates.iter().filter(|it| it.alive || it.stops).map(|it| it.node));
             }
+            Event::Needed { shard, node } => drop(self.needed.insert((*shard, *node))),
             Event::OwnReport(report) => drop(self.led.insert(report.shard)),
             Event::LostLeadership(shard) => drop(self.led.remove(shard)),
             Event::Holds { shard, holds: true } => drop(self.held.insert(*shard)),
@@ -93,10 +103,12 @@ impl Observer {
         let before = &self.table.as_ref()?.shard(shard)?.replicas;
         let known = || before.iter().filter_map(|node| self.candidates.get(node));
         let removed = || known().filter(|it| !voters.contains(&it.node));
-        let is_awaited = |it: &Candidate| {
-            let down_since = self.last_alive.get(&it.node).unwrap_or(&self.started);
-            !it.alive && !it.stops && now - *down_since < self.options.replace_after
+        let is_awaited = |node: &&NodeId| {
+            let down_since = self.last_alive.get(*node).unwrap_or(&self.started);
+            !self.may_have_left.contains(*node) && now - *down_since < self.options.replace_after
         };
+        let awaited = || before.iter().filter(is_awaited);
+        let is_newcomer = |node: &NodeId| !before.contains(node) && !self.needed.contains(&(shard, *node));
         let leaves = |it: &Candidate| it.stops || it.weight == 0 || it.node == self.me && self.is_draining;
         let staying = known().filter(|it| !leaves(it)).count();
         let has_majority = 2 * before.iter().filter(|node| self.takes_shards(node)).count() > before.len();
@@ -107,7 +119,13 @@ impl Observer {
                 "a new voter takes no shards",
                 voters.iter().all(|it| before.contains(it) || self.takes_shards(it)),
             ),
-            ("a dead voter is replaced early", !removed().any(is_awaited)),
+            ("a dead voter is replaced early", awaited().all(|node| voters.contains(node))),
+            (
+                "a living voter is replaced while a dead one may return",
+                awaited().next().is_none()
+                    || !voters.iter().any(is_newcomer)
+                    || removed().all(|it| !it.alive || leaves(it)),
+            ),
             (
                 "a stopping voter is replaced early",
                 !has_majority || !removed().any(|it| it.alive && it.stops),

@@ -16,8 +16,9 @@ const HIBERNATING: f64 = 0.3;
 impl World {
     /// Whether a majority of these voters is running and reachable from the node.
     fn has_quorum(&self, node: usize, voters: &[usize]) -> bool {
-        let present = self.reachable(node).into_iter().chain([node]);
-        let votes = present.filter(|number| voters.contains(number)).count();
+        let is_present =
+            |voter: &&usize| self.nodes[**voter].is_some() && self.sides[**voter] == self.sides[node];
+        let votes = voters.iter().filter(is_present).count();
         self.nodes[node].is_some() && votes > voters.len() / 2
     }
 
@@ -135,12 +136,11 @@ impl World {
             );
         }
         let members = living.iter().map(|number| RingMember {
-            node: id(*number),
             weight: self.nodes[*number].as_ref().expect("the node is running").weight,
-            zone: String::new(),
+            ..self.members[*number].clone()
         });
         let shards = table.shards().iter().map(|shard| (shard.id, shard.start));
-        let mut proposal = propose_replicas(shards, members.collect::<Vec<_>>(), 3);
+        let mut proposal = propose_replicas(shards, members.collect::<Vec<_>>(), self.options.replication);
         for (shard, simulated) in table.shards().iter().zip(&self.shards) {
             assert_eq!(shard.version().epoch, simulated.version.epoch);
             assert!(self.has_lies || shard.version() == simulated.version, "{shard:?} has a wrong term");

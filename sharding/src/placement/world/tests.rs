@@ -16,6 +16,11 @@ fn grown(seed: u64, count: usize) -> World {
 }
 
 #[test]
+fn no_seed_violates_a_rule() {
+    (0..20).for_each(play);
+}
+
+#[test]
 fn joining_copies_little() {
     for seed in 0..10 {
         let mut world = World::new(seed, 6);
