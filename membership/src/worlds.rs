@@ -1,6 +1,7 @@
 //! Simulated runs of the membership alone, for the simulator. One run takes a tenth of a second.
 
 mod chaos;
+mod founding;
 mod news;
 mod scripted;
 
@@ -34,12 +35,14 @@ const UNNOTICED_OF_THREE: Duration = Duration::from_millis(1_100);
 /// How long dead members are remembered in some runs. It is so short that they are forgotten during the run.
 const REMEMBERED: Duration = Duration::from_secs(5);
 
-/// Simulates a node with scripted peers, a small cluster whose faults overlap, and one with a fault at a time.
+/// Simulates a node with scripted peers, the founding of a cluster, a small cluster whose faults overlap, and one with
+/// a fault at a time.
 ///
 /// # Panics
 /// If a running node is declared down, a crash is not detected, or the nodes do not agree soon afterwards.
 pub fn play(seed: u64) {
     scripted::play(seed);
+    founding::play(seed);
     chaos::play(seed);
     play_single_faults(seed);
 }
