@@ -3,6 +3,7 @@
 pub(crate) mod draws;
 pub(crate) mod histories;
 mod purges;
+mod transfers;
 pub(crate) mod violation;
 
 pub use crate::delivery::scenario::play as play_delivery;

@@ -9,10 +9,12 @@
 //! * Each message runs once and in order, also if its sender or its receiver is purged and comes back.
 //! * The sequence numbers of a pair only grow, and no message is sent after its row was removed.
 //! * Only a deleted actor is purged, and the log can still be read afterwards.
+//! * A follower has the same rows as its leader, also if a transfer has made it skip purges.
 //! * When all actors are deleted, nothing of them stays on the disk, apart from the packs of refused steps.
 //!
-//! **Deliberately absent.** Followers, and the content of states. The world of `histories` has both.
+//! **Deliberately absent.** A follower that takes over, and the content of states. The world of `histories` has both.
 
+mod follower;
 mod leader;
 mod model;
 
@@ -30,6 +32,7 @@ use super::violation::{Checked, same};
 use crate::{
     ActorKey, Command, DeliveryEffect, Fence, PairName, PendingMessage, PlannedPurge, ShardLimits, plan_purge,
 };
+use follower::Follower;
 use leader::Leader;
 use model::Model;
 
@@ -52,10 +55,12 @@ enum WorldEvent {
     Settle,
     Purge,
     ChangeLeader,
+    Follow,
+    Transfer,
 }
 
 /// Three possible weights for each kind of event. A run picks one of the three.
-const WEIGHTS: [(WorldEvent, [usize; 3]); 11] = [
+const WEIGHTS: [(WorldEvent, [usize; 3]); 13] = [
     (WorldEvent::Call, [6, 10, 15]),
     (WorldEvent::Unload, [1, 2, 6]),
     (WorldEvent::Commit, [15, 25, 40]),
@@ -67,6 +72,8 @@ const WEIGHTS: [(WorldEvent, [usize; 3]); 11] = [
     (WorldEvent::Settle, [0, 2, 5]),
     (WorldEvent::Purge, [2, 4, 8]),
     (WorldEvent::ChangeLeader, [1, 4, 10]),
+    (WorldEvent::Follow, [1, 2, 4]),
+    (WorldEvent::Transfer, [1, 2, 4]),
 ];
 
 #[derive(Clone, Debug)]
@@ -91,6 +98,8 @@ struct World {
     now: Instant,
     disk: Arc<MemoryDisk>,
     leaders: [Leader; 2],
+    /// The follower of the first shard.
+    follower: Follower,
     actors: Vec<ActorAddress>,
     /// The packets in flight. The callbacks of steps add answers.
     link: Arc<Mutex<VecDeque<Packet>>>,
@@ -111,11 +120,13 @@ impl World {
         let mut limits: ShardLimits = small_limits(&mut rng);
         // Early removals overlap with more of the other events.
         limits.delivery.prune_at = pick(&mut rng, &[1, 1, limits.delivery.prune_at]);
+        let actors: Vec<_> = (first..first + 2 + rng.below(3)).map(address).collect();
         Self {
             now: Instant::ZERO,
             leaders: tokens.map(|tokens| Leader::new(tokens, limits, Arc::clone(&disk))),
             disk,
-            actors: (first..first + 2 + rng.below(3)).map(address).collect(),
+            follower: Follower::new(small_limits(&mut rng), actors.iter().filter(|it| shard_of(it) == 0)),
+            actors,
             link: Arc::default(),
             past: Vec::new(),
             plans: BTreeMap::new(),
@@ -168,6 +179,8 @@ impl World {
             WorldEvent::Settle => self.settle()?,
             WorldEvent::Purge => self.purge(&actor)?,
             WorldEvent::ChangeLeader => self.change_leader(shard_of(&actor))?,
+            WorldEvent::Follow => self.follower.follow(&mut self.leaders[0])?,
+            WorldEvent::Transfer => self.follower.transfer(&mut self.rng, &mut self.leaders[0])?,
         }
         self.send()
     }
@@ -311,6 +324,7 @@ impl World {
             self.purge(&actor)?;
         }
         self.settle()?;
+        self.follower.follow(&mut self.leaders[0])?;
         self.leaders.iter_mut().try_for_each(Leader::restart)?;
         let model = self.model.lock();
         let is_left = |(table, key): &(Table, Vec<u8>)| *table != Table::NODE && !model.strays.contains(key);

@@ -1,53 +1,19 @@
 //! The follower: it applies the leader's entries, or catches up by a snapshot transfer.
 
 use gritmesh_runtime::Rng;
-use gritmesh_testkit::{MemoryDisk, pick};
+use gritmesh_testkit::pick;
 
 use super::disk_checks::{StoredShard, check_disk};
 use super::leader::Leader;
 use super::model::{ACTORS, key};
 use super::object_rows::stray_packs;
 use crate::fixtures::ALL;
-use crate::worlds::draws::small_limits;
+use crate::worlds::transfers::{LeaderSnapshot, RunningTransfer};
 use crate::worlds::violation::{Checked, demand};
-use crate::{
-    Chunk, Commands, Cursor, SnapshotAssembly, StateLimits, TransferLimits, TransferRequest, attach_packs,
-    next_chunk,
-};
+use crate::{Commands, StateLimits, attach_packs};
 
 /// More chunks than any transfer of this world needs. Reaching this number means an endless loop.
 const ENDLESS: usize = 10_000;
-
-/// A transfer that has begun.
-struct RunningTransfer {
-    snapshot: MemoryDisk,
-    /// The last entry that the snapshot includes.
-    index: usize,
-    limits: TransferLimits,
-    assembly: SnapshotAssembly,
-    /// The request that the leader answers, and the position of its next chunk.
-    stream: Option<(TransferRequest, Cursor)>,
-}
-
-impl RunningTransfer {
-    /// Encodes and decodes the next chunk, as the network would, and writes its objects.
-    fn send_chunk(&mut self, rng: &mut Rng, disk: &MemoryDisk) -> Checked {
-        let (request, cursor) = match self.stream.take().filter(|_| !self.assembly.needs_request()) {
-            Some(stream) => stream,
-            None => {
-                let request = self.assembly.request(disk)?.ok_or("an incomplete transfer has no request")?;
-                (TransferRequest::decode(request.encode().into())?, request.cursor)
-            }
-        };
-        let chunk = next_chunk(&self.snapshot, &request, &cursor, rng.chance(0.1), &self.limits)?;
-        self.stream = chunk.next.clone().map(|next| (request, next));
-        disk.apply(&self.assembly.take(Chunk::decode(chunk.encode().into())?, disk)?);
-        if rng.chance(0.5) {
-            disk.apply(&self.assembly.take_rows());
-        }
-        Ok(())
-    }
-}
 
 pub(super) struct Follower {
     pub(super) store: StoredShard,
@@ -100,40 +66,25 @@ impl Follower {
         if index <= self.applied() {
             return Ok(());
         }
-        let mut most_strays = 1;
+        let mut most_strays = 0;
         for token in (0..ACTORS).map(|actor| key(actor).token()) {
             let sent = stray_packs(leader.store.reads(), token)?;
             most_strays = most_strays.max(sent.len() as u64);
             self.store.strays.extend(sent);
             self.store.strays.extend(stray_packs(self.store.reads(), token)?);
         }
-        // `scanned_steps` also limits how many packs outside an actor's history (strays) a replica accepts.
-        let earlier =
-            self.transfer.take().filter(|it| it.limits.scanned_steps >= most_strays && rng.chance(0.7));
-        let (limits, assembly) = match earlier {
-            Some(earlier) => (earlier.limits, earlier.assembly.restart()),
-            None => {
-                let scanned_steps = most_strays + pick(rng, &[0, 3, 1_000]);
-                let (chunk_bytes, window_heads) = (pick(rng, &[1, 4_000, 50_000]), pick(rng, &[1, 2, 9]));
-                let limits = TransferLimits { scanned_steps, chunk_bytes, window_heads, ..small_limits(rng) };
-                (limits, SnapshotAssembly::new(ALL, limits))
-            }
-        };
-        let snapshot = leader.store.replica.tables.copy();
-        self.transfer = Some(RunningTransfer { snapshot, index, limits, assembly, stream: None });
+        let disk = leader.store.replica.tables.copy();
+        let snapshot = LeaderSnapshot { disk, tokens: ALL, index: index as u64, most_strays };
+        self.transfer = Some(RunningTransfer::begin(rng, snapshot, self.transfer.take()));
         Ok(())
     }
 
     /// Receives chunks. After the last one, the disk must equal the model.
     fn receive(&mut self, rng: &mut Rng, chunks: usize, leader: &Leader) -> Checked {
-        for _ in 0..chunks {
-            let Some(transfer) = &mut self.transfer else { break };
-            transfer.send_chunk(rng, &self.store.replica.tables)?;
-            if let Some(complete) = self.transfer.take_if(|transfer| transfer.assembly.is_complete()) {
-                self.store.replica.tables.apply(&complete.assembly.finish());
-                self.store.replica.state.reload(complete.index as u64);
-                self.check(leader).map_err(|wrong| format!("after a transfer: {wrong}"))?;
-            }
+        let Some(transfer) = self.transfer.take() else { return Ok(()) };
+        self.transfer = transfer.send(rng, chunks, &mut self.store.replica)?;
+        if self.transfer.is_none() {
+            self.check(leader).map_err(|wrong| format!("after a transfer: {wrong}"))?;
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ pub(super) fn step_of(key: &[u8], row: &[u8]) -> Option<ObjectId> {
 }
 
 /// The packs that the index of the history does not name.
-pub(super) fn stray_packs(reads: &dyn Reads, token: Token) -> Checked<BTreeSet<ObjectId>> {
+pub(crate) fn stray_packs(reads: &dyn Reads, token: Token) -> Checked<BTreeSet<ObjectId>> {
     let rows = rows_of(reads, token)?;
     let packs = rows.iter().filter(|(_, row)| row.len() != ID_BYTES);
     let mut packs: BTreeSet<_> = packs.filter_map(|(key, row)| step_of(key, row)).collect();

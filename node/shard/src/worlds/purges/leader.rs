@@ -24,6 +24,8 @@ pub(super) struct Leader {
     limits: ShardLimits,
     replica: Replica,
     node: Arc<Node>,
+    /// The commands of all entries.
+    pub(super) log: Vec<Vec<Command>>,
     /// The entries of this term, without their packs.
     stubs: Vec<(u64, Bytes)>,
     /// The changes of the entries that are applied, but not on disk yet.
@@ -61,6 +63,7 @@ impl Leader {
             limits,
             replica,
             node,
+            log: Vec::new(),
             stubs: Vec::new(),
             unwritten: Vec::new(),
             changed: BTreeSet::new(),
@@ -81,7 +84,8 @@ impl Leader {
         node.queue.lock().clear();
         node.observers.lock().replace(Vec::new());
         node.elections.fetch_add(1, Ordering::Relaxed);
-        *self = Self::at(self.replica.state.applied(), self.tokens, self.limits, disk, node);
+        let log = std::mem::take(&mut self.log);
+        *self = Self { log, ..Self::at(self.replica.state.applied(), self.tokens, self.limits, disk, node) };
         Ok(())
     }
 
@@ -147,6 +151,7 @@ impl Leader {
             let stub = self.replica.append(&commands);
             let (applied, index) = (self.replica.apply(&stub), self.replica.state.applied());
             self.stubs.push((index, stub));
+            self.log.push(commands);
             self.unwritten.extend(applied.changes);
             for (outcome, on_commit) in applied.outcomes.iter().zip(callbacks) {
                 model.lock().handle_outcome(index, outcome)?;
@@ -196,6 +201,12 @@ impl Leader {
         self.replica.tables.apply(&std::mem::take(&mut self.unwritten));
         self.replica.state.handle_persisted(self.replica.state.applied());
         self.changed.clear();
+    }
+
+    /// Writes all changes, and returns the disk.
+    pub(super) fn written_disk(&mut self) -> &MemoryDisk {
+        self.write();
+        &self.replica.tables
     }
 
     /// Reads the next page of the outbox, and the next rows that delivery has requested.
