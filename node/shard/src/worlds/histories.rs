@@ -12,7 +12,7 @@
 //! * A query is answered only after the step that it has read is committed.
 //! * A cut deletes only steps that the history need not keep. Repeated cuts delete all such steps.
 //! * Every kept step has all its objects, and every history passes its verification.
-//! * A disk has no other rows, apart from packs that no history names.
+//! * A disk has no other rows, apart from packs that no history names. The scrubber removes exactly these packs.
 //! * Both replicas have equal rows after the same entry, whether they got there by the log or by a transfer.
 //!
 //! **Deliberately absent.** Damaged disks, messages from outside, and actors that share a token. Unit tests cover them.
@@ -25,6 +25,7 @@ mod leader;
 mod model;
 pub(crate) mod object_rows;
 mod queries;
+mod scrubber;
 mod turn;
 mod values;
 
@@ -41,6 +42,7 @@ use follower::Follower;
 use leader::Leader;
 use model::ACTORS;
 use queries::Queries;
+use scrubber::{Scrubber, scrub_all};
 
 use crate::HistoryLimits;
 use crate::worlds::draws::small_limits;
@@ -63,12 +65,13 @@ enum WorldEvent {
     Tidy,
     Follow,
     Transfer,
+    Scrub,
     Check,
     ChangeLeader,
 }
 
 /// Three possible weights for each kind of event. A run picks one of the three.
-const WEIGHTS: [(WorldEvent, [usize; 3]); 14] = [
+const WEIGHTS: [(WorldEvent, [usize; 3]); 15] = [
     (WorldEvent::Turn, [30, 40, 60]),
     (WorldEvent::Unload, [1, 2, 6]),
     (WorldEvent::Commit, [15, 30, 50]),
@@ -81,6 +84,7 @@ const WEIGHTS: [(WorldEvent, [usize; 3]); 14] = [
     (WorldEvent::Tidy, [3, 6, 12]),
     (WorldEvent::Follow, [0, 2, 8]),
     (WorldEvent::Transfer, [2, 6, 12]),
+    (WorldEvent::Scrub, [0, 3, 8]),
     (WorldEvent::Check, [1, 1, 2]),
     (WorldEvent::ChangeLeader, [0, 1, 1]),
 ];
@@ -102,6 +106,8 @@ struct World {
     activations: Vec<Option<Activation>>,
     queries: Queries,
     cuts: Cuts,
+    /// The leader's scrubber.
+    scrubber: Scrubber,
     /// Whether most turns make or replay dead letters.
     is_failing: bool,
 }
@@ -117,6 +123,7 @@ impl World {
             activations: (0..=rng.below(ACTORS as u64)).map(|_| None).collect(),
             queries: Queries::default(),
             cuts: Cuts::new(&mut rng),
+            scrubber: Scrubber::default(),
             is_failing: rng.chance(0.25),
             rng,
         }
@@ -153,6 +160,12 @@ impl World {
             WorldEvent::Tidy => cuts::tidy(rng, actor, leader)?,
             WorldEvent::Follow => follower.follow(pick(rng, &[1, 4, 30]), leader)?,
             WorldEvent::Transfer => follower.transfer(rng, leader)?,
+            WorldEvent::Scrub if rng.chance(0.5) => follower.scrub(rng, leader)?,
+            WorldEvent::Scrub => {
+                // The leader keeps the entries that the follower has not applied.
+                let indexes = (follower.applied(), leader.written_index());
+                self.scrubber.advance(rng, &leader.store, &leader.log, indexes)?;
+            }
             WorldEvent::Check => leader.check(actor)?,
             WorldEvent::ChangeLeader => self.change_leader()?,
         }
@@ -204,10 +217,11 @@ impl World {
         self.activations.fill_with(|| None);
         self.queries.drop_snapshots();
         self.cuts.drop_plans();
+        (self.scrubber, self.follower.scrubber) = (Scrubber::default(), Scrubber::default());
         Ok(())
     }
 
-    /// Cuts all histories down to one step, and checks both replicas before and after that.
+    /// Cuts all histories down to one step, and checks both replicas before and after that. Then scrubs them.
     fn finish(&mut self) -> Checked {
         self.leader.settle()?;
         self.queries.check_answers(&self.leader)?;
@@ -221,7 +235,9 @@ impl World {
         (0..ACTORS).try_for_each(|actor| self.cuts.cut_all(actor, &mut self.leader))?;
         check_disk(&self.leader.store, self.leader.written())?;
         self.follower.catch_up(&mut self.rng, &self.leader)?;
-        check_equal(&self.leader.store, &self.follower.store)
+        check_equal(&self.leader.store, &self.follower.store)?;
+        scrub_all(&mut self.rng, &mut self.leader.store)?;
+        scrub_all(&mut self.rng, &mut self.follower.store)
     }
 }
 

@@ -7,6 +7,7 @@ use super::disk_checks::{StoredShard, check_disk};
 use super::leader::Leader;
 use super::model::{ACTORS, key};
 use super::object_rows::stray_packs;
+use super::scrubber::Scrubber;
 use crate::fixtures::ALL;
 use crate::worlds::transfers::{LeaderSnapshot, RunningTransfer};
 use crate::worlds::violation::{Checked, demand};
@@ -18,14 +19,15 @@ const ENDLESS: usize = 10_000;
 pub(super) struct Follower {
     pub(super) store: StoredShard,
     transfer: Option<RunningTransfer>,
+    pub(super) scrubber: Scrubber,
 }
 
 impl Follower {
     pub(super) fn new(limits: StateLimits) -> Self {
-        Self { store: StoredShard::new(limits), transfer: None }
+        Self { store: StoredShard::new(limits), transfer: None, scrubber: Scrubber::default() }
     }
 
-    fn applied(&self) -> usize {
+    pub(super) fn applied(&self) -> usize {
         self.store.replica.state.applied() as usize
     }
 
@@ -52,6 +54,15 @@ impl Follower {
         Ok(())
     }
 
+    /// Lets the scrubber take its next step, unless a transfer is running.
+    pub(super) fn scrub(&mut self, rng: &mut Rng, leader: &Leader) -> Checked {
+        if self.transfer.is_some() {
+            return Ok(());
+        }
+        let applied = self.applied();
+        self.scrubber.advance(rng, &self.store, &leader.log[..=applied], (applied, applied))
+    }
+
     /// Continues a transfer, or begins one with a new snapshot.
     pub(super) fn transfer(&mut self, rng: &mut Rng, leader: &Leader) -> Checked {
         if self.transfer.is_none() || rng.chance(0.3) {
@@ -66,6 +77,7 @@ impl Follower {
         if index <= self.applied() {
             return Ok(());
         }
+        self.scrubber = Scrubber::default();
         let mut most_strays = 0;
         for token in (0..ACTORS).map(|actor| key(actor).token()) {
             let sent = stray_packs(leader.store.reads(), token)?;
