@@ -11,7 +11,7 @@ use super::{Descriptor, Event, Options, SHARDS, Version, World, id};
 const NODES: usize = 6;
 
 /// Maximum number of faults and changes in one run.
-const ACTS_MAX: u64 = 24;
+const ACTS_MAX: u64 = 30;
 
 /// Time after the last fault within which every table must become correct.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(60);
@@ -53,15 +53,13 @@ pub fn play(seed: u64) {
     world.advance(CONVERGENCE_TIME);
     world.check_converged();
     let before = (world.copies, world.elections);
-    world.advance(world.options.replace_after);
+    world.advance(CONVERGENCE_TIME);
     assert_eq!(before, (world.copies, world.elections), "shards move in a stable view");
     let is_unfinished = |process: &super::Process| process.weight == 0 && !process.observer.is_drained;
     assert!(!world.nodes.iter().flatten().any(is_unfinished), "a drain does not end");
     let number = pick(&mut rng, &world.serving());
     (0..EPISODES).for_each(|_| world.episode(number));
-    if rng.chance(0.2) {
-        dead_node_without_replacement(seed);
-    }
+    dead_node_without_replacement(seed);
 }
 
 /// One of three nodes stays away, and no other node can replace it. Every shard must keep its three voters,
