@@ -1,5 +1,5 @@
 //! In the end, every large object that a pin, a ref or an actor keeps can be read through every node. No read ever
-//! returns wrong content, and no tenant can read the object of another tenant.
+//! denies such an object or returns wrong content, and no tenant can read the object of another tenant.
 
 use super::found::Found;
 use crate::history::{History, ObjectAnswer};
@@ -17,7 +17,8 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
                 }
                 ObjectAnswer::Wrong(bytes) => format!("has a wrong content of {bytes} bytes"),
                 ObjectAnswer::Failed(error) if is_own && must_exist => format!("is lost: {error}"),
-                ObjectAnswer::Right | ObjectAnswer::Failed(_) => continue,
+                ObjectAnswer::Missing if is_own && must_exist => "is reported as missing".to_owned(),
+                ObjectAnswer::Right | ObjectAnswer::Missing | ObjectAnswer::Failed(_) => continue,
             };
             let (tenant, id, through) = (object.tenant, object.id, read.through);
             found(CODE, read.at, format!("through {through}, object {number} of {tenant}, {id}, {wrong}"));
@@ -49,13 +50,14 @@ mod tests {
     }
 
     fn lost() -> ObjectAnswer {
-        ObjectAnswer::Failed("there is no object".to_owned())
+        ObjectAnswer::Failed("no holder answers".to_owned())
     }
 
     #[test]
     fn what_is_intact_or_need_not_exist_is_clean() {
         story("a", ObjectAnswer::Right).is_clean(check);
         story("b", lost()).is_clean(check);
+        story("b", ObjectAnswer::Missing).is_clean(check);
         let mut released = story("a", lost());
         released.history.large_objects[0].is_released = true;
         released.is_clean(check);
@@ -70,7 +72,8 @@ mod tests {
 
     #[test]
     fn a_lost_a_wrong_and_a_foreign_object_are_found() {
-        story("a", lost()).is_broken(check, "is lost: there is no object");
+        story("a", lost()).is_broken(check, "is lost: no holder answers");
+        story("a", ObjectAnswer::Missing).is_broken(check, "is reported as missing");
         let mut one_bad_disk = story("a", lost());
         one_bad_disk.history.bits_flip = true;
         one_bad_disk.is_broken(check, "through n2, object 0 of a");

@@ -21,7 +21,7 @@ pub struct LargeObject {
     /// shard has only one replica.
     pub has_copies: bool,
     /// The reads of the object. During the faults, a read is recorded only if it returned complete
-    /// content. At the end of the run, all reads are recorded.
+    /// content, or denied an object that was already kept. At the end of the run, all reads are recorded.
     pub reads: Vec<ObjectRead>,
 }
 
@@ -45,7 +45,9 @@ pub enum ObjectAnswer {
     Right,
     /// Wrong content, with its length in bytes.
     Wrong(usize),
-    /// The read has failed with this error.
+    /// The node says that there is no such object.
+    Missing,
+    /// The read has failed with another error.
     Failed(String),
 }
 

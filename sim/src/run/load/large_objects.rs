@@ -212,15 +212,17 @@ pub(crate) fn release_object(caller: &CallerNode<'_>, number: usize) {
 }
 
 /// Reads an object during the faults, and records the answer. Failed reads are not recorded, because any read may fail
-/// during the faults.
+/// during the faults. But no fault allows a node to deny an object that was kept before the read began.
 fn read(caller: &CallerNode<'_>, number: usize, is_foreign: bool) {
     let tenant = tenants_of(number)[usize::from(is_foreign)];
     let (history, notes, through) = (Arc::clone(caller.history), caller.notes.clone(), caller.through);
+    let is_kept = history.lock().large_objects[number].kept_since.is_some();
     let (content, patience) =
         (Box::pin(read_large_object(objects_of(caller, tenant), number)), patience(caller));
     caller.environment.spawn.spawn(Box::pin(async move {
         if let Either::Left((answer, _)) = select(content, patience).await
             && !matches!(answer, ObjectAnswer::Failed(_))
+            && (is_kept || answer != ObjectAnswer::Missing)
         {
             let at = notes.note(&format!("object {number} is read by {tenant}: {answer:?}"));
             history.lock().large_objects[number].reads.push(ObjectRead { at, through, tenant, answer });
@@ -234,6 +236,7 @@ pub(crate) async fn read_large_object(objects: LargeObjects, number: usize) -> O
     match download(&objects, cut(&content).0, None).await {
         Ok(found) if found == content => ObjectAnswer::Right,
         Ok(found) => ObjectAnswer::Wrong(found.len()),
+        Err(LargeObjectError::Missing { .. }) => ObjectAnswer::Missing,
         Err(error) => ObjectAnswer::Failed(error.to_string()),
     }
 }
