@@ -31,6 +31,7 @@ mod extras;
 mod growth;
 mod idle_crash;
 mod inventories;
+mod isolated_holder;
 mod large_objects;
 mod late_repeats;
 mod leaks;
@@ -378,6 +379,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
             phases.must_upload(&seed.child("ranges"));
             phases.age_objects(&seed.child("ageing"));
             phases.mix_builds(&seed.child("mixed builds"));
+            phases.isolate_holder(&seed.child("isolated holder"));
         }
     }
 }

@@ -81,6 +81,10 @@ pub(super) fn cut(content: &[u8]) -> (ObjectId, Vec<Object>) {
     (id, pieces)
 }
 
+pub(crate) fn id_of(number: usize) -> ObjectId {
+    cut(&content(number)).0
+}
+
 /// The ids of the pieces of an object.
 pub(crate) fn pieces_of(number: usize) -> Vec<ObjectId> {
     cut(&content(number)).1.iter().map(Object::id).collect()
@@ -98,7 +102,7 @@ fn patience(caller: &CallerNode<'_>) -> BoxFuture<()> {
 /// Stores an object, and then lets a pin, a ref or an actor keep it.
 pub(crate) fn store_object(caller: &CallerNode<'_>, number: usize, is_resumed: bool) {
     let [tenant, _] = tenants_of(number);
-    let id = cut(&content(number)).0;
+    let id = id_of(number);
     let has_copies = is_replicated(caller.node);
     caller.notes.note(&format!("object {number} of {tenant} is stored, {id}"));
     let (kept_since, is_released, reads) = (None, false, Vec::new());
@@ -185,7 +189,7 @@ pub(crate) async fn upload(
 
 /// Adds or removes the pin, the ref or the attachment that prevents an object from expiring.
 async fn set_kept(node: &Node, objects: &LargeObjects, number: usize, is_kept: bool) -> Result<(), Failure> {
-    let id = cut(&content(number)).0;
+    let id = id_of(number);
     match number % 4 {
         0 | 1 => Ok(objects.pin(id, is_kept).await.map(drop)?),
         2 => {
@@ -233,7 +237,7 @@ fn read(caller: &CallerNode<'_>, number: usize, is_foreign: bool) {
 /// Reads a whole object, and compares it with the content that was stored.
 pub(crate) async fn read_large_object(objects: LargeObjects, number: usize) -> ObjectAnswer {
     let content = content(number);
-    match download(&objects, cut(&content).0, None).await {
+    match download(&objects, id_of(number), None).await {
         Ok(found) if found == content => ObjectAnswer::Right,
         Ok(found) => ObjectAnswer::Wrong(found.len()),
         Err(LargeObjectError::Missing { .. }) => ObjectAnswer::Missing,
@@ -262,7 +266,7 @@ pub(crate) async fn read_range(objects: &LargeObjects, number: usize, rng: &mut 
         || ([0, LEAF_BYTES, content.len()][rng.below(3) as usize] + rng.below(7) as usize).saturating_sub(3);
     let (one, other) = (near(), near());
     let range = one.min(other)..one.max(other);
-    let found = download(objects, cut(&content).0, Some(range.start as u64..range.end as u64)).await.ok()?;
+    let found = download(objects, id_of(number), Some(range.start as u64..range.end as u64)).await.ok()?;
     let expected = &content[range.start.min(content.len())..range.end.min(content.len())];
     (found != expected)
         .then(|| format!("the range {range:?} of object {number} has {} wrong bytes", found.len()))
