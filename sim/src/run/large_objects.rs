@@ -32,6 +32,9 @@ const READ_AGAIN: Duration = Duration::from_secs(1);
 /// have lower numbers.
 const LAST_OBJECT: usize = 3_000_000;
 
+/// The number of an object with several pieces, of which one is never sent.
+const INCOMPLETE_OBJECT: usize = LAST_OBJECT + 3;
+
 /// Maximum number of attempts to store `LAST_OBJECT`. With small limits, nodes may refuse some attempts.
 const UPLOADS_MAX: u16 = 5;
 
@@ -52,6 +55,7 @@ impl Phases<'_> {
             match self.sim.block_on(load::upload(&objects, LAST_OBJECT, false, || ())) {
                 Ok(Ok(())) => {
                     self.read_ranges(&objects, seed);
+                    self.complete_with_gap(&objects);
                     return self.read_rotten_piece(seed);
                 }
                 Ok(Err(error)) => wrong = error.to_string(),
@@ -72,6 +76,13 @@ impl Phases<'_> {
             if let Ok(Some(wrong)) = self.sim.block_on(load::read_range(objects, LAST_OBJECT, &mut rng)) {
                 self.history.lock().violations.push((self.sim.now(), Violation::Object, wrong));
             }
+        }
+    }
+
+    fn complete_with_gap(&mut self, objects: &LargeObjects) {
+        if matches!(self.sim.block_on(load::upload_with_gap(objects, INCOMPLETE_OBJECT)), Ok(Ok(()))) {
+            let wrong = "an object is completed, although one of its pieces was never sent".to_owned();
+            self.history.lock().violations.push((self.sim.now(), Violation::Object, wrong));
         }
     }
 

@@ -21,7 +21,7 @@ pub(super) use durable::{
 pub(super) use guests::call_guest;
 pub(super) use large_objects::{
     GALLERY, has_large_objects, id_of, piece_key, pieces_of, read_large_object, read_range, release_object,
-    store_object, tenants_of, upload, use_large_object,
+    store_object, tenants_of, upload, upload_with_gap, use_large_object,
 };
 pub(super) use sessions::{sessions, use_session};
 pub(super) use volatile::{PROBES, probe_now};

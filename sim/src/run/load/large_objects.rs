@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{Either, select};
 use gritmesh_core::disk_tables;
 use gritmesh_core::{BlobWriter, ExpectedRef, LargeObjectError, LargeObjects, Node, Object, ObjectId};
@@ -187,6 +188,18 @@ pub(crate) async fn upload(
     objects.complete(upload, id).await.map(drop)
 }
 
+/// Sends all pieces of an object but the second one, and tries to complete the object.
+pub(crate) async fn upload_with_gap(objects: &LargeObjects, number: usize) -> Result<(), LargeObjectError> {
+    let ((id, mut pieces), upload) = (cut(&content(number)), objects.new_upload());
+    pieces.remove(1);
+    let mut sent = objects.upload_pieces(upload)?;
+    for piece in pieces {
+        sent.push(piece.bytes().to_vec()).await?;
+    }
+    sent.finish().await?;
+    objects.complete(upload, id).await.map(drop)
+}
+
 /// Adds or removes the pin, the ref or the attachment that prevents an object from expiring.
 async fn set_kept(node: &Node, objects: &LargeObjects, number: usize, is_kept: bool) -> Result<(), Failure> {
     let id = id_of(number);
@@ -251,7 +264,11 @@ async fn download(
     range: Option<Range<u64>>,
 ) -> Result<Vec<u8>, LargeObjectError> {
     let (mut download, mut found) = (objects.open(id).await?, Vec::new());
-    range.map_or(Ok(()), |range| download.select(range))?;
+    if let Some(range) = range {
+        download.select(range)?;
+        // This cancels the first read if it must wait. The download must not skip its bytes.
+        found.extend(download.read().now_or_never().transpose()?.flatten().unwrap_or_default());
+    }
     while let Some(part) = download.read().await? {
         found.extend(part);
     }
