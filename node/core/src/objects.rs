@@ -23,7 +23,7 @@
 //! new holders and asks the catalogs in separate tasks.
 
 mod cache;
-mod catalog;
+pub(crate) mod catalog;
 mod claim_pages;
 mod error;
 mod holder;

@@ -3,5 +3,6 @@
 mod engines;
 
 pub use crate::engine::write_behind::world::play as play_write_behind;
+pub use crate::objects::catalog::world::play as play_catalog;
 pub use crate::objects::world::play as play_holder;
 pub use engines::play as play_engines;

@@ -396,3 +396,5 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
