@@ -11,11 +11,6 @@ use gritmesh_runtime::{Instant, Rng};
 /// `Options::found_after`: the name's addresses must stay the same for that time before this node founds a cluster.
 const NAME_RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// The pause between two lookups of a host name while there are other members. They may be only one side of a
-/// partition. If both sides have forgotten each other or have restarted, only the name leads to the other side. That is
-/// rare, so the pause is long.
-const NAME_REFRESH: Duration = Duration::from_secs(5 * 60);
-
 /// Maximum number of addresses that this node dials for one host name. A large cluster may have more nodes, but a node
 /// needs to reach only some of them to join.
 const ADDRESSES_MAX: usize = 1024;
@@ -88,6 +83,9 @@ impl Name {
 pub(super) struct Seeds {
     list: Vec<Seed>,
     retry: (Duration, Duration),
+    /// The pause between two lookups of a host name while there are other members. They may be only one side of a
+    /// partition. If both sides have forgotten each other or have restarted, only the name leads to the other side.
+    refresh: Duration,
     own: BTreeSet<SocketAddr>,
 }
 
@@ -98,7 +96,12 @@ pub(super) struct Connectivity<'a> {
 }
 
 impl Seeds {
-    pub(super) fn new(texts: &[String], own: &[String], retry: (Duration, Duration)) -> Self {
+    pub(super) fn new(
+        texts: &[String],
+        own: &[String],
+        retry: (Duration, Duration),
+        refresh: Duration,
+    ) -> Self {
         let seed = |text: &String| {
             let kind = text.parse().map_or_else(|_| Kind::Name(Name::default()), Kind::Address);
             // A host name may also resolve to other nodes. So a seed address counts as this node's own only if it is an
@@ -116,7 +119,7 @@ impl Seeds {
             }
         };
         let own = own.iter().filter_map(|text| text.parse().ok()).collect();
-        Self { list: texts.iter().map(seed).collect(), retry, own }
+        Self { list: texts.iter().map(seed).collect(), retry, refresh, own }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -197,7 +200,7 @@ impl Seeds {
 
     /// Checks one seed address. Returns the address to dial now, if any, and the time until the next check.
     /// `None` if no further check is needed. A name is dialled repeatedly until there are other members, and after
-    /// that once in [`NAME_REFRESH`].
+    /// that rarely.
     pub(super) fn next_dial(
         &mut self,
         index: usize,
@@ -209,7 +212,7 @@ impl Seeds {
         let (reached, longest_pause) = match seed.kind {
             Kind::Address(address) => ((connectivity.connected)(address), longest),
             Kind::Name(_) => {
-                let is_fresh = seed.dialled && !seed.failed && seed.since_dial < NAME_REFRESH;
+                let is_fresh = seed.dialled && !seed.failed && seed.since_dial < self.refresh;
                 (connectivity.has_members && is_fresh, longest.min(NAME_RETRY_MAX))
             }
         };
@@ -235,7 +238,7 @@ mod tests {
     fn seeds(texts: &[&str], own: &[&str]) -> Seeds {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
         let retry = (Duration::from_millis(250), Duration::from_secs(5));
-        Seeds::new(&owned(texts), &owned(own), retry)
+        Seeds::new(&owned(texts), &owned(own), retry, Duration::from_secs(300))
     }
 
     #[test]
