@@ -16,6 +16,7 @@ pub(crate) mod life;
 pub(super) mod outdated;
 mod plan;
 mod process;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

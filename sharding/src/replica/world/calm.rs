@@ -8,7 +8,7 @@ use std::time::Duration;
 use gritmesh_runtime::Seed;
 use gritmesh_testkit::{SimulatedWorld, pick, shrink_limits};
 
-use super::life::recover;
+use super::recovery::recover;
 use super::{Plan, World, node};
 
 const NODES: usize = 5;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
-use super::life::recover;
+use super::recovery::recover;
 use super::{Plan, World};
 use crate::replica::Replica;
 

@@ -135,6 +135,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/worlds.rs", "UNNOTICED"),
             ("membership/src/worlds.rs", "UNNOTICED_OF_THREE"),
             ("membership/src/worlds.rs", "REMEMBERED"),
+            ("membership/src/worlds/founding.rs", "NOTICED"),
             ("node/shard/src/delivery/scenario.rs", "CHAOS"),
             ("node/shard/src/delivery/scenario.rs", "HEALING"),
             ("node/shard/src/reminders/scenario.rs", "CHAOS"),
@@ -142,7 +143,9 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("sharding/src/placement/world.rs", "ELECTION"),
             ("sharding/src/placement/world/life.rs", "ACTS_MAX"),
             ("sharding/src/placement/world/life.rs", "CONVERGENCE_TIME"),
-            ("sharding/src/placement/world/life.rs", "AWAY_MAX_MS"),
+            ("sharding/src/placement/world/episodes.rs", "AWAY_MAX_MS"),
+            ("sharding/src/placement/world/episodes.rs", "MOVE_TIME"),
+            ("sharding/src/replica/world/calm.rs", "PATIENCE"),
         ],
     },
     Constants {
