@@ -4,6 +4,7 @@ mod chaos;
 mod founding;
 mod news;
 mod scripted;
+mod trust;
 
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ const REMEMBERED: Duration = Duration::from_secs(5);
 /// If a running node is declared down, a crash is not detected, or the nodes do not agree soon afterwards.
 pub fn play(seed: u64) {
     scripted::play(seed);
+    trust::play(seed);
     founding::play(seed);
     chaos::play(seed);
     play_single_faults(seed);
