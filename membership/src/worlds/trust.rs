@@ -4,6 +4,8 @@
 //! cluster, and arrive in any order.
 //!
 //! * The node serves a peer exactly if the peer has named the cluster since it connected.
+//! * Reports of a later incarnation stop the node only if it is young and most peers agree. One peer is enough only
+//!   if there is no other member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +30,9 @@ const PROCESSES: usize = 8;
 /// Number of events for each process.
 const EVENTS: usize = 40;
 
+/// How long a report of a later incarnation counts.
+const REPORT_COUNTS: Duration = Duration::from_secs(5);
+
 /// # Panics
 /// If a rule is broken.
 pub(super) fn play(seed: u64) {
@@ -40,6 +45,9 @@ pub(super) fn play(seed: u64) {
             let number = process.rng.below(peers) as u16;
             process.act(number);
             process.check_service(number);
+            if process.rng.chance(0.25) && process.stops_on_report(number) {
+                break;
+            }
         }
     }
 }
@@ -50,12 +58,18 @@ struct Process {
     now: Instant,
     /// The connected peers, and whether each has named the cluster since it connected.
     connected: BTreeMap<u16, bool>,
+    /// When each peer last reported a later incarnation, and whether that connection is still open.
+    reports: BTreeMap<u16, (Instant, bool)>,
+    young: Duration,
 }
 
 impl Process {
     fn new(seed: &Seed) -> Self {
         // The peers answer no probe.
-        let options = Options { probe_period: Duration::from_secs(3_600), ..Options::default() };
+        let mut options = Options { probe_period: Duration::from_secs(3_600), ..Options::default() };
+        let mut rng = seed.rng();
+        let young = Duration::from_secs(2 + rng.below(30));
+        options.limits.young = young;
         let start = Start {
             info: info(OWN),
             types: Vec::new(),
@@ -65,7 +79,7 @@ impl Process {
         };
         let machine = Membership::new(Instant::ZERO, seed.child("node").rng(), options, start)
             .expect("the options are valid");
-        Self { machine, rng: seed.rng(), now: Instant::ZERO, connected: BTreeMap::new() }
+        Self { machine, rng, now: Instant::ZERO, connected: BTreeMap::new(), reports: BTreeMap::new(), young }
     }
 
     fn act(&mut self, number: u16) {
@@ -77,6 +91,7 @@ impl Process {
             }
             (Some(_), 0..3) => {
                 self.connected.remove(&number);
+                self.reports.entry(number).and_modify(|(_, is_open)| *is_open = false);
                 self.handle(Event::Lost { peer: info(number).node_id, reason: LossReason::Unreachable });
             }
             (Some(has_named), _) => {
@@ -95,6 +110,34 @@ impl Process {
         let is_served = self.receive(number, &Message::TypesRequest).iter().any(is_answer);
         let has_named = self.connected.get(&number) == Some(&true);
         assert_eq!(is_served, has_named, "whether peer {number} is served at {}", self.now);
+    }
+
+    /// A peer reports a later incarnation of the node at the same address. Returns whether the node stops.
+    fn stops_on_report(&mut self, number: u16) -> bool {
+        let mut later = info(OWN);
+        later.incarnation.0 += 1;
+        let report = Message::Observation { members: vec![Member::alive(Identity::new(later))] };
+        let stops = self.receive(number, &report).iter().any(|effect| matches!(effect, Effect::Fatal(_)));
+        let now = self.now;
+        let counts = self.connected.get(&number) == Some(&true) && now - Instant::ZERO <= self.young;
+        if counts {
+            self.reports.insert(number, (now, true));
+        }
+        let peers = self.connected.values().filter(|has_named| **has_named).count();
+        let members = self.machine.view().active().count();
+        let is_only_member = peers == 1 && members <= 2;
+        let are_enough = |count: usize| counts && count * 2 > peers && (count > 1 || is_only_member);
+        // The node may or may not count a report from an earlier connection of a peer.
+        let (mut certain, mut possible) = (0, 0);
+        for (peer, (at, is_open)) in &self.reports {
+            if now - *at <= REPORT_COUNTS && self.connected.contains_key(peer) {
+                certain += usize::from(*is_open);
+                possible += 1;
+            }
+        }
+        let is_right = if stops { are_enough(possible) } else { !are_enough(certain) };
+        assert!(is_right, "stop at {now}: {stops}; {possible} reports, {peers} peers, {members} members");
+        stops
     }
 
     fn wait(&mut self) {

@@ -136,6 +136,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/worlds.rs", "UNNOTICED_OF_THREE"),
             ("membership/src/worlds.rs", "REMEMBERED"),
             ("membership/src/worlds/founding.rs", "NOTICED"),
+            ("membership/src/worlds/trust.rs", "REPORT_COUNTS"),
             ("node/shard/src/delivery/scenario.rs", "CHAOS"),
             ("node/shard/src/delivery/scenario.rs", "HEALING"),
             ("node/shard/src/reminders/scenario.rs", "CHAOS"),
