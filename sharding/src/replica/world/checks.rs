@@ -171,10 +171,17 @@ impl World {
         self.timeline.demand(last < index, || format!("node {at} applies entry {index} after entry {last}"));
     }
 
-    /// Checks that all replicas have the same members in one epoch.
+    /// Checks that all replicas have the same members in one epoch, and that a member counts as indispensable exactly
+    /// if its quarantine would leave no quorum. A node keeps such a replica running despite damage.
     pub(super) fn check_config(&mut self, at: usize, config: &Config) {
         let first = self.seen.configs.entry(config.epoch).or_insert_with(|| config.clone());
         self.timeline.demand(first == config, || format!("node {at} applies {config:?}, others {first:?}"));
+        for member in &config.members {
+            let has_quorum = config.majority(&BTreeSet::from([member.replica]), |_| Some(true)).is_some();
+            self.timeline.demand(config.depends_on(member.replica) != has_quorum, || {
+                format!("{config:?} misjudges whether a quorum is possible without {member:?}")
+            });
+        }
     }
 
     /// Checks that a leader accepts no command within an election timeout after it has told a successor to take
