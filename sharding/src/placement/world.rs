@@ -2,6 +2,7 @@
 //! log. Views, delays, losses, partitions and crashes all follow from one seed.
 
 mod episodes;
+mod lies;
 mod life;
 mod observer;
 mod quorum;

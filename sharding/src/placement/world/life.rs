@@ -6,6 +6,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Epoch, Seed, ShardId};
 use gritmesh_testkit::{SimulatedWorld, pick, shrink_limits};
 
+use super::lies::leader_among_liars;
 use super::{Descriptor, Event, Options, SHARDS, Version, World, id};
 
 const NODES: usize = 6;
@@ -60,6 +61,7 @@ pub fn play(seed: u64) {
     let number = pick(&mut rng, &world.serving());
     (0..EPISODES).for_each(|_| world.episode(number));
     dead_node_without_replacement(seed);
+    leader_among_liars(seed);
 }
 
 /// One of three nodes stays away, and no other node can replace it. Every shard must keep its three voters,
