@@ -97,6 +97,10 @@ impl DeceivedNode {
         let own =
             Descriptor { shard: SHARD, version: self.version, leader: Some(ME), replicas: vec![ME, PEER] };
         self.handle(Event::OwnReport(own.clone()));
+        // An entry that names the acting leader is no sign of a successor, so the leader has no reason to wait.
+        if let Some(entry) = self.entry().filter(|entry| led && entry.leader == Some(ME)) {
+            assert!(entry.agrees_with(&own), "the new report {own:?} loses against {entry:?}");
+        }
         own
     }
 
