@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gritmesh_actor::{Envelope, Header};
 use gritmesh_runtime::{Failure, FailureCode, Incarnation, Instant, Seed, ShardId, UnixTime};
-use gritmesh_shard::FORMAT_LEVEL;
+use gritmesh_shard::{FORMAT_LEVEL, PairName};
 use gritmesh_sharding::ReplicaOptions;
 use gritmesh_testkit::{Checked, pick, require};
 
@@ -154,7 +154,7 @@ impl Process {
         self.busy_until =
             self.busy_until.max(now + Duration::from_micros(pick(&mut scene.rng, &[20, 1_000])));
         out.take_for_disk().for_each(|persist| disk.begin(self.id, persist, scene));
-        self.check_served(scene)?;
+        self.check_served(disk, scene)?;
         // The callbacks come first, so that the model knows the committed steps when it checks the other effects.
         let mut others = Vec::new();
         for effect in out.take_others() {
@@ -177,10 +177,29 @@ impl Process {
         self.bulk.continue_cuts(scene)
     }
 
-    fn check_served(&mut self, scene: &Scene) -> Checked {
+    fn check_served(&mut self, disk: &SlowDisk, scene: &Scene) -> Checked {
         let served = self.engine.shards_here().into_iter().filter(|(_, role)| role.serves);
         let before = std::mem::replace(&mut self.served, served.map(|(shard, _)| shard).collect());
-        self.served.difference(&before).try_for_each(|shard| self.actors.check_served(*shard, scene))
+        self.served.difference(&before).try_for_each(|shard| {
+            self.actors.check_served(*shard, scene)?;
+            self.check_released(*shard, disk, scene)
+        })
+    }
+
+    /// Checks that the engine releases a pair only if all its messages have run. Its receiver may then be purged.
+    fn check_released(&self, shard: ShardId, disk: &SlowDisk, scene: &Scene) -> Checked {
+        let addresses = &scene.conditions.addresses;
+        for from in scene.conditions.actors_of(shard) {
+            let sent = disk_checks::stored(&disk.tables, from, scene)?.sent;
+            for (to, receiver) in addresses.iter().enumerate() {
+                let pair = PairName { sender: addresses[from].clone(), receiver: receiver.clone() };
+                if self.engine.released_at(shard, &pair).is_some() {
+                    let received = scene.model.require_received(from, to, sent[to]);
+                    received.map_err(|wrong| format!("a pair is released early: {wrong}"))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn check_acknowledged(&self, tag: usize, scene: &Scene) -> Checked {
