@@ -1,5 +1,6 @@
 //! A running node: an engine, its queue of events, and its actors.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub(super) struct Process {
     calls: BTreeMap<String, Call>,
     last_call: u64,
     served: BTreeSet<ShardId>,
+    /// For each shard that is led here, the last entry on the disk when this leadership first served it.
+    served_from: BTreeMap<ShardId, u64>,
     /// The last packets with Raft messages, and their senders.
     recent: VecDeque<(usize, Vec<u8>)>,
 }
@@ -68,6 +71,7 @@ impl Process {
             calls: BTreeMap::new(),
             last_call: 0,
             served: BTreeSet::new(),
+            served_from: BTreeMap::new(),
             recent: VecDeque::new(),
         };
         process.drain(disk, scene)?;
@@ -178,7 +182,14 @@ impl Process {
     }
 
     fn check_served(&mut self, disk: &SlowDisk, scene: &Scene) -> Checked {
-        let served = self.engine.shards_here().into_iter().filter(|(_, role)| role.serves);
+        let roles = self.engine.shards_here();
+        self.served_from.retain(|shard, _| roles.iter().any(|(id, role)| id == shard && role.leads));
+        for (shard, role) in &roles {
+            if let (true, Entry::Vacant(entry)) = (role.serves, self.served_from.entry(*shard)) {
+                entry.insert(disk_checks::applied(&disk.tables, *shard)?);
+            }
+        }
+        let served = roles.into_iter().filter(|(_, role)| role.serves);
         let before = std::mem::replace(&mut self.served, served.map(|(shard, _)| shard).collect());
         self.served.difference(&before).try_for_each(|shard| {
             self.actors.check_served(*shard, scene)?;
@@ -292,7 +303,12 @@ impl Process {
             Run::Bulk(task) => scene.schedule(2, WorldEvent::Local(self.id, Local::Bulk(task))),
             Run::Evict { shard, leads } => self.actors.evict(shard, leads, scene),
             Run::Forward(outgoing) => scene.model.handle_forwarded(tag_in(&outgoing.arguments)?)?,
-            Run::Message { message, held_from, log_index, .. } => {
+            Run::Message { shard, message, held_from, log_index, .. } => {
+                // An earlier leader may have named that entry as a fence, below which a receiver refuses messages.
+                let fence = self.served_from.get(&shard).copied().unwrap_or(0);
+                require(log_index >= fence, || {
+                    format!("a message has the log index {log_index}, but its leader began at {fence}")
+                })?;
                 let actor = scene.conditions.actor(&message.receiver);
                 scene.model.check_message(tag_in(&message.arguments)?, actor, message.sequence, held_from)?;
                 let origin = message.origin(0, (held_from, log_index));
