@@ -82,11 +82,18 @@ impl Proposer for ModelHost {
 }
 
 /// The payload of all calls. The world keeps a call's content, and finds it by the name of the method.
-pub(super) struct NoPayload;
+pub(super) struct NoPayload {
+    /// The size that the arguments claim to have.
+    pub(super) bytes: usize,
+}
 
 impl Payload for NoPayload {
     fn encode(&self) -> Result<Vec<u8>, Failure> {
         Ok(Vec::new())
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
     }
 
     fn deliver(self: Box<Self>, _: Header, _: Arc<dyn Recipient>) {}

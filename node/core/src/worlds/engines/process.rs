@@ -26,6 +26,9 @@ use crate::shard::ShardEvent;
 use crate::watcher::Mark;
 use crate::wire::{Bulk, LogMessages};
 
+/// Calls claim such a size that at least this many can be parked. Bytes that an engine fails to free soon add up.
+const CALLS_THAT_FIT: usize = 50;
+
 pub(super) struct Process {
     pub(super) id: ProcessId,
     pub(super) engine: Engine,
@@ -124,7 +127,8 @@ impl Process {
         let (address, method) = (scene.conditions.addresses[call.actor].clone(), self.last_call.to_string());
         let header = Header::new(address, method.clone().into(), scene.now() + Duration::from_millis(700));
         self.calls.insert(method, call);
-        self.tell(Event::Submit(Envelope { header, payload: Box::new(NoPayload) }));
+        let bytes = scene.conditions.limits.calls.parked_bytes / CALLS_THAT_FIT;
+        self.tell(Event::Submit(Envelope { header, payload: Box::new(NoPayload { bytes }) }));
     }
 
     fn run(&mut self, call: Call, scene: &mut Scene) -> Checked {
@@ -249,7 +253,13 @@ impl Process {
             Effect::Expire { calls, .. } => {
                 calls.iter().try_for_each(|(_, envelope)| self.take_call(envelope).map(drop))?;
             }
-            Effect::Answer(envelope, result) => scene.answer(self.take_call(&envelope)?, result.map(drop)),
+            Effect::Answer(envelope, result) => {
+                let call = self.take_call(&envelope)?;
+                if result.as_ref().is_err_and(|failure| failure.code == FailureCode::Overloaded) {
+                    self.check_overloaded(scene)?;
+                }
+                scene.answer(call, result.map(drop));
+            }
             Effect::Deliver(envelope) => self.take_call(&envelope).and_then(|call| self.run(call, scene))?,
             Effect::Report(Report::Own(descriptor)) => scene.handle_report(node, descriptor)?,
             Effect::Report(Report::Founded) => scene.is_founded = true,
@@ -263,6 +273,14 @@ impl Process {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Checks that an engine that refuses a call as overloaded holds enough other calls to reach a limit.
+    fn check_overloaded(&self, scene: &Scene) -> Checked {
+        let (limits, held) = (&scene.conditions.limits.calls, self.calls.len());
+        require(held >= limits.parked.min(limits.pending).min(CALLS_THAT_FIT), || {
+            format!("the engine is overloaded with only {held} calls")
+        })
     }
 
     fn take_call(&mut self, envelope: &Envelope) -> Checked<Call> {
