@@ -4,6 +4,9 @@
 //! every network, and a call must never run twice. So each engine numbers its calls to each peer, and the
 //! receiver keeps a window of the last numbers (the anti-replay window of RFC 4303, section 3.4.3).
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use gritmesh_runtime::{Incarnation, NodeId};
