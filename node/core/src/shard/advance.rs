@@ -13,7 +13,7 @@ use gritmesh_sharding::{Committed, Descriptor, Progress, Role, SnapshotMeta, Ver
 use super::commits::{Commit, Proposed, Proposing, notify, result_of};
 use super::outputs::Outputs;
 use super::placement::{TargetPlacement, marks_of};
-use super::rebalance::rebalance;
+use super::rebalance::{rebalance, wake_if_unlisted};
 use super::serving::ActivationCheck;
 use super::snapshots::take_snapshot;
 use super::{Shard, ShardError, outcome};
@@ -228,6 +228,7 @@ impl Shard {
         context.shared.writer.write_soon(context.now, note);
         self.raise_level(context);
         rebalance(self, context);
+        wake_if_unlisted(self, context);
     }
 
     /// Proposes the newest format level for a shard that this process has founded.

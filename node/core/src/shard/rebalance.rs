@@ -52,6 +52,19 @@ pub(super) fn rebalance(shard: &mut Shard, context: &mut Context<'_>) {
     }
 }
 
+/// Wakes a hibernating follower that the shard table does not list. It may have missed its removal, and only a
+/// follower that is awake asks the others about that.
+pub(super) fn wake_if_unlisted(shard: &mut Shard, context: &mut Context<'_>) {
+    if shard.serving.leads() || shard.replica.next_deadline().is_some() {
+        return;
+    }
+    let entry = context.shared.routes.as_ref().and_then(|routes| routes.table.shard(shard.id));
+    let me = &context.shared.options.me;
+    if entry.is_some_and(|entry| !entry.replicas.is_empty() && !entry.replicas.contains(me)) {
+        shard.wake(context);
+    }
+}
+
 /// Takes the next action towards the rebalancer's goal, if one is possible now.
 fn pursue_goal(
     now: Instant,

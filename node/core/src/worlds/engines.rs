@@ -171,9 +171,11 @@ mod tests {
     #[test]
     fn engines_keep_their_promises() {
         // In 76, objects reach a disk after their replica's removal. In 98 and 448, a head's step was cut. In 541 and
-        // 598, a leader is deposed while it applies a change of the members. In the last one, a leader is deposed in
-        // the batch that commits a step with a message.
-        for seed in (0..10).chain([76, 98, 448, 541, 598, 15_427_248_719_548_716_190]) {
+        // 598, a leader is deposed while it applies a change of the members.
+        let short = [76, 98, 448, 541, 598];
+        // A leader is deposed in the batch that commits a step with a message. A hibernating replica misses its removal.
+        let long = [15_427_248_719_548_716_190, 3_624_565_953_944_695_893];
+        for seed in (0..10).chain(short).chain(long) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }
