@@ -28,6 +28,8 @@ struct Seed {
     pause: Duration,
     /// The sum of the pauses between the checks since the last dial.
     since_dial: Duration,
+    /// Whether the last dial only repeated an old one. If it fails, the name may be retired, so there is no quick retry.
+    is_refresh: bool,
 }
 
 #[derive(Debug)]
@@ -116,6 +118,7 @@ impl Seeds {
                 dialled: false,
                 pause: retry.0,
                 since_dial: Duration::ZERO,
+                is_refresh: false,
             }
         };
         let own = own.iter().filter_map(|text| text.parse().ok()).collect();
@@ -212,7 +215,8 @@ impl Seeds {
         let (reached, longest_pause) = match seed.kind {
             Kind::Address(address) => ((connectivity.connected)(address), longest),
             Kind::Name(_) => {
-                let is_fresh = seed.dialled && !seed.failed && seed.since_dial < self.refresh;
+                let needs_retry = !seed.dialled || (seed.failed && !seed.is_refresh);
+                let is_fresh = !needs_retry && seed.since_dial < self.refresh;
                 (connectivity.has_members && is_fresh, longest.min(NAME_RETRY_MAX))
             }
         };
@@ -222,7 +226,7 @@ impl Seeds {
             return Some((None, longest));
         }
         (seed.dialled, seed.failed, seed.led_back) = (true, false, false);
-        seed.since_dial = Duration::ZERO;
+        seed.is_refresh = std::mem::take(&mut seed.since_dial) >= self.refresh;
         // A jitter of up to 10 % keeps the nodes of a restarted cluster from dialling at the same time.
         let wait = seed.pause + seed.pause.mul_f64(rng.below(100) as f64 / 1000.0);
         seed.pause = (seed.pause * 2).min(longest_pause);
@@ -302,6 +306,23 @@ mod tests {
         assert!(list.next_dial(0, &mut rng, &member).unwrap().0.is_none());
         list.mark_failed("host:1");
         assert!(list.next_dial(0, &mut rng, &member).unwrap().0.is_some());
+    }
+
+    #[test]
+    fn a_name_that_no_longer_resolves_is_dialled_rarely() {
+        let mut rng = RandomSeed::from_number(1).rng();
+        let mut list = seeds(&["host:1"], &[]);
+        let member = Connectivity { connected: &|_| false, has_members: true };
+        let (mut elapsed, mut dials) = (Duration::ZERO, 0);
+        while elapsed < Duration::from_secs(1_000) {
+            let (dial, wait) = list.next_dial(0, &mut rng, &member).unwrap();
+            dials += usize::from(dial.is_some());
+            if dials > 1 {
+                list.mark_failed("host:1");
+            }
+            elapsed += wait;
+        }
+        assert_eq!(dials, 4);
     }
 
     const SETTLE: Duration = Duration::from_secs(3);
