@@ -146,9 +146,13 @@ impl Verifications {
             now - *reported_at <= STALE_REPORT_VALIDITY && is_connected(peer)
         });
         let (reporters, peers) = (self.stale.len(), peers());
-        // One report is enough only if no other member could confirm it. A member may be disconnected, so this checks
-        // the number of members as well as the number of connected peers.
-        let is_only_member = peers == 1 && context.swim.active_others() <= 1;
+        // One report is enough only if no other member could confirm it. A member may be disconnected, and the
+        // reporter may not be a member yet. So this checks the members as well as the connected peers.
+        let is_only_member = peers == 1
+            && context
+                .swim
+                .members()
+                .all(|member| member.id().node_id() == from || !is_active(member.state()));
         if reporters * 2 > peers && (reporters > 1 || is_only_member) {
             let seen = self.stale.values().map(|(seen, _)| *seen).min().unwrap_or(theirs.incarnation);
             context.out.push(Effect::Fatal(Fatal::StaleIncarnation { ours: ours.incarnation, seen }));

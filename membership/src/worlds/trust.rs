@@ -124,8 +124,9 @@ impl Process {
             self.reports.insert(number, (now, true));
         }
         let peers = self.connected.values().filter(|has_named| **has_named).count();
-        let members = self.machine.view().active().count();
-        let is_only_member = peers == 1 && members <= 2;
+        let pair = [OWN, number].map(|number| info(number).node_id);
+        let others = self.machine.view().active().filter(|(node, _)| !pair.contains(node)).count();
+        let is_only_member = peers == 1 && others == 0;
         let are_enough = |count: usize| counts && count * 2 > peers && (count > 1 || is_only_member);
         // The node may or may not count a report from an earlier connection of a peer.
         let (mut certain, mut possible) = (0, 0);
@@ -136,7 +137,10 @@ impl Process {
             }
         }
         let is_right = if stops { are_enough(possible) } else { !are_enough(certain) };
-        assert!(is_right, "stop at {now}: {stops}; {possible} reports, {peers} peers, {members} members");
+        assert!(
+            is_right,
+            "stop at {now}: {stops}; {possible} reports, {peers} peers, {others} other members"
+        );
         stops
     }
 

@@ -182,6 +182,17 @@ fn a_node_renews_its_identity_beyond_false_reports() {
 }
 
 #[test]
+fn the_only_connected_peer_cannot_stop_a_node_whose_only_member_is_another_one() {
+    let mut bench = Bench::without_probes(1);
+    bench.handle(Event::Lost { peer: info(2).node_id, reason: LossReason::Unreachable });
+    bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
+    assert!(bench.state(2).is_some_and(MemberState::is_active) && bench.state(3).is_none());
+    let restarted = NodeInfo { peer_address: info(1).peer_address, ..later(1) };
+    let effects = bench.receive(3, &observation(alive(restarted)));
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Fatal(_))), "{effects:?}");
+}
+
+#[test]
 fn a_report_with_very_many_renewals_is_rejected() {
     let mut bench = Bench::member(3);
     let mut far = info(3);
