@@ -162,11 +162,12 @@ impl Reports {
     }
 
     /// Compares the first shard table that this node gets with the earlier reports of its local leaders. An
-    /// entry that seems newer starts a dispute: the leader must check whether it still leads.
+    /// entry that seems newer and says something else is a conflict, even if it names the right leader.
     fn dispute_first(&mut self, now: Instant, out: &mut Vec<Effect>) {
         let table = self.table.iter().flat_map(|table| table.shards());
-        let others = table.filter(|shard| shard.leader != Some(self.me) && self.own.contains_key(&shard.id));
-        let reports: Vec<Descriptor> = others.map(Shard::descriptor).collect();
+        let contradicts =
+            |entry: &Descriptor| self.own.get(&entry.shard).is_some_and(|own| !entry.agrees_with(own));
+        let reports: Vec<Descriptor> = table.map(Shard::descriptor).filter(contradicts).collect();
         reports.into_iter().for_each(|report| self.handle_newer_entry(now, false, report, out));
     }
 

@@ -101,6 +101,21 @@ fn a_false_table_is_corrected_shard_by_shard() {
 }
 
 #[test]
+fn a_leader_corrects_a_false_entry_of_its_first_table() {
+    for lie in lies() {
+        let mut leader = Fixture::new(1);
+        let own = described(0, 1, 1, 1, &[1, 2, 3]);
+        leader.handle(Event::OwnReport(own.clone()));
+        let mut table = ShardTable::initial(SHARDS).unwrap();
+        drop(table.update(lie.clone()));
+        let mut said = broadcasts(leader.handle(Event::Table(table)));
+        said.extend(broadcasts(leader.after(1_500)));
+        assert_eq!(said, [leader.shard(0).descriptor()], "{lie:?}");
+        assert!(said[0].agrees_with(&own), "{lie:?}: {said:?}");
+    }
+}
+
+#[test]
 fn a_leader_elected_after_a_false_report_uses_a_greater_term_immediately() {
     let mut other = follower();
     other.handle(Event::Descriptor(described(0, 1 << 30, 7, 1, &[1, 2, 3])));
