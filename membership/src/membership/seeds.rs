@@ -20,16 +20,24 @@ const ADDRESSES_MAX: usize = 1024;
 struct Seed {
     text: String,
     kind: Kind,
-    own: bool,
-    failed: bool,
-    /// Whether the last dial reached this node itself.
-    led_back: bool,
-    dialled: bool,
+    state: SeedState,
     pause: Duration,
     /// The sum of the pauses between the checks since the last dial.
     since_dial: Duration,
-    /// Whether the last dial only repeated an old one. If it fails, the name may be retired, so there is no quick retry.
-    is_refresh: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SeedState {
+    /// The address belongs to this node, so it is never dialled.
+    Own,
+    /// There was no dial yet, or the last one failed and must be repeated.
+    Due,
+    /// The last dial has not failed so far.
+    Dialled,
+    /// The last dial only repeated an old one. If it fails, the name may be retired, so there is no quick retry.
+    Refreshed,
+    /// The last dial reached this node itself. It is repeated like a failed one, unless it was a refresh.
+    LedBack { is_due: bool },
 }
 
 #[derive(Debug)]
@@ -109,17 +117,8 @@ impl Seeds {
             // A host name may also resolve to other nodes. So a seed address counts as this node's own only if it is an
             // IP address or `localhost`.
             let is_single_node = matches!(kind, Kind::Address(_)) || text.starts_with("localhost:");
-            Seed {
-                text: text.clone(),
-                kind,
-                own: is_single_node && own.contains(text),
-                failed: false,
-                led_back: false,
-                dialled: false,
-                pause: retry.0,
-                since_dial: Duration::ZERO,
-                is_refresh: false,
-            }
+            let state = if is_single_node && own.contains(text) { SeedState::Own } else { SeedState::Due };
+            Seed { text: text.clone(), kind, state, pause: retry.0, since_dial: Duration::ZERO }
         };
         let own = own.iter().filter_map(|text| text.parse().ok()).collect();
         Self { list: texts.iter().map(seed).collect(), retry, refresh, own }
@@ -133,13 +132,15 @@ impl Seeds {
     /// If the first seed address is a host name other than `localhost`, the result is false, because
     /// `found_by_name` decides then.
     pub(super) fn may_found(&self) -> bool {
-        self.list.first().is_none_or(|first| first.own)
+        self.list.first().is_none_or(|first| first.state == SeedState::Own)
     }
 
     /// Returns the first seed address together with this node's own addresses. `None` unless that seed is a host name.
     pub(super) fn first_name(&self) -> Option<(&Name, &BTreeSet<SocketAddr>)> {
         match self.list.first() {
-            Some(Seed { kind: Kind::Name(name), own: false, .. }) => Some((name, &self.own)),
+            Some(Seed { kind: Kind::Name(name), state, .. }) if *state != SeedState::Own => {
+                Some((name, &self.own))
+            }
             _ => None,
         }
     }
@@ -161,7 +162,7 @@ impl Seeds {
     /// Whether `holds` is true for every seed address except this node's own. The result is false if one of these
     /// addresses is a host name.
     pub(super) fn all_others(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
-        self.list.iter().filter(|seed| !seed.own).all(|seed| match seed.kind {
+        self.list.iter().filter(|seed| seed.state != SeedState::Own).all(|seed| match seed.kind {
             Kind::Address(address) => holds(address),
             Kind::Name(_) => false,
         })
@@ -171,7 +172,8 @@ impl Seeds {
     /// once, even if a seed address turned out to be its own. A host name counts if `holds` is true for any of its
     /// addresses.
     pub(super) fn majority(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
-        let others = || self.list.iter().filter(|seed| !seed.own && !seed.led_back);
+        let is_other = |seed: &&Seed| !matches!(seed.state, SeedState::Own | SeedState::LedBack { .. });
+        let others = || self.list.iter().filter(is_other);
         let agreeing = others().filter(|seed| match &seed.kind {
             Kind::Address(address) => holds(*address),
             Kind::Name(name) => name.addresses().any(&mut holds),
@@ -184,17 +186,25 @@ impl Seeds {
         self.own.extend(address.parse::<SocketAddr>());
         self.find(address)
             .filter(|seed| matches!(seed.kind, Kind::Address(_)))
-            .for_each(|seed| seed.own = true);
+            .for_each(|seed| seed.state = SeedState::Own);
     }
 
     /// Marks the last dial of a seed address as failed.
     pub(super) fn mark_failed(&mut self, address: &str) {
-        self.find(address).for_each(|seed| seed.failed = true);
+        self.find(address)
+            .filter(|seed| seed.state == SeedState::Dialled)
+            .for_each(|seed| seed.state = SeedState::Due);
     }
 
     /// Marks a seed address whose last dial reached this node itself.
     pub(super) fn mark_led_back(&mut self, address: &str) {
-        self.find(address).for_each(|seed| (seed.failed, seed.led_back) = (true, true));
+        for seed in self.find(address) {
+            match seed.state {
+                SeedState::Due | SeedState::Dialled => seed.state = SeedState::LedBack { is_due: true },
+                SeedState::Refreshed => seed.state = SeedState::LedBack { is_due: false },
+                SeedState::Own | SeedState::LedBack { .. } => {}
+            }
+        }
     }
 
     fn find(&mut self, address: &str) -> impl Iterator<Item = &mut Seed> {
@@ -211,12 +221,12 @@ impl Seeds {
         connectivity: &Connectivity<'_>,
     ) -> Option<(Option<String>, Duration)> {
         let (first, longest) = self.retry;
-        let seed = self.list.get_mut(index).filter(|seed| !seed.own)?;
+        let seed = self.list.get_mut(index).filter(|seed| seed.state != SeedState::Own)?;
         let (reached, longest_pause) = match seed.kind {
             Kind::Address(address) => ((connectivity.connected)(address), longest),
             Kind::Name(_) => {
-                let needs_retry = !seed.dialled || (seed.failed && !seed.is_refresh);
-                let is_fresh = !needs_retry && seed.since_dial < self.refresh;
+                let is_due = matches!(seed.state, SeedState::Due | SeedState::LedBack { is_due: true });
+                let is_fresh = !is_due && seed.since_dial < self.refresh;
                 (connectivity.has_members && is_fresh, longest.min(NAME_RETRY_MAX))
             }
         };
@@ -225,8 +235,8 @@ impl Seeds {
             seed.since_dial = seed.since_dial.saturating_add(longest);
             return Some((None, longest));
         }
-        (seed.dialled, seed.failed, seed.led_back) = (true, false, false);
-        seed.is_refresh = std::mem::take(&mut seed.since_dial) >= self.refresh;
+        let is_refresh = std::mem::take(&mut seed.since_dial) >= self.refresh;
+        seed.state = if is_refresh { SeedState::Refreshed } else { SeedState::Dialled };
         // A jitter of up to 10 % keeps the nodes of a restarted cluster from dialling at the same time.
         let wait = seed.pause + seed.pause.mul_f64(rng.below(100) as f64 / 1000.0);
         seed.pause = (seed.pause * 2).min(longest_pause);
