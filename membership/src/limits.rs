@@ -21,8 +21,10 @@ limits! {
         /// a long name and zone must fit.
         packet_bytes: usize = 8 * 1024, small ["700"];
         /// The average time between two comparisons of this node's member list with that of a random other node.
-        /// After ten such periods, a node that has joined others looks up its seed names again.
         compare_period: Duration = Duration::from_secs(30), small ["1s"];
+        /// The pause between two lookups of a seed name while there are other members. Only the sides of a long
+        /// partition need these lookups to find each other, so they are rare.
+        name_refresh: Duration = Duration::from_secs(5 * 60), small ["10s"];
         /// Minimum time between two member lists sent to the same peer. A list is large, so without this
         /// limit a peer could cause much traffic with few requests.
         serve_pause: Duration = Duration::from_millis(200), small ["1s"];

@@ -79,8 +79,7 @@ impl Membership {
         let mut bytes = [0; 32];
         rng.fill(&mut bytes);
         let swim = Swim::new(info.clone(), &options, Seed::new(bytes).child("swim").rng());
-        let seeds =
-            Seeds::new(&seeds, &own_addresses, options.dial_retry, 10 * options.limits.compare_period);
+        let seeds = Seeds::new(&seeds, &own_addresses, options.dial_retry, options.limits.name_refresh);
         let members = Members::new(now, info, &types);
         let detours = Detours::new(options.probe_period);
         let mut context = Context::new(now, options, rng, swim, types.into());
