@@ -9,8 +9,8 @@ use proptest::prelude::*;
 
 use crate::identity::Identity;
 use crate::message::{LISTED_MAX, Member as SwimMember, Message};
-use crate::testing::info;
 use crate::testing::world::{address, millis};
+use crate::testing::{advance, info};
 use crate::*;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -90,13 +90,10 @@ impl Bench {
 
     /// Lets this time pass, with a tick at every deadline.
     fn advance(&mut self, duration: Duration) -> Vec<Effect> {
-        let end = self.now + duration;
         let mut out = Vec::new();
-        while let Some(due) = self.machine.next_deadline().filter(|due| *due <= end) {
-            self.now = due.max(self.now);
-            out.extend(self.tick());
-        }
-        self.now = end;
+        advance(&mut self.machine, &mut self.now, duration, |machine, now| {
+            machine.handle(now, Event::Tick, &mut out);
+        });
         out
     }
 

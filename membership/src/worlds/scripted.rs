@@ -12,9 +12,9 @@ use gritmesh_runtime::{ClusterId, Instant, LossReason, NodeInfo, Rng, Seed};
 
 use crate::identity::Identity;
 use crate::message::{Member, Message};
-use crate::testing::info;
 use crate::testing::observer::Observer;
 use crate::testing::world::{address, millis};
+use crate::testing::{advance, info};
 use crate::{Event, Membership, Options, Start};
 
 const CLUSTER: Option<ClusterId> = Some(ClusterId([1; 16]));
@@ -101,17 +101,19 @@ impl Script {
 
     fn wait(&mut self) {
         let longest = [20, 100, 300][self.rng.below(3) as usize];
-        let end = self.now + millis(1 + self.rng.below(longest));
-        while let Some(due) = self.machine.next_deadline().filter(|due| *due <= end) {
-            self.now = due.max(self.now);
-            self.handle(Event::Tick);
-        }
-        self.now = end;
+        let duration = millis(1 + self.rng.below(longest));
+        advance(&mut self.machine, &mut self.now, duration, |machine, now| {
+            observe(&mut self.observer, machine, now, Event::Tick);
+        });
     }
 
     fn handle(&mut self, event: Event<'_>) {
-        if let Err(wrong) = self.observer.handle(&mut self.machine, self.now, event) {
-            panic!("the node with scripted peers at {}: {wrong}", self.now);
-        }
+        observe(&mut self.observer, &mut self.machine, self.now, event);
+    }
+}
+
+fn observe(observer: &mut Observer, machine: &mut Membership, now: Instant, event: Event<'_>) {
+    if let Err(wrong) = observer.handle(machine, now, event) {
+        panic!("the node with scripted peers at {now}: {wrong}");
     }
 }

@@ -15,8 +15,8 @@ use gritmesh_runtime::{ClusterId, Instant, LossReason, Rng, Seed};
 
 use crate::identity::Identity;
 use crate::message::{Member, Message};
-use crate::testing::info;
 use crate::testing::world::millis;
+use crate::testing::{advance, info};
 use crate::{Effect, Event, Membership, Options, Start};
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
@@ -146,12 +146,10 @@ impl Process {
 
     fn wait(&mut self) {
         let longest = [20, 100, 2_000][self.rng.below(3) as usize];
-        let end = self.now + millis(1 + self.rng.below(longest));
-        while let Some(due) = self.machine.next_deadline().filter(|due| *due <= end) {
-            self.now = due.max(self.now);
-            self.handle(Event::Tick);
-        }
-        self.now = end;
+        let duration = millis(1 + self.rng.below(longest));
+        advance(&mut self.machine, &mut self.now, duration, |machine, now| {
+            machine.handle(now, Event::Tick, &mut Vec::new());
+        });
     }
 
     fn receive(&mut self, number: u16, message: &Message<'_>) -> Vec<Effect> {
