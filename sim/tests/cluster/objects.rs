@@ -539,3 +539,53 @@ fn an_upload_of_pieces_remembers_that_one_has_failed() {
     });
     assert_eq!(finished.unwrap(), [Err(LargeObjectError::Full), Err(LargeObjectError::BrokenUpload)]);
 }
+
+/// Five nodes. Node 0 has stored the pieces before the others joined, and has not begun to send them yet. It checks for
+/// new holders only every two minutes. Then it sends a piece in about two seconds, and deletes it if it is no holder.
+fn cluster_that_has_grown(pieces: u8) -> (Cluster, Vec<ObjectId>) {
+    let mut options = NodeOptions { copy_rate: CopyRate::Limited(100_000), ..NodeOptions::default() };
+    let limits = &mut options.limits.objects;
+    (limits.check_every, limits.settled_after) = (Duration::from_secs(120), Duration::ZERO);
+    limits.offered = 1;
+    let mut sim = Sim::new(28).nodes(5).seeds(1).register::<Catalog>().node_options(options).launch();
+    (1..5).for_each(|node| sim.crash(node));
+    assert!(sim.run_until(Duration::from_secs(20), |sim| sim.node(0).is_some_and(|node| node.is_ready())));
+    let mut cluster = Cluster(sim);
+    let objects = cluster.objects(0);
+    let pieces: Vec<Blob> = (0..pieces).map(|number| Blob::of_data(vec![number; LEAF_BYTES])).collect();
+    let stored = cluster.0.block_on(async {
+        let mut sent = objects.upload_pieces(objects.new_upload())?;
+        for piece in &pieces {
+            sent.push(piece.encode().to_vec()).await?;
+        }
+        sent.finish().await
+    });
+    stored.unwrap().unwrap();
+    (1..5).for_each(|node| cluster.0.restart(node));
+    cluster.0.advance(Duration::from_secs(60));
+    assert!(cluster.0.is_ready() && cluster.copies().into_values().all(|count| count == 1));
+    (cluster, pieces.iter().map(Blob::id).collect())
+}
+
+#[test]
+fn a_round_stops_deleting_pieces_when_the_holders_change() {
+    let (mut cluster, ids) = cluster_that_has_grown(48);
+    let held = |cluster: &Cluster, node: u16| {
+        let disk = cluster.0.world().disk_contents(NodeIndex(node));
+        disk.scan(disk_tables::PIECE, &[0][..]..&[1][..], usize::MAX).unwrap().len()
+    };
+    let is_deleting = (0..120).any(|_| {
+        cluster.0.advance(Duration::from_secs(1));
+        held(&cluster, 0) < ids.len()
+    });
+    assert!(is_deleting);
+    // The shards stay where they are, so the holders of a single piece do not show the change.
+    cluster.0.restart(4);
+    cluster.0.advance(Duration::from_secs(15));
+    let (kept, received) = (held(&cluster, 0), held(&cluster, 1));
+    // The next round begins later than this.
+    cluster.0.advance(Duration::from_secs(90));
+    assert!(held(&cluster, 1) > received, "the round has continued");
+    assert_eq!(held(&cluster, 0), kept);
+    cluster.settles(ids.len());
+}
