@@ -140,22 +140,17 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
         if last.is_none() {
             node.transfers.copies.round.lock().begin();
         }
-        // A round can be long. Just after a change of the holders, two nodes may each rely on the other's copy.
-        let may_delete = (is_settled && holders_of_all_shards(&node) == holders) || is_given_up(&node);
-        let page = run_page(&node, last.take(), may_delete, &mut garbage).await;
+        let page = run_page(&node, last.take(), holders, is_settled, &mut garbage).await;
         match page {
             // An upload that began before a drain may still store pieces here, at keys that this round has
             // already passed. So a drained node needs further rounds until it has no pieces.
-            Ok(Page { last: None, is_complete: is_end_readable, .. }) => {
+            Ok(Page { last: None, is_complete: is_end_complete }) => {
                 node.transfers.copies.round.lock().passed(Token(u64::MAX));
-                return is_complete && is_end_readable && !(is_given_up(&node) && has_pieces(&node));
+                return is_complete && is_end_complete && !(is_given_up(&node) && has_pieces(&node));
             }
             Ok(page) => {
                 last = page.last;
-                // The round is incomplete if the holders for this page differ from those at the start of the round. The
-                // holders may change back before the round ends. Then only this check notices, and causes another
-                // round.
-                is_complete &= page.is_complete && page.holders == holders;
+                is_complete &= page.is_complete;
                 if let Some(claim) = last.as_deref().and_then(read_claim) {
                     node.transfers.copies.round.lock().passed(claim.piece.token());
                 }
@@ -191,18 +186,17 @@ fn is_given_up(node: &Node) -> bool {
 struct Page {
     /// The key of the last claim on the page, after which the next page begins. `None` if the page is empty.
     last: Option<Vec<u8>>,
-    /// Whether all holders that can be reached have the pieces.
+    /// Whether the holders are those from the start of the round, and all that can be reached have the pieces.
     is_complete: bool,
-    /// The hash of all holders at the time when the page was handled.
-    holders: blake3::Hash,
 }
 
-/// Handles the next claims after a key. `may_delete` allows this node to delete pieces of which it is not a
-/// holder.
+/// Handles the next claims after a key. `holders` is the hash of all holders at the start of the round, and
+/// `is_settled` says whether they had been the same for long enough.
 async fn run_page(
     node: &Node,
     after: Option<Vec<u8>>,
-    may_delete: bool,
+    holders: blake3::Hash,
+    is_settled: bool,
     garbage: &mut Garbage,
 ) -> Result<Page, DiskError> {
     let limits = &node.options.limits.objects;
@@ -225,12 +219,16 @@ async fn run_page(
     if node.options.sabotage.offers_nothing() {
         groups.clear();
     }
+    // The holders may change back before the round ends. Then only this check notices, and causes another round.
+    let is_unchanged = holders_of_all_shards(node) == holders;
+    // A round can be long. Just after a change of the holders, two nodes may each rely on the other's copy.
+    let may_delete = (is_settled && is_unchanged) || is_given_up(node);
     // If the page has skipped unreadable claims, their pieces are not offered, so the round is incomplete.
-    let (holders, mut is_complete) = (holders_of_all_shards(node), !has_skipped);
+    let mut is_complete = is_unchanged && !has_skipped;
     for (places, claims) in groups {
         is_complete &= spread(node, &places, claims.into(), may_delete).await;
     }
-    Ok(Page { last, is_complete, holders })
+    Ok(Page { last, is_complete })
 }
 
 /// Offers pieces to their holders, and sends the pieces that they lack. Returns whether all holders that can
