@@ -589,3 +589,16 @@ fn a_round_stops_deleting_pieces_when_the_holders_change() {
     assert_eq!(held(&cluster, 0), kept);
     cluster.settles(ids.len());
 }
+
+#[test]
+fn an_upload_is_completed_while_its_pieces_move() {
+    let (mut cluster, ids) = cluster_that_has_grown(16);
+    let objects = cluster.objects(0);
+    let completions = ids.iter().map(|id| objects.complete(objects.new_upload(), *id));
+    let mut completions = Box::pin(join_all(completions));
+    // The holders are asked before the pieces move, and the other nodes afterwards.
+    assert!(cluster.0.block_on(async { completions.as_mut().now_or_never() }).unwrap().is_none());
+    cluster.settles(ids.len());
+    let completed = cluster.0.block_on(completions).unwrap();
+    assert!(completed.iter().all(Result::is_ok), "{completed:?}");
+}

@@ -93,9 +93,15 @@ impl NotHeld {
             }
             lack_it &= outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing));
         }
-        match is_missing && lack_it {
-            true => Err(LargeObjectError::Missing { id: piece.id.to_string() }),
-            false => Err(LargeObjectError::Unavailable { piece: piece.id }),
+        let id = piece.id;
+        if !is_missing || !lack_it {
+            return Err(LargeObjectError::Unavailable { piece: id });
+        }
+        // The piece may have moved since the holders were asked: a former holder deletes its copy once they have it.
+        match PieceRead::begin(node, piece).ask_holders().await {
+            Ok(bytes) => Ok(bytes),
+            Err(Self { is_missing: true, .. }) => Err(LargeObjectError::Missing { id: id.to_string() }),
+            Err(_) => Err(LargeObjectError::Unavailable { piece: id }),
         }
     }
 }
