@@ -1,5 +1,6 @@
 //! The settings of a node.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +50,9 @@ pub struct NodeOptions {
     /// How much of their histories actors keep, unless their type says otherwise. Default 10,000 steps and 30
     /// days: a step that exceeds either limit is deleted.
     pub history: KeptHistory,
+    /// Further limits for the histories of some tenants, by name. They can only shorten what `history` keeps, so a
+    /// missing or misspelt name deletes nothing. Like `history`, they do not apply to types with limits of their own.
+    pub tenant_histories: BTreeMap<String, KeptHistory>,
     /// Whether the node only logs how much it would cut from histories, and deletes nothing.
     pub history_dry_run: bool,
     /// The maximum number of bytes of stored data that the scrubber checks in a second. `None` disables it.
@@ -177,6 +181,15 @@ pub enum Sabotage {
 }
 
 impl NodeOptions {
+    /// How much of its history an actor of a tenant keeps. `of_type` is what the actor's type says.
+    pub(crate) fn kept_history(&self, tenant: &str, of_type: Option<KeptHistory>) -> KeptHistory {
+        let of_tenant = self.tenant_histories.get(tenant).unwrap_or(&KeptHistory::FOREVER);
+        of_type.unwrap_or_else(|| KeptHistory {
+            steps: self.history.steps.into_iter().chain(of_tenant.steps).min(),
+            age: self.history.age.into_iter().chain(of_tenant.age).min(),
+        })
+    }
+
     /// The time after which a committed step can be expected in the tables on the disk.
     pub(crate) fn tables_lag(&self) -> Duration {
         self.tables_pause * 3 / 2
@@ -206,6 +219,7 @@ impl Default for NodeOptions {
             answers_kept: Duration::from_secs(24 * 60 * 60),
             letters_kept: None,
             history: KeptHistory { steps: Some(10_000), age: Some(Duration::from_secs(30 * 24 * 60 * 60)) },
+            tenant_histories: BTreeMap::new(),
             history_dry_run: false,
             scrub_bytes_per_second: Some(1 << 20),
             copy_rate: CopyRate::default(),
@@ -261,4 +275,33 @@ pub enum NodeOptionsError {
     /// A setting of membership is out of range.
     #[error(transparent)]
     Membership(#[from] membership::OptionsError),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kept(steps: Option<u64>, seconds: Option<u64>) -> KeptHistory {
+        KeptHistory { steps, age: seconds.map(Duration::from_secs) }
+    }
+
+    fn options() -> NodeOptions {
+        let tenants = [("few", kept(Some(5), None)), ("many", kept(Some(500), Some(60)))];
+        let tenant_histories = tenants.map(|(tenant, kept)| (tenant.to_owned(), kept)).into();
+        NodeOptions { history: kept(Some(100), None), tenant_histories, ..NodeOptions::default() }
+    }
+
+    #[test]
+    fn the_limits_of_a_tenant_only_shorten_its_own_histories() {
+        let found = ["few", "many", "other"].map(|tenant| options().kept_history(tenant, None));
+        assert_eq!(found, [kept(Some(5), None), kept(Some(100), Some(60)), kept(Some(100), None)]);
+    }
+
+    #[test]
+    fn a_type_keeps_what_it_declares_in_every_tenant() {
+        for of_type in [KeptHistory::FOREVER, kept(Some(50), None), kept(Some(1), Some(1))] {
+            let found = ["few", "many", "other"].map(|tenant| options().kept_history(tenant, Some(of_type)));
+            assert_eq!(found, [of_type; 3]);
+        }
+    }
 }

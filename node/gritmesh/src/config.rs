@@ -22,7 +22,7 @@ mod units;
 
 pub use copy_limit::CopyLimit;
 pub use filter::{LogFilter, LogFilterError};
-pub use history::HistorySettings;
+pub use history::{HistorySettings, TenantHistory};
 pub(crate) use hosts::HostName;
 pub use hosts::HostPattern;
 pub use layers::{ConfigError, Layers};

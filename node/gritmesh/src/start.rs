@@ -135,6 +135,11 @@ fn make_core(
         seed: Seed::new(entropy().map_err(StartError::Entropy)?),
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let tenant_histories = settings
+        .history
+        .tenants
+        .iter()
+        .map(|(tenant, limits)| (tenant.clone(), KeptHistory { steps: limits.steps, age: limits.age }));
     let mut options = NodeOptions {
         seeds: settings.seeds.clone(),
         own_addresses: own_addresses(&settings.listen, bound, info.peer_address),
@@ -144,6 +149,7 @@ fn make_core(
         answers_kept: settings.timeouts.answers_kept,
         letters_kept: settings.timeouts.letters_kept,
         history: KeptHistory { steps: settings.history.steps, age: settings.history.age },
+        tenant_histories: tenant_histories.collect(),
         history_dry_run: settings.history.dry_run,
         scrub_bytes_per_second: settings.limits.scrub.map(|size| size.0),
         copy_rate: settings.limits.copy.into(),

@@ -54,6 +54,22 @@ fn one_round_cuts_more_long_histories_than_a_shard_plans_at_once() {
 }
 
 #[test]
+fn the_limit_of_a_tenant_cuts_only_its_histories() {
+    let tenant_histories = [("trial".to_owned(), KeptHistory { steps: Some(4), age: None })].into();
+    let (mut options, round) = (NodeOptions { tenant_histories, ..options() }, Duration::from_secs(60));
+    options.limits.cut.look_every = round;
+    let mut sim = Sim::new(4).nodes(1).node_options(options).register::<Tally>().start();
+    add(&mut sim, "same", 20);
+    let limited = sim.node(0).unwrap().tenant("trial").actor::<Tally>("same");
+    for _ in 0..20 {
+        sim.block_on(async { limited.add(1).await }).unwrap().unwrap();
+    }
+    sim.advance(round + Duration::from_secs(5));
+    let head = gritmesh_shard::head(&*sim.world().disk_contents(NodeIndex(0)), limited.address());
+    assert_eq!((head.unwrap().unwrap().steps(), stored_steps(&sim, "same")), (4, 20));
+}
+
+#[test]
 fn a_dry_run_cuts_only_the_steps_before_a_deletion() {
     let (mut options, round) = (NodeOptions { history_dry_run: true, ..options() }, Duration::from_secs(60));
     options.limits.cut.look_every = round;

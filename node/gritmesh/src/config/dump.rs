@@ -8,17 +8,23 @@ use super::units::Size;
 impl Settings {
     /// Returns the keys whose values differ between two sets of settings. Ignores changes of secret texts.
     pub(crate) fn differing(&self, other: &Self) -> Vec<String> {
-        let (ours, theirs) = (self.to_toml(), other.to_toml());
-        let mut section = String::new();
-        let mut keys = Vec::new();
-        for (ours, theirs) in ours.lines().zip(theirs.lines()) {
-            if let Some(name) = ours.strip_prefix('[') {
+        let (ours, theirs) = (self.entries(), other.entries());
+        let changed = ours.iter().filter(|entry| !theirs.contains(entry));
+        let added = theirs.iter().filter(|(key, _)| ours.iter().all(|(known, _)| known != key));
+        changed.chain(added).map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns each key with its value, in the order of the TOML file.
+    fn entries(&self) -> Vec<(String, String)> {
+        let (toml, mut section, mut entries) = (self.to_toml(), String::new(), Vec::new());
+        for line in toml.lines().filter(|line| !line.starts_with('#')) {
+            if let Some(name) = line.strip_prefix('[') {
                 section = format!("{}.", name.trim_end_matches(']'));
-            } else if ours != theirs {
-                keys.extend(ours.split_once(" = ").map(|(key, _)| format!("{section}{key}")));
+            } else if let Some((key, value)) = line.split_once(" = ") {
+                entries.push((format!("{section}{key}"), value.to_owned()));
             }
         }
-        keys
+        entries
     }
 
     /// Returns the settings as a TOML file. Secret texts are redacted. Loading the file restores all other
@@ -29,6 +35,7 @@ impl Settings {
         toml.push_str(&self.timeouts_toml());
         toml.push_str(&self.limits_toml());
         toml.push_str(&self.history_toml());
+        toml.push_str(&self.tenants_toml());
         toml
     }
 
@@ -191,6 +198,23 @@ impl Settings {
             self.history.age.map_or_else(off, age),
             self.history.dry_run,
         )
+    }
+
+    /// Returns a section for each tenant whose histories have limits of their own.
+    fn tenants_toml(&self) -> String {
+        let mut toml = String::new();
+        for (tenant, limits) in &self.history.tenants {
+            writeln!(toml, "\n[history.tenants.{}]", quoted(tenant))
+                .expect("writing to a string does not fail");
+            if let Some(steps) = limits.steps {
+                write_line(&mut toml, "Number of steps in this tenant.", "steps", steps.to_string());
+            }
+            if let Some(age) = limits.age {
+                let age = quoted(&humantime::format_duration(age).to_string());
+                write_line(&mut toml, "How long a step is kept in this tenant.", "age", age);
+            }
+        }
+        toml
     }
 }
 

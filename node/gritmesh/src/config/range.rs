@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use gritmesh_core::{ANSWERS_KEPT_MIN, ENGINES_MAX, LABEL_BYTES_MAX, SEEDS_MAX, SHARDS_MAX};
 use gritmesh_runtime::admission::{SECRET_CHARS_MAX, SECRET_CHARS_MIN, SECRETS_MAX};
-use gritmesh_runtime::{NAME_BYTES_MAX, is_unprintable};
+use gritmesh_runtime::{ActorAddress, AddressError, NAME_BYTES_MAX, is_unprintable};
 
 use super::copy_limit::CopyLimit;
+use super::history::HistorySettings;
 use super::memory_limit::MemoryLimit;
 use super::secrets::SecretString;
 use super::settings::Settings;
@@ -54,7 +55,7 @@ pub enum RangeError {
     #[error("`{key}` is {value}: {least} to {most} are allowed")]
     Outside {
         /// The key of the setting in the configuration file.
-        key: &'static str,
+        key: Box<str>,
         /// The value that is out of range, with its unit.
         value: String,
         /// The lowest allowed value.
@@ -70,13 +71,22 @@ pub enum RangeError {
         /// The first character that is not allowed.
         letter: char,
     },
+    /// A key names a tenant, but no tenant can have this name.
+    #[error("`{key}`: {error}")]
+    Tenant {
+        /// The key of the setting in the configuration file.
+        key: Box<str>,
+        /// What is wrong with the name.
+        error: AddressError,
+    },
 }
 
 impl RangeError {
     /// Returns the name of the setting.
-    pub const fn key(&self) -> &'static str {
+    pub fn key(&self) -> &str {
         match self {
-            Self::Outside { key, .. } | Self::Letter { key, .. } => key,
+            Self::Outside { key, .. } | Self::Tenant { key, .. } => key,
+            Self::Letter { key, .. } => key,
         }
     }
 }
@@ -111,12 +121,7 @@ impl Settings {
         within("limits.http_requests", limits.http_requests, 1, HTTP_REQUESTS_MAX)?;
         within("limits.guest_points", limits.guest_points, GUEST_POINTS_MIN, GUEST_POINTS_MAX)?;
         within("limits.guest_memory", limits.guest_memory, GUEST_MEMORY_MIN, GUEST_MEMORY_MAX)?;
-        if let Some(steps) = self.history.steps {
-            within("history.steps", steps, 1, HISTORY_STEPS_MAX)?;
-        }
-        if let Some(age) = self.history.age {
-            within("history.age", Time(age), Time(SECOND), Time(HISTORY_AGE_MAX))?;
-        }
+        check_history(&self.history)?;
         if let Some(size) = limits.scrub {
             within("limits.scrub", size, SCRUB_MIN, SCRUB_MAX)?;
         }
@@ -131,6 +136,28 @@ impl Settings {
             MemoryLimit::Detected | MemoryLimit::Off => Ok(()),
         }
     }
+}
+
+/// Checks the limits of histories. A tenant's limit above the general one is refused, because it would have no effect:
+/// the node would delete steps that the operator means to keep.
+fn check_history(history: &HistorySettings) -> Result<(), RangeError> {
+    let (steps_max, age_max) =
+        (history.steps.unwrap_or(HISTORY_STEPS_MAX), history.age.unwrap_or(HISTORY_AGE_MAX));
+    within("history.steps", steps_max, 1, HISTORY_STEPS_MAX)?;
+    within("history.age", Time(age_max), Time(SECOND), Time(HISTORY_AGE_MAX))?;
+    for (tenant, limits) in &history.tenants {
+        let key = format!("history.tenants.{}", tenant.escape_debug());
+        if let Err(error) = ActorAddress::in_tenant(tenant, "type", "id") {
+            return Err(RangeError::Tenant { key: key.into(), error });
+        }
+        if let Some(steps) = limits.steps {
+            within(&format!("{key}.steps"), steps, 1, steps_max)?;
+        }
+        if let Some(age) = limits.age {
+            within(&format!("{key}.age"), Time(age), Time(SECOND), Time(age_max))?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks the limits that a bundle sets for its own handlers.
@@ -172,17 +199,12 @@ pub(crate) fn check_secrets<'a>(secrets: impl Iterator<Item = &'a str>) -> Resul
     within("secret", secrets(count), secrets(0), secrets(SECRETS_MAX))
 }
 
-fn within<T: PartialOrd + fmt::Display>(
-    key: &'static str,
-    value: T,
-    least: T,
-    most: T,
-) -> Result<(), RangeError> {
+fn within<T: PartialOrd + fmt::Display>(key: &str, value: T, least: T, most: T) -> Result<(), RangeError> {
     match least <= value && value <= most {
         true => Ok(()),
         false => {
             let [value, least, most] = [value, least, most].map(|value| value.to_string());
-            Err(RangeError::Outside { key, value, least, most })
+            Err(RangeError::Outside { key: key.into(), value, least, most })
         }
     }
 }

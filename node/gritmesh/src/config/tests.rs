@@ -130,6 +130,36 @@ fn errors_about_values_out_of_range_name_the_range() {
 }
 
 #[test]
+fn the_limits_of_a_tenant_come_from_all_layers() {
+    let file = toml("[history.tenants.trial]\nsteps = 100\n");
+    let variables = variables(&[("GRITMESH_HISTORY__TENANTS__TRIAL__AGE", "1h")]);
+    let settings = Layers::new().file(Some(file.path())).environment(variables).load().unwrap();
+    let trial = TenantHistory { steps: Some(100), age: Some(Duration::from_secs(3600)) };
+    assert_eq!(settings.history.tenants["trial"], trial);
+    let keys = ["history.tenants.\"trial\".steps", "history.tenants.\"trial\".age"];
+    assert_eq!(Settings::default().differing(&settings), keys);
+    assert_eq!(settings.differing(&Settings::default()), keys);
+}
+
+#[test]
+fn wrong_limits_of_a_tenant_are_refused() {
+    for (line, says) in [
+        ("a.steps = 0", "`history.tenants.a.steps` is 0: 1 to 10000 are allowed"),
+        ("a.steps = 10001", "`history.tenants.a.steps` is 10001: 1 to 10000 are allowed"),
+        ("a.age = '0s'", "`history.tenants.a.age` is 0s: 1s to 30days are allowed"),
+        ("a.age = '60days'", "1s to 30days are allowed"),
+        ("a.age = 30", "`history.tenants.a.age`: `30` is not a duration"),
+        ("a.steps = 'off'", "`history.tenants.a.steps`: cannot be `off`"),
+        ("a.dry_run = true", "`history.tenants.a.dry_run`: no such setting; there are steps, age"),
+        ("'a b'.steps = 1", "`history.tenants.a b`: the tenant must not contain ' '"),
+    ] {
+        let file = toml(&format!("[history.tenants]\n{line}\n"));
+        let text = Layers::new().file(Some(file.path())).load().unwrap_err().to_string();
+        assert!(text.starts_with("file ") && text.contains(says), "{text}");
+    }
+}
+
+#[test]
 fn unprintable_names_are_refused() {
     for key in ["name", "zone", "cluster"] {
         let load = |value: &str| Layers::new().flag(key, Some(value)).load();
@@ -192,7 +222,16 @@ fn printed_settings_can_be_read_back() {
             guest_memory: Size(3 << 20),
             ..Limits::default()
         },
-        history: HistorySettings { steps: None, age: Some(Duration::from_secs(7200)), dry_run: true },
+        history: HistorySettings {
+            steps: None,
+            age: Some(Duration::from_secs(7200)),
+            dry_run: true,
+            tenants: [
+                ("Shop.eu".to_owned(), TenantHistory { steps: Some(5), age: Some(Duration::from_secs(90)) }),
+                ("empty".to_owned(), TenantHistory::default()),
+            ]
+            .into(),
+        },
         ..Settings::default()
     };
     assert_eq!(read(&other), other);

@@ -74,9 +74,7 @@ pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Dur
 
 /// Deserializes a number, or `off`.
 pub(super) fn number_or_off<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    or_off(deserializer, |text| {
-        text.parse::<u64>().map_err(|error| format!("`{text}` is not a number ({error})"))
-    })
+    or_off(deserializer, parse_number)
 }
 
 /// Deserializes a size, or `off`.
@@ -125,6 +123,10 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let wrong =
         |error| format!("`{text}` is not a duration ({error}): write it as `500ms`, `30s`, `5m` or `7d`");
     humantime::parse_duration(text.trim()).map_err(wrong)
+}
+
+pub(super) fn parse_number(text: &str) -> Result<u64, String> {
+    text.parse::<u64>().map_err(|error| format!("`{text}` is not a number ({error})"))
 }
 
 fn split_list(text: &str) -> Vec<String> {

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::{Answer, Started, start, start_on, start_ready};
 use crate::cli::App;
-use crate::config::{HistorySettings, Settings};
+use crate::config::{HistorySettings, Settings, TenantHistory};
 use crate::http_client::percent_encode;
 use crate::{Context, StateError, StoredState, actor, handlers, samples};
 
@@ -459,7 +459,8 @@ async fn the_disk_shows_whose_data_it_has() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_shows_how_many_steps_it_would_cut() {
     let node = start(|builder| {
-        let history = HistorySettings { steps: Some(2), age: None, dry_run: true };
+        let tenants = [("trial".to_owned(), TenantHistory { steps: Some(1), age: None })].into();
+        let history = HistorySettings { steps: Some(2), age: None, dry_run: true, tenants };
         let settings = Settings { history, ..builder.current().clone() };
         builder.settings(settings)
     })
@@ -470,6 +471,12 @@ async fn a_node_shows_how_many_steps_it_would_cut() {
     until("all steps are in the tables", || excess()["steps"] == 8).await;
     let excess = excess();
     assert!(excess["actor"] == "counter/alice" && excess["bytes"].as_u64() > Some(0), "{excess}");
+    (0..10)
+        .for_each(|_| drop(node.request("POST", "/v1/call/counter/bob/add", &[("X-Tenant", "trial")], b"1")));
+    let is_limited = |excess: &Value| excess["actor"] == "trial:counter/bob" && excess["steps"] == 9;
+    let shows_tenant =
+        || node.get("/v1/disk/excess").value["actors"].as_array().unwrap().iter().any(is_limited);
+    until("the lower limit of the tenant is counted", shows_tenant).await;
     assert_eq!(node.get("/v1/disk/excess?type=order").value["actors"], json!([]));
     let address = node.node.http_address().unwrap().to_string();
     for last in [&[][..], &["--by", "tenant"], &["-o", "json"]] {
