@@ -342,6 +342,7 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
         sharding: gritmesh_sharding::Options { replace_after, ..gritmesh_sharding::Options::default() },
         limits,
         answers_kept,
+        tenant_histories: load::tenant_histories(&seed),
         engines: options.engines,
         shards: options.shards,
         tables_pause: tables_pause(&seed),

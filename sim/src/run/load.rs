@@ -6,6 +6,7 @@ mod durable;
 mod guests;
 mod large_objects;
 mod sessions;
+mod tenants;
 mod volatile;
 
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(super) use large_objects::{
     store_object, tenants_of, upload, upload_with_gap, use_large_object,
 };
 pub(super) use sessions::{sessions, use_session};
+pub(super) use tenants::tenant_histories;
 pub(super) use volatile::{PROBES, probe_now};
 
 use self::caller::TIMEOUT_MS;

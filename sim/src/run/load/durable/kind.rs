@@ -5,13 +5,11 @@ use gritmesh_core::Node;
 use gritmesh_runtime::ActorAddress;
 
 use crate::history::{Action, Behaviour};
+use crate::run::load::tenants::TWIN_TENANT;
 use crate::workload::Register;
 
 /// Number of different elements that the set of a tally can hold: few, so that each is added and removed many times.
 pub(super) const ELEMENTS: u64 = 3;
-
-/// The tenant of the registers of kind [`Kind::Twin`].
-const TWIN_TENANT: &str = "twin";
 
 /// The kinds of durable actors in the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
