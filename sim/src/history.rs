@@ -103,6 +103,8 @@ pub struct History {
     pub has_large_objects: bool,
     /// The retention of a large object that no pin, ref or actor keeps.
     pub objects_kept: Duration,
+    /// The maximum size of all large objects of a tenant, if the run has one.
+    pub quota_bytes: Option<u64>,
     /// The large objects, by number.
     pub large_objects: Vec<LargeObject>,
     /// How often each rare event that concerns large objects has happened.
@@ -274,6 +276,7 @@ impl History {
             build_marks: BTreeMap::new(),
             has_large_objects: false,
             objects_kept: Duration::ZERO,
+            quota_bytes: None,
             large_objects: Vec::new(),
             object_marks: BTreeMap::new(),
             disk_is_replaced: false,

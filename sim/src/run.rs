@@ -233,6 +233,7 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     let history = History {
         answers_kept: node_options.answers_kept,
         objects_kept: node_options.limits.objects.kept,
+        quota_bytes: node_options.tenant_objects_bytes,
         clocks_jump: plan.classes.clock_jumps || plan.classes.great_clock_jumps,
         bits_flip: plan.classes.damages_data(),
         limits_are_small: !small.is_empty(),
@@ -343,6 +344,7 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
         limits,
         answers_kept,
         tenant_histories: load::tenant_histories(&seed),
+        tenant_objects_bytes: load::quota_bytes(&seed, plan.classes),
         engines: options.engines,
         shards: options.shards,
         tables_pause: tables_pause(&seed),
@@ -381,6 +383,7 @@ fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_pe
             phases.age_objects(&seed.child("ageing"));
             phases.mix_builds(&seed.child("mixed builds"));
             phases.isolate_holder(&seed.child("isolated holder"));
+            phases.check_quota();
         }
     }
 }

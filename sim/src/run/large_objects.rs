@@ -47,7 +47,8 @@ impl Phases<'_> {
         if !self.history.lock().has_large_objects || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
             return;
         }
-        let mut wrong = String::new();
+        let (mut wrong, quota_bytes) = (String::new(), self.history.lock().quota_bytes);
+        let bytes = load::bytes_of(LAST_OBJECT);
         for attempt in 0..UPLOADS_MAX {
             let Some(node) = self.sim.node(attempt % self.sim.len()) else { return };
             let objects =
@@ -57,6 +58,9 @@ impl Phases<'_> {
                     self.read_ranges(&objects, seed);
                     self.complete_with_gap(&objects);
                     return self.read_rotten_piece(seed);
+                }
+                Ok(Err(error)) if load::is_justified_refusal(&error, bytes, quota_bytes) == Some(true) => {
+                    return;
                 }
                 Ok(Err(error)) => wrong = error.to_string(),
                 Err(error) => {
@@ -68,6 +72,24 @@ impl Phases<'_> {
         }
         let wrong = format!("a large object cannot be stored without faults: {wrong}");
         self.history.lock().not_served.push((self.sim.now(), wrong));
+    }
+
+    /// Checks that the objects that each tenant keeps fit into the quota, if the run has one. The sizes come from the
+    /// clients, so the check does not rely on the catalog's count.
+    pub(super) fn check_quota(&self) {
+        let mut history = self.history.lock();
+        let Some(quota_bytes) = history.quota_bytes else { return };
+        for tenant in load::tenants_of(0) {
+            let objects = history.large_objects.iter().enumerate();
+            let kept = objects
+                .filter(|(_, object)| object.tenant == tenant && object.must_exist(history.has_bad_disk()));
+            let bytes: u64 = kept.map(|(number, _)| load::bytes_of(number)).sum();
+            if bytes > quota_bytes {
+                let wrong =
+                    format!("{tenant} keeps {bytes} bytes of large objects, and its quota is {quota_bytes}");
+                history.violations.push((self.sim.now(), Violation::Object, wrong));
+            }
+        }
     }
 
     fn read_ranges(&mut self, objects: &LargeObjects, seed: &Seed) {

@@ -5,6 +5,7 @@ mod carts;
 mod durable;
 mod guests;
 mod large_objects;
+mod quotas;
 mod sessions;
 mod tenants;
 mod volatile;
@@ -21,9 +22,10 @@ pub(super) use durable::{
 };
 pub(super) use guests::call_guest;
 pub(super) use large_objects::{
-    GALLERY, has_large_objects, id_of, piece_key, pieces_of, read_large_object, read_range, release_object,
-    store_object, tenants_of, upload, upload_with_gap, use_large_object,
+    GALLERY, bytes_of, has_large_objects, id_of, piece_key, pieces_of, read_large_object, read_range,
+    release_object, store_object, tenants_of, upload, upload_with_gap, use_large_object,
 };
+pub(super) use quotas::{is_justified_refusal, quota_bytes};
 pub(super) use sessions::{sessions, use_session};
 pub(super) use tenants::tenant_histories;
 pub(super) use volatile::{PROBES, probe_now};

@@ -18,6 +18,7 @@ use gritmesh_store::exchange::Piece;
 use parking_lot::Mutex;
 
 use super::caller::CallerNode;
+use super::quotas::is_justified_refusal;
 use crate::faults::Classes;
 use crate::history::{History, LargeObject, ObjectAnswer, ObjectRead, Violation};
 use crate::workload::Gallery;
@@ -73,6 +74,10 @@ fn content(number: usize) -> Vec<u8> {
     content
 }
 
+pub(crate) fn bytes_of(number: usize) -> u64 {
+    content(number).len() as u64
+}
+
 /// Splits content into pieces. Returns the id of the object, and the pieces.
 pub(super) fn cut(content: &[u8]) -> (ObjectId, Vec<Object>) {
     let mut writer = BlobWriter::plain();
@@ -116,13 +121,16 @@ pub(crate) fn store_object(caller: &CallerNode<'_>, number: usize, is_resumed: b
     let (objects, patience) = (objects_of(caller, tenant), patience(caller));
     let node = Arc::clone(caller.node);
     let (observer, disks) = (Arc::clone(caller.history), caller.notes.clone());
+    // Under a quota, a resumed upload may find pieces without prolonging their stay, so they may expire at any time.
+    let may_expire = is_resumed && history.lock().quota_bytes.is_some();
     let stored = Box::pin(async move {
         let on_stored = || {
-            if has_copies && is_replicated(&node) {
+            if has_copies && !may_expire && is_replicated(&node) {
                 check_copies(number, &observer, &disks);
             }
         };
-        upload(&objects, number, is_resumed, on_stored).await?;
+        let uploaded = upload(&objects, number, is_resumed, on_stored).await;
+        uploaded.inspect_err(|error| check_refusal(number, error, &observer, &disks))?;
         set_kept(&node, &objects, number, true).await
     });
     caller.environment.spawn.spawn(Box::pin(async move {
@@ -133,6 +141,15 @@ pub(crate) fn store_object(caller: &CallerNode<'_>, number: usize, is_resumed: b
             object.has_copies |= has_copies;
         }
     }));
+}
+
+/// Records a violation if the error blames a quota that has room for the object.
+fn check_refusal(number: usize, error: &LargeObjectError, history: &Mutex<History>, notes: &TraceWriter) {
+    let (now, mut history) = (notes.now(), history.lock());
+    if is_justified_refusal(error, bytes_of(number), history.quota_bytes) == Some(false) {
+        let detail = format!("the quota does not justify that object {number} is refused: {error}");
+        history.violations.push((now, Violation::Object, detail));
+    }
 }
 
 /// Whether every shard has several replicas, as far as a node knows.
