@@ -166,6 +166,9 @@ enum Part {
         /// Size of the object in MiB.
         #[arg(long, default_value_t = OBJECT_MIB)]
         mib: usize,
+        /// Seconds under load before the disk is lost. A long time shows how much calls slow down without a repair.
+        #[arg(long, default_value_t = repair::BEFORE_S)]
+        before_s: u64,
     },
     /// Deletion of the unneeded hundredth of many pieces of large objects, and the longest pause of the node.
     Collect {
@@ -255,7 +258,7 @@ fn main() -> Result<ExitCode> {
         }
         Part::Stored { actors } => prove(stored::measure(actors), &stored::GOALS, &[]),
         Part::Grit { mib, blobs } => print(grit::measure(runs, mib, blobs.as_deref())),
-        Part::Repair { mib } => print(repair::measure(mib)),
+        Part::Repair { mib, before_s } => print(repair::measure(mib, before_s)),
         Part::Collect { pieces } => print(collect::measure(pieces)),
         Part::Retention { minutes, report } => {
             prove(retention::measure(minutes, report.as_deref()), &retention::GOALS, &[])
@@ -332,7 +335,7 @@ fn everything_else(
         ("update", &|| update::measure(MESSAGES, update::LOAD_PERCENT)),
         ("cluster", &|| cluster::measure(runs, None)),
         ("memory", &|| memory::measure(runs)),
-        ("repair", &|| repair::measure(OBJECT_MIB)),
+        ("repair", &|| repair::measure(OBJECT_MIB, repair::BEFORE_S)),
         ("recovery", &|| recovery::measure(runs, HEADS)),
         ("stored", &|| stored::measure(ACTORS)),
         ("collect", &|| collect::measure(PIECES_IN_REPORT)),

@@ -30,8 +30,8 @@ const COUNTERS: usize = 256;
 /// The number of concurrent callers, and the number of calls that they make together, to measure the capacity.
 const CALLERS: usize = 64;
 const CALLS: usize = 320 * CALLERS;
-/// The time under load before the disk is lost.
-const BEFORE: Duration = Duration::from_secs(10);
+/// The default time under load before the disk is lost, in seconds.
+pub(crate) const BEFORE_S: u64 = 10;
 /// Once all pieces are copied, the repair counts as finished when no further piece is copied for this long.
 const QUIET: Duration = Duration::from_secs(2);
 /// The measurement gives up if pieces are still missing and none has been copied for this long. A node pauses for up to
@@ -40,8 +40,10 @@ const STUCK: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 
 /// Measures an object of `mib` MiB: first without any other load, and then with half as many calls as the nodes can serve.
-pub(crate) fn measure(mib: usize) -> Result<Figures> {
+/// These calls begin `before_s` seconds before the disk is lost.
+pub(crate) fn measure(mib: usize, before_s: u64) -> Result<Figures> {
     ensure!(mib > 0, "the object needs a size");
+    ensure!(before_s > 0, "the calls need some time before the disk is lost");
     let binary = cluster::stock_binary(None)?;
     let mut figures = Figures::default();
     let content = text(mib << 20, 0).into_bytes();
@@ -58,7 +60,7 @@ pub(crate) fn measure(mib: usize) -> Result<Figures> {
         let idle = stored.lose_copies(&mut cluster, &binary).await?;
         idle.report(&mut figures, "repair_idle", floor);
         quiet_nodes(&cluster)?;
-        under_load(&mut figures, &client, &mut cluster, &binary, &stored, floor).await
+        under_load(&mut figures, &client, &mut cluster, &binary, &stored, floor, before_s).await
     })?;
     Ok(figures)
 }
@@ -75,6 +77,7 @@ async fn under_load(
     binary: &Path,
     stored: &Stored,
     floor: f64,
+    before_s: u64,
 ) -> Result<()> {
     let mut capacity = 0.0;
     // The first pass activates the actors. Only the second one is a measurement.
@@ -94,7 +97,7 @@ async fn under_load(
         async move { call(&client, 2 * CALLS + number).await }
     }));
     let begun = Instant::now();
-    tokio::time::sleep(BEFORE).await;
+    tokio::time::sleep(Duration::from_secs(before_s)).await;
     let lost = Instant::now();
     let copied = stored.lose_copies(cluster, binary).await?;
     // Calls also slow down as the databases grow. For comparison, measure an equally long period after the repair.
@@ -104,6 +107,8 @@ async fn under_load(
     stop.store(true, Ordering::Relaxed);
     let ended = load.await??;
 
+    let phases = [(lost, "lost"), (copied.begun, "during"), (copied.ended, "checked"), (repaired, "after")];
+    print_seconds(&ended, begun, &phases);
     copied.report(figures, "repair_busy", floor);
     let before = p99_us(&ended, begun, lost);
     let during = p99_us(&ended, copied.begun, copied.ended);
@@ -136,6 +141,19 @@ fn p99_us(ended: &[Ended], from: Instant, to: Instant) -> f64 {
     let due = ended.iter().filter(|call| (from..to).contains(&call.due));
     let mut latencies: Vec<u64> = due.map(|call| call.took.as_nanos() as u64).collect();
     percentile_us(&mut latencies, 99)
+}
+
+/// Prints the latencies of the calls that were due in each second. A single stall can decide the p99 of a whole phase,
+/// and only these lines tell it from a lasting rise. `phases` has the start of each phase after the first one.
+fn print_seconds(ended: &[Ended], begun: Instant, phases: &[(Instant, &str)]) {
+    let second_of = |call: &Ended| call.due.saturating_duration_since(begun).as_secs();
+    for calls in ended.chunk_by(|one, next| second_of(one) == second_of(next)) {
+        let Some(first) = calls.first() else { continue };
+        let phase = phases.iter().rfind(|(start, _)| *start <= first.due).map_or("before", |(_, name)| *name);
+        let mut latencies: Vec<u64> = calls.iter().map(|call| call.took.as_nanos() as u64).collect();
+        let [p50, p99, max] = [50, 99, 100].map(|percent| percentile_us(&mut latencies, percent) / 1000.0);
+        eprintln!("second {} ({phase}): p50 {p50:.1} ms, p99 {p99:.1} ms, max {max:.1} ms", second_of(first));
+    }
 }
 
 /// A large object with a copy on each node.
