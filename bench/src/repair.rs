@@ -38,6 +38,9 @@ const QUIET: Duration = Duration::from_secs(2);
 /// 40 s after an incomplete round through its pieces, so this time must be longer than that.
 const STUCK: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
+/// The polling interval while calls are measured. A node reads its disk to compute its metrics, and the polls happen only
+/// during the repair. So their cost would count as that of the repair.
+const POLL_UNDER_LOAD: Duration = Duration::from_millis(500);
 
 /// Measures an object of `mib` MiB: first without any other load, and then with half as many calls as the nodes can serve.
 /// These calls begin `before_s` seconds before the disk is lost.
@@ -57,7 +60,7 @@ pub(crate) fn measure(mib: usize, before_s: u64) -> Result<Figures> {
         let stored = Stored::put(&client, &content).await?;
         drop(content);
         quiet_nodes(&cluster)?;
-        let idle = stored.lose_copies(&mut cluster, &binary).await?;
+        let idle = stored.lose_copies(&mut cluster, &binary, POLL).await?;
         idle.report(&mut figures, "repair_idle", floor);
         quiet_nodes(&cluster)?;
         under_load(&mut figures, &client, &mut cluster, &binary, &stored, floor, before_s).await
@@ -99,7 +102,7 @@ async fn under_load(
     let begun = Instant::now();
     tokio::time::sleep(Duration::from_secs(before_s)).await;
     let lost = Instant::now();
-    let copied = stored.lose_copies(cluster, binary).await?;
+    let copied = stored.lose_copies(cluster, binary, POLL_UNDER_LOAD).await?;
     // Calls also slow down as the databases grow. For comparison, measure an equally long period after the repair.
     let repaired = Instant::now() + QUIET;
     let end = repaired + (copied.ended - copied.begun);
@@ -179,7 +182,7 @@ impl Stored {
     }
 
     /// Makes one node lose its disk, and waits until the node has a copy of every piece again.
-    async fn lose_copies(&self, cluster: &mut Cluster, binary: &Path) -> Result<Copied> {
+    async fn lose_copies(&self, cluster: &mut Cluster, binary: &Path, poll: Duration) -> Result<Copied> {
         let (before, lost) = (sent_pieces(cluster)?, Instant::now());
         let mut up = Command::new(binary);
         up.arg("up");
@@ -190,7 +193,7 @@ impl Stored {
             if ended.elapsed() > patience {
                 break;
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(poll).await;
             let now = sent_pieces(cluster)? - before;
             if now > copied {
                 if copied > 0.0 && ended.elapsed() > QUIET {
