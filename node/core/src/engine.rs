@@ -267,7 +267,7 @@ impl Engine {
         match self.receivers.handle_loaded(number, result, &mut context) {
             Ok(Loaded::Unknown) => {}
             Ok(Loaded::Fetching(id)) => self.install(now, id, out),
-            Ok(Loaded::Abandoned(id)) if self.is_here(id) => {}
+            Ok(Loaded::Abandoned(id)) if self.is_here(id) => self.shared.agenda.advance(id),
             // The replica was removed during this write, so delete the objects that the write has stored.
             Ok(Loaded::Abandoned(id)) => self.shared.remove_objects(id),
             Err(error) => self.halt(now, format!("the disk failed: {error}"), out),

@@ -15,6 +15,10 @@
 //!      ▲──────────────────────────────── More ◄────────────────────────────────────── there is room ┘
 //! ```
 //!
+//! The disk does not order the objects with the batches, and they include rows of the step index. A late write could
+//! overwrite newer rows, or bring back deleted ones. So while a write is in flight, the replica applies no entry and
+//! begins no other transfer.
+//!
 //! All snapshots that an engine receives share one memory limit, so one [`SnapshotReceivers`] manages them
 //! all.
 //!
@@ -28,6 +32,7 @@ use std::collections::BTreeMap;
 
 use gritmesh_runtime::{DiskError, Instant, NodeId, ShardId};
 use gritmesh_shard::{FIRST_LEVEL, ShardStateError, SnapshotAssembly, TransferRequest};
+use gritmesh_sharding::Replica;
 
 use super::context::Context;
 use super::effect::{Effect, Metric, Report, StreamId};
@@ -55,15 +60,36 @@ impl SnapshotReceivers {
         self.shards.contains_key(&shard)
     }
 
+    /// Whether the replica must not advance, because it could apply entries while a part of a snapshot is being
+    /// written. The entries would end the transfer. It ends at once instead, so that no further write delays them.
+    pub(crate) fn delays(&mut self, replica: &Replica) -> bool {
+        let shard = replica.shard();
+        if !self.loads.is_in_flight(shard) {
+            return false;
+        }
+        let status = replica.status();
+        // Only a leader has followers. It can commit entries while it advances.
+        let may_apply = status.commit > status.applied || !status.followers.is_empty();
+        if may_apply {
+            self.forget(shard);
+        }
+        may_apply
+    }
+
     /// Starts to fetch a snapshot, unless its transfer is already running.
     pub(crate) fn handle_offer(&mut self, offer: Offer, context: &mut Context<'_>) {
         let shard = offer.shard;
         if let Some(receiver) = self.shards.get_mut(&shard) {
+            // Entries that were applied just before the offer have ended the transfer, so it must write nothing more.
+            if receiver.applied() < offer.applied {
+                return self.forget(shard);
+            }
             receiver.handle_offer(offer.from, offer.meta, context);
             return self.load(shard, false, context);
         }
-        // The objects of a transfer may overtake a batch, which would then delete them. The leader repeats its offer.
-        if context.shared.writer.is_removing_packs(shard) {
+        // The objects of a transfer may overtake a batch, which would then delete them. And a late write of an earlier
+        // transfer may overwrite them. The leader repeats its offer.
+        if context.shared.writer.is_removing_packs(shard) || self.loads.is_in_flight(shard) {
             return;
         }
         self.pulls += 1;

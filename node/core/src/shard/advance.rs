@@ -61,14 +61,14 @@ impl Shard {
         commits.propose(proposing, propose, context.out);
     }
 
-    /// Processes the log's progress. Returns false if the log must wait until a snapshot is on the disk.
+    /// Processes the log's progress. Returns false if the log must wait until a snapshot or a part of one is written.
     fn advance_log(
         &mut self,
         frames: &mut Frames,
         receivers: &mut SnapshotReceivers,
         context: &mut Context<'_>,
     ) -> Result<bool, ShardError> {
-        while !self.tables.is_blocked() {
+        while !self.tables.is_blocked() && !receivers.delays(&self.replica) {
             let Some(mut progress) = self.replica.advance(context.now) else { return Ok(true) };
             if self.tables.write_installed() {
                 context.shared.writer.install(self.id);

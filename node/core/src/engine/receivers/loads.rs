@@ -27,7 +27,7 @@ pub(super) struct SnapshotWrite {
 
 /// A part of a snapshot.
 pub(super) enum Part {
-    /// Objects. The disk may write them in any order, so no commit waits for them.
+    /// Objects. The disk does not order them with batches, so no commit of another shard waits for them.
     Objects(Arc<[Change]>),
     /// A range of rows other than objects. The disk writes these rows in order with the engine's batches. So they never
     /// overwrite the changes of an entry that the replica applies after its transfer has ended.
@@ -76,6 +76,11 @@ impl SnapshotWrites {
 
     pub(super) fn bytes(&self) -> usize {
         self.under_way.values().map(|load| load.bytes).sum()
+    }
+
+    /// Whether the disk has a write for the shard, and has not reported its result yet.
+    pub(super) fn is_in_flight(&self, shard: ShardId) -> bool {
+        self.under_way.values().any(|load| load.shard == shard && load.retry_at.is_none())
     }
 
     /// Takes the write whose result the disk has reported.

@@ -19,7 +19,10 @@ const ACTORS: usize = 100;
 
 /// Three nodes. The third has been down since before the log was compacted.
 fn lagging() -> World {
-    let mut world = World::three_with(ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() });
+    leave_behind(World::three_with(ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() }))
+}
+
+fn leave_behind(mut world: World) -> World {
     world.crash(2);
     for actor in 0..ACTORS {
         let mut writer = world.writer(0, &format!("a{actor}"));
@@ -32,7 +35,10 @@ fn lagging() -> World {
 
 /// Like [`lagging`], but the third node has restarted and is writing the first objects of a snapshot.
 fn loading() -> World {
-    let mut world = lagging();
+    begin_load(lagging())
+}
+
+fn begin_load(mut world: World) -> World {
     world.restart(2);
     world.writes = false;
     for _ in 0..400 {
@@ -202,6 +208,42 @@ fn objects_written_after_the_removal_of_their_replica_are_deleted() {
     world.sites[2].writes.push_back(load);
     world.settle();
     assert_eq!(rows(&world, 2), BTreeSet::new(), "otherwise they would never be deleted");
+}
+
+#[test]
+fn a_transfer_waits_for_the_objects_of_an_earlier_one() {
+    let mut world = loading();
+    let load = world.sites[2].writes.pop_front().expect("objects are being written");
+    world.writes = true;
+    world.want(&[ME, OTHER], ME);
+    world.advance_ms(6_000);
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters: vec![ME, OTHER, THIRD], leader: ME })]);
+    world.advance_ms(2_000);
+    assert!(world.replica(2).is_some());
+    assert_eq!(world.steps(2, "a99"), 0, "the late objects would overwrite newer rows");
+    world.sites[2].writes.push_back(load);
+    world.settle();
+    world.want(&[ME, OTHER, THIRD], ME);
+    assert_arrived(&mut world);
+}
+
+#[test]
+fn entries_wait_for_the_objects_of_the_transfer_that_they_end() {
+    let mut world = World::three_with(ReplicaLimits { kept_entries: 4, ..ReplicaLimits::default() });
+    // The second node keeps its whole log. So as a leader it sends entries instead of a snapshot.
+    world.limits.replica = ReplicaLimits::default();
+    world.crash(1);
+    world.restart(1);
+    world.advance_ms(2_000);
+    let mut world = begin_load(leave_behind(world));
+    let load = world.sites[2].writes.pop_front().expect("objects are being written");
+    world.writes = true;
+    world.crash(0);
+    world.advance_ms(6_000);
+    assert_eq!(world.steps(2, "a0"), 0, "the late objects would overwrite newer rows");
+    world.sites[2].writes.push_back(load);
+    world.advance_ms(6_000);
+    assert_eq!(rows(&world, 1), rows(&world, 2));
 }
 
 /// Like [`loading`], but the third node's replica is removed, and only then do the objects reach the disk. Returns the
