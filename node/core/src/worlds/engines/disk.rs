@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use gritmesh_runtime::{Batch, Change, Disk, DiskError, Instant, Rng, ShardId};
+use gritmesh_runtime::{Batch, Change, Disk, DiskError, Instant, Rng, ShardId, Token};
+use gritmesh_sharding::SnapshotMeta;
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::MemoryDisk;
 
@@ -23,7 +25,8 @@ pub(super) struct SlowDisk {
     waiting: VecDeque<(u64, Arc<Batch>)>,
     /// The batches whose results are not reported yet, and whether each must be synced.
     ending: VecDeque<(u64, Result<bool, DiskError>)>,
-    loads: BTreeMap<u64, Arc<[Change]>>,
+    /// The unfinished loads, each with the last applied entry of its shard at its start.
+    loads: BTreeMap<u64, (Arc<[Change]>, u64)>,
     /// When the next batch can begin.
     pub(super) free_at: Instant,
     /// For each shard, the newest snapshot that was requested. Rows of this snapshot may be on the disk already.
@@ -59,10 +62,27 @@ impl SlowDisk {
                 }
             }
             Persist::Load { number, rows, .. } => {
-                self.loads.insert(number, rows);
-                scene.schedule(3 * usual_ms, WorldEvent::Local(process, Local::Load(number)));
+                let applied = self.applied(&rows, scene).unwrap_or(0);
+                self.loads.insert(number, (rows, applied));
+                // Some loads wait so long that their transfers end, and the shard gets newer rows in another way.
+                let late_ms =
+                    if !scene.is_calm && scene.rng.chance(0.1) { scene.rng.below(1_500) } else { 0 };
+                let delay = scene.delay(3 * usual_ms) + Duration::from_millis(late_ms);
+                scene.timeline.after(delay, WorldEvent::Local(process, Local::Load(number)));
             }
         }
+    }
+
+    /// The last entry whose changes are visible, in the shard to which the rows belong.
+    fn applied(&self, rows: &[Change], scene: &Scene) -> Option<u64> {
+        let Change::Put { key, .. } = rows.first()? else { return None };
+        let shard = scene.conditions.table.shard_of(Token(u64::from_be_bytes(*key.first_chunk()?))).id;
+        Some(SnapshotMeta::read(&self.tables, shard).ok()??.index)
+    }
+
+    /// Whether the disk has got a newer state of a load's shard since the load began.
+    pub(super) fn is_overtaken(&self, number: u64, scene: &Scene) -> bool {
+        self.loads.get(&number).is_some_and(|(rows, applied)| self.applied(rows, scene) > Some(*applied))
     }
 
     /// Makes the next batch visible and returns it, unless the disk refuses it.
@@ -85,7 +105,7 @@ impl SlowDisk {
     }
 
     pub(super) fn load(&mut self, number: u64, scene: &mut Scene) -> Option<Event> {
-        let (rows, result) = (self.loads.remove(&number)?, self.accept(scene));
+        let ((rows, _), result) = (self.loads.remove(&number)?, self.accept(scene));
         if result.is_ok() {
             self.sync();
             self.tables.apply(&rows);
@@ -111,7 +131,7 @@ impl SlowDisk {
         self.unsynced.extend(self.waiting.drain(..).map(|(_, batch)| batch));
         self.unsynced.truncate(rng.below(self.unsynced.len() as u64 + 1) as usize);
         self.sync();
-        let loaded = self.loads.values().flat_map(|rows| rows.iter()).filter(|_| rng.chance(0.5));
+        let loaded = self.loads.values().flat_map(|(rows, _)| rows.iter()).filter(|_| rng.chance(0.5));
         self.durable.apply(&loaded.cloned().collect::<Vec<_>>());
         let (fetched, marked) = (std::mem::take(&mut self.fetched), std::mem::take(&mut self.marked));
         *self = Self { fetched, marked, ..Self::new(self.durable.clone()) };

@@ -110,7 +110,10 @@ impl Process {
                 }
             }
             Local::EndWrite => self.inbox.extend(disk.end_write()),
-            Local::Load(number) => self.inbox.extend(disk.load(number, scene)),
+            Local::Load(number) => {
+                require(!disk.is_overtaken(number, scene), || "a load overwrites a newer state".to_owned())?;
+                self.inbox.extend(disk.load(number, scene));
+            }
             Local::Bulk(task) => self.bulk.run(*task, scene)?,
             Local::Leave(activations, evicted) => {
                 // An activation leaves only after the engine has learned of its steps.
