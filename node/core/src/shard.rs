@@ -252,9 +252,8 @@ impl Shard {
             tracing::debug!(%shard, %error, "a fetched snapshot is no longer needed");
             return;
         }
-        let ranges = context.shared.key_ranges(shard);
         let writer = &mut context.shared.writer;
-        writer.replace(shard, &ranges);
+        writer.replace(shard);
         writer.changes(self.time.handle_replaced(now, shard, assembly.newest_answer_ms()));
         writer.changes(self.tables.install(index, assembly));
         self.commits.handle_replaced();

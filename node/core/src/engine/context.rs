@@ -98,14 +98,14 @@ impl Shared {
 
     /// Changes that delete the state of a shard: the rows of its actors, the stored time of its clock, and
     /// its format level. Empty if the shard table is not known.
-    pub(crate) fn key_ranges(&self, shard: ShardId) -> Vec<Change> {
+    pub(super) fn key_ranges(&self, shard: ShardId) -> Vec<Change> {
         self.tokens(shard).map_or_else(Vec::new, |tokens| key_ranges(shard, tokens))
     }
 
     /// Adds the changes of a log entry to write-behind. `own` says that this node has proposed the entry.
-    pub(crate) fn write_applied(&mut self, changes: Vec<Change>, own: bool) {
+    pub(crate) fn write_applied(&mut self, shard: ShardId, changes: Vec<Change>, own: bool) {
         let changes = self.options.sabotage.applied(changes, own);
-        self.writer.write_behind(changes);
+        self.writer.write_behind(shard, changes);
     }
 
     /// Removes a replica and leaves only its tombstone.
@@ -114,7 +114,7 @@ impl Shared {
             self.rows_left.insert(shard, RowsLeft::Certain);
         }
         let ranges = self.key_ranges(shard);
-        self.writer.delete_shard(shard, &ranges);
+        self.writer.delete_shard(shard);
         self.writer.changes(tombstone.destroy_replica(shard));
         self.writer.changes(ranges);
     }

@@ -212,8 +212,7 @@ impl Engine {
         shard.stop_leading(context);
         // Drop the shard's changes in write-behind. Nothing is lost: the disk keeps an earlier state of the tables, and
         // the log entries that follow that state.
-        let ranges = context.shared.key_ranges(id);
-        context.shared.writer.replace(id, &ranges);
+        context.shared.writer.replace(id);
         context.out.push(Effect::Report(Report::Holds { shard: id, holds: false }));
         Some(shard)
     }

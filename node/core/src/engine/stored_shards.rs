@@ -42,7 +42,7 @@ pub(super) fn delete_rows_left(shared: &mut Shared, is_here: impl Fn(ShardId) ->
         let ranges = shared.key_ranges(id);
         // A range deletion slows down later reads, so a shard without rows is skipped.
         if left == RowsLeft::Certain || ranges.iter().any(|range| may_have_rows(&shared.options, range)) {
-            shared.writer.delete_shard(id, &ranges);
+            shared.writer.delete_shard(id);
             shared.writer.changes(ranges);
         }
     }

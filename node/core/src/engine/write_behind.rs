@@ -15,14 +15,13 @@
 pub(crate) mod world;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_runtime::{Change, Instant, ShardId, Table};
 use gritmesh_sharding::AppliedRecord;
 
-type Rows = BTreeMap<RowKey, Option<Arc<[u8]>>>;
+type Rows = BTreeMap<RowKey, (ShardId, Option<Arc<[u8]>>)>;
 
 /// The table, a prefix of the key as a number, and the key of a row. With the prefix, most comparisons need not read
 /// the key from the heap. The prefix does not change the sort order.
@@ -35,10 +34,10 @@ pub(super) struct WriteBehind {
     pause: Duration,
     /// The maximum number of keys in memory.
     keys_max: usize,
-    /// The newest value of each key; `None` if the key is deleted.
+    /// The shard and the newest value of each key; `None` if the key is deleted.
     rows: Rows,
-    /// Deleted ranges, in order. They are written before the rows.
-    ranges: Vec<Change>,
+    /// Deleted ranges with their shards, in order. They are written before the rows.
+    ranges: Vec<(ShardId, Change)>,
     /// For each shard, the record of its last applied log entry.
     records: BTreeMap<ShardId, AppliedRecord>,
     /// For each shard, the last log entry whose changes are in memory.
@@ -55,14 +54,16 @@ impl WriteBehind {
         Self { pause, keys_max, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, changes: Vec<Change>) {
+    pub(super) fn add(&mut self, shard: ShardId, changes: Vec<Change>) {
         for change in changes {
             match change {
-                Change::Put { table, key, value } => drop(self.rows.insert(row_key(table, key), Some(value))),
-                Change::Delete { table, key } => drop(self.rows.insert(row_key(table, key), None)),
+                Change::Put { table, key, value } => {
+                    self.rows.insert(row_key(table, key), (shard, Some(value)));
+                }
+                Change::Delete { table, key } => drop(self.rows.insert(row_key(table, key), (shard, None))),
                 Change::DeleteRange { table, from, to } => {
                     self.forget_rows(table, &from, &to);
-                    self.ranges.push(Change::DeleteRange { table, from, to });
+                    self.ranges.push((shard, Change::DeleteRange { table, from, to }));
                 }
             }
         }
@@ -84,17 +85,13 @@ impl WriteBehind {
         self.due.get_or_insert(now + self.pause);
     }
 
-    /// Drops all changes of a shard that is replaced or removed. `ranges` covers the shard's keys.
-    pub(super) fn forget(&mut self, shard: ShardId, ranges: &[Change]) {
+    /// Drops all changes of a shard that is replaced or removed. Its token range may not be known yet.
+    pub(super) fn forget(&mut self, shard: ShardId) {
         self.records.remove(&shard);
         self.applied.remove(&shard);
-        for range in ranges {
-            if let Change::DeleteRange { table, from, to } = range {
-                self.forget_rows(*table, from, to);
-                // A deletion that stayed would hit the old state on the disk, or the rows of a later snapshot.
-                self.ranges.retain(|delayed| !is_within(delayed, *table, from..to));
-            }
-        }
+        self.rows.retain(|_, (of, _)| *of != shard);
+        // A deletion that stayed would hit the old state on the disk, or the rows of a later snapshot.
+        self.ranges.retain(|(of, _)| *of != shard);
     }
 
     fn forget_rows(&mut self, table: Table, from: &[u8], to: &[u8]) {
@@ -121,27 +118,22 @@ impl WriteBehind {
 
     /// The delayed changes of one table, in the order in which they are written.
     pub(super) fn of_table(&self, table: Table) -> impl Iterator<Item = Change> + '_ {
-        let ranges = self.ranges.iter().filter(move |range| range.table() == table).cloned();
+        let ranges =
+            self.ranges.iter().map(|(_, range)| range).filter(move |range| range.table() == table).cloned();
         let rows =
             self.rows.range(row_key(table, Vec::new())..).take_while(move |((of, ..), _)| *of == table);
-        ranges.chain(rows.map(|(key, value)| change(key.clone(), value.clone())))
+        ranges.chain(rows.map(|(key, (_, value))| change(key.clone(), value.clone())))
     }
 
     /// Takes all changes. Returns the last entry of each log whose changes are included.
     pub(super) fn take(&mut self, changes: &mut Vec<Change>) -> BTreeMap<ShardId, u64> {
         let Self { rows, ranges, records, applied, .. } =
             std::mem::replace(self, Self::new(self.pause, self.keys_max));
-        changes.extend(ranges);
-        changes.extend(rows.into_iter().map(|(key, value)| change(key, value)));
+        changes.extend(ranges.into_iter().map(|(_, range)| range));
+        changes.extend(rows.into_iter().map(|(key, (_, value))| change(key, value)));
         changes.extend(records.into_values().map(AppliedRecord::change));
         applied
     }
-}
-
-/// Whether a change deletes a range that lies within these keys.
-fn is_within(change: &Change, of: Table, keys: Range<&Vec<u8>>) -> bool {
-    matches!(change, Change::DeleteRange { table, from, to }
-        if *table == of && keys.start <= from && to <= keys.end)
 }
 
 fn row_key(table: Table, key: Vec<u8>) -> RowKey {
@@ -183,7 +175,7 @@ mod tests {
     #[test]
     fn only_the_newest_value_of_each_key_is_written() {
         let mut behind = WriteBehind::new(PAUSE, 100);
-        behind.add(vec![put(1, 1), put(2, 1), put(1, 2), Change::delete(disk_tables::HEAD, [2])]);
+        behind.add(ShardId(3), vec![put(1, 1), put(2, 1), put(1, 2), Change::delete(disk_tables::HEAD, [2])]);
         for index in [7, 8] {
             behind.record(NOW, record(3, index));
             behind.note_applied(ShardId(3), index);
@@ -198,7 +190,7 @@ mod tests {
     fn a_range_deletes_earlier_changes_and_no_later_ones() {
         let mut behind = WriteBehind::new(PAUSE, 100);
         let range = Change::DeleteRange { table: disk_tables::HEAD, from: vec![2], to: vec![4] };
-        behind.add(vec![put(1, 1), put(2, 1), put(3, 1), range.clone(), put(3, 2)]);
+        behind.add(ShardId(3), vec![put(1, 1), put(2, 1), put(3, 1), range.clone(), put(3, 2)]);
         let mut changes = Vec::new();
         behind.take(&mut changes);
         assert_eq!(changes, [range, put(1, 1), put(3, 2)]);
@@ -210,8 +202,10 @@ mod tests {
         let range = Change::DeleteRange { table: disk_tables::HEAD, from: vec![7], to: vec![9] };
         let other =
             [disk_tables::LOG, disk_tables::OBJECT].map(|table| Change::put(table, [1], [1].as_slice()));
-        behind
-            .add([&other[..], &[put(1, 1), range.clone(), Change::delete(disk_tables::HEAD, [2])]].concat());
+        behind.add(
+            ShardId(3),
+            [&other[..], &[put(1, 1), range.clone(), Change::delete(disk_tables::HEAD, [2])]].concat(),
+        );
         for _ in 0..2 {
             let listed: Vec<Change> = behind.of_table(disk_tables::HEAD).collect();
             assert_eq!(listed, [range.clone(), put(1, 1), Change::delete(disk_tables::HEAD, [2])]);
@@ -224,15 +218,13 @@ mod tests {
         let mut behind = WriteBehind::new(PAUSE, 100);
         let range =
             |key| Change::DeleteRange { table: disk_tables::HEAD, from: vec![key, 0], to: vec![key, 9] };
-        behind.add(vec![put(1, 1), put(2, 1), range(1), range(2)]);
+        behind.add(ShardId(1), vec![put(1, 1), range(1)]);
+        behind.add(ShardId(2), vec![put(2, 1), range(2)]);
         for shard in [1, 2] {
             behind.record(NOW, record(shard, 6));
             behind.note_applied(ShardId(shard), 6);
         }
-        behind.forget(
-            ShardId(1),
-            &[Change::DeleteRange { table: disk_tables::HEAD, from: vec![1], to: vec![2] }],
-        );
+        behind.forget(ShardId(1));
         let mut changes = Vec::new();
         assert_eq!(behind.take(&mut changes), BTreeMap::from([(ShardId(2), 6)]));
         assert_eq!(changes, [range(2), put(2, 1), record(2, 6).change()]);

@@ -138,14 +138,14 @@ impl Writer {
     }
 
     /// Adds changes that the log repeats after a crash.
-    pub(crate) fn write_behind(&mut self, changes: Vec<Change>) {
-        self.behind.add(changes);
+    pub(crate) fn write_behind(&mut self, shard: ShardId, changes: Vec<Change>) {
+        self.behind.add(shard, changes);
     }
 
     /// Like [`Self::write_behind`], but also starts the delay, so the change is written even if no log entry follows.
-    pub(crate) fn write_soon(&mut self, now: Instant, change: Option<Change>) {
+    pub(crate) fn write_soon(&mut self, now: Instant, shard: ShardId, change: Option<Change>) {
         if let Some(change) = change {
-            self.behind.add(vec![change]);
+            self.behind.add(shard, vec![change]);
             self.behind.start_delay(now);
         }
     }
@@ -172,16 +172,16 @@ impl Writer {
         self.behind.flush_soon();
     }
 
-    /// Drops the delayed changes of a shard whose state is replaced. `ranges` covers the shard's keys.
-    pub(crate) fn replace(&mut self, shard: ShardId, ranges: &[Change]) {
-        self.behind.forget(shard, ranges);
+    /// Drops the delayed changes of a shard whose state is replaced.
+    pub(crate) fn replace(&mut self, shard: ShardId) {
+        self.behind.forget(shard);
     }
 
     /// Drops the delayed changes of a shard whose rows the next batch deletes, and marks that batch to be synced. No
     /// later write may come to sync it, and a crash would then bring the replica back with an old configuration. If the
     /// nodes of that configuration are gone, the replica would never learn that it was removed.
-    pub(super) fn delete_shard(&mut self, shard: ShardId, ranges: &[Change]) {
-        self.behind.forget(shard, ranges);
+    pub(super) fn delete_shard(&mut self, shard: ShardId) {
+        self.behind.forget(shard);
         self.next.batch.sync = true;
         self.next.deleted.push(shard);
     }

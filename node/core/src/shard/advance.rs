@@ -128,7 +128,7 @@ impl Shard {
         let Committed { index, term, command, own } = committed;
         let known = self.commits.take_commands((index, term));
         let applied = self.tables.apply(index, &command, known, &*context.shared.options.disk)?;
-        context.shared.write_applied(applied.changes, own);
+        context.shared.write_applied(self.id, applied.changes, own);
         self.serving.handle_applied(index);
         let proposed = if own { self.commits.next_proposed(context.out) } else { Vec::new() };
         let mut proposed = proposed.into_iter();
@@ -139,7 +139,7 @@ impl Shard {
             if let Outcome::Stepped(step) = outcome
                 && let Some(note) = self.time.adopt_committed(context.now, self.id, step, own)
             {
-                context.shared.writer.write_behind(vec![note]);
+                context.shared.writer.write_behind(self.id, vec![note]);
             }
             let result = result_of(outcome);
             match outcome {
@@ -225,7 +225,7 @@ impl Shard {
     pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
         let (kept, disk) = (context.shared.options.answers_kept, &context.shared.options.disk);
         let note = self.time.store_if_due(context.now, self.id, wall_ms, kept, || disk.has_room());
-        context.shared.writer.write_soon(context.now, note);
+        context.shared.writer.write_soon(context.now, self.id, note);
         self.raise_level(context);
         rebalance(self, context);
         wake_if_unlisted(self, context);

@@ -1,6 +1,7 @@
 //! Format levels: the replicas of an older release stand aside, and continue after its upgrade.
 
 use gritmesh_shard::{Command, stored_level};
+use gritmesh_sharding::SnapshotMeta;
 
 use super::world::{ME, OTHER, Results, Seen, THIRD, World, ZERO, on_commit};
 use crate::disk_tables;
@@ -71,6 +72,22 @@ fn a_replica_that_meets_a_newer_level_in_its_log_stands_aside_until_its_node_is_
     assert_eq!([0, 1, 2].map(|site| level(&world, site)), [2, 2, 1]);
     stands_aside(&mut world, 2);
     continues(&mut world, 2, before);
+}
+
+#[test]
+fn a_replica_that_stands_aside_before_the_first_routes_leaves_rows_that_match_its_log() {
+    let mut world = upgraded([2, 2, 1]);
+    world.gossips = false;
+    world.crash(2);
+    world.restart_without_routes(2);
+    world.advance_ms(3_000);
+    let applied = |world: &World| SnapshotMeta::read(&world.sites[2].disk, ZERO).unwrap().unwrap().index;
+    let before = applied(&world);
+    let mut writer = world.writer(0, "alice");
+    world.commit(0, &mut writer, b"b");
+    raise(&mut world, 2);
+    assert_eq!(world.sites[2].engine.standing_aside(), 1);
+    assert_eq!(world.steps(2, "alice") > 1, applied(&world) > before);
 }
 
 #[test]

@@ -89,14 +89,14 @@ impl World {
         self.applied.insert(shard, self.index);
         self.due.get_or_insert(self.now + self.behind.pause);
         self.behind.record(self.now, record(shard, self.index));
-        self.behind.add(changes);
+        self.behind.add(shard, changes);
         self.behind.note_applied(shard, self.index);
     }
 
     fn forget(&mut self, shard: u8) {
         let ranges =
             TABLES.map(|table| Change::DeleteRange { table, from: vec![shard], to: vec![shard + 1] });
-        self.behind.forget(ShardId(shard.into()), &ranges);
+        self.behind.forget(ShardId(shard.into()));
         self.applied.remove(&ShardId(shard.into()));
         let snapshot: Vec<Change> = (0..self.rng.below(2) * 10).map(|_| self.change(shard)).collect();
         self.disk.apply(&snapshot);
