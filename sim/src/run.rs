@@ -309,7 +309,7 @@ fn scrub_often(limits: &mut NodeLimits) {
     (scrub.round_every, scrub.look_every) = (Duration::from_secs(5), Duration::from_secs(1));
     (scrub.page_pause, scrub.repair_time) = (Duration::from_millis(1), Duration::from_secs(1));
     // The removal of packs then races with the newest steps, and spares no history.
-    (scrub.recent, scrub.searched_steps) = (Duration::ZERO, u64::MAX);
+    (scrub.recent, scrub.searched_steps, scrub.searched_bytes) = (Duration::ZERO, u64::MAX, u64::MAX);
 }
 
 /// The options of all nodes of a run.

@@ -343,9 +343,11 @@ limits! {
         /// The scrubber does not try to remove the packs of younger steps. This only saves work: most of them are in
         /// the log, and are about to be committed.
         recent: Duration = Duration::from_secs(60), small ["1ms"];
-        /// The most steps of a history that the scrubber reads, without a pause, to prove that a pack is unreachable. It
-        /// reads fewer if they average more than 1 KiB. A pack that needs a longer proof stays.
+        /// The most steps of a history that the scrubber reads, without a pause, to prove that a pack is unreachable.
+        /// A pack that needs a longer proof stays.
         searched_steps: u64 = 50_000, small ["30"];
+        /// The most bytes of packs that the scrubber reads for such a proof. This bounds it if the packs are large.
+        searched_bytes: u64 = 50 << 20, small ["30000"];
     }
 }
 

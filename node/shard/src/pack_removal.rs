@@ -34,9 +34,6 @@ use crate::rows::HeadRow;
 use crate::scrub::IntactPack;
 use crate::step_index::{STEPS_PER_READ, indexed_steps, is_indexed, location_rows};
 
-/// A proof may read this many bytes of packs for each step of its limit. This bounds it if the packs are large.
-const PROOF_BYTES_PER_STEP: u64 = 1_024;
-
 /// Packs that no history contained after some entry of the log.
 #[derive(Debug)]
 pub struct PackRemoval {
@@ -57,12 +54,18 @@ struct UnreachablePack {
 impl PackRemoval {
     /// Finds the unreachable ones among `packs`, which are in the order of their keys. `snapshot` has the state after
     /// the entry `applied`. A pack stays if the decision needs more than the newest `steps_max` steps of a history, or
-    /// if their packs are too large.
-    pub fn plan(snapshot: &dyn Reads, applied: u64, packs: &[IntactPack], steps_max: u64) -> Self {
+    /// more than `bytes_max` of their packs.
+    pub fn plan(
+        snapshot: &dyn Reads,
+        applied: u64,
+        packs: &[IntactPack],
+        steps_max: u64,
+        bytes_max: u64,
+    ) -> Self {
         let mut removal = Self { applied, packs: Vec::new(), read_bytes: 0 };
         for packs in packs.chunk_by(|one, next| one.token == next.token) {
             // After an error, the packs of this token stay. The check of the rows reports the damage.
-            let found = unreachable(snapshot, packs, steps_max, &mut removal.read_bytes);
+            let found = unreachable(snapshot, packs, (steps_max, bytes_max), &mut removal.read_bytes);
             removal.packs.extend(found.unwrap_or_default());
         }
         removal
@@ -135,7 +138,7 @@ impl UnreachablePack {
 fn unreachable(
     reads: &dyn Reads,
     packs: &[IntactPack],
-    steps_max: u64,
+    limits: (u64, u64),
     read_bytes: &mut usize,
 ) -> Result<Vec<UnreachablePack>, ShardStateError> {
     let mut unlisted = Vec::new();
@@ -152,7 +155,7 @@ fn unreachable(
             let (address, head) =
                 (ActorKey::read(key.clone().into())?.address()?, HeadRow::decode(row.clone())?);
             unlisted.retain(|pack| pack.actor_key == address.as_key());
-            retain_proven(reads, (token, &head), &mut unlisted, steps_max, read_bytes)?
+            retain_proven(reads, (token, &head), &mut unlisted, limits, read_bytes)?
         }
         _ => return Ok(Vec::new()),
     };
@@ -171,7 +174,7 @@ fn retain_proven(
     reads: &dyn Reads,
     (token, head): (Token, &HeadRow),
     unlisted: &mut Vec<&IntactPack>,
-    steps_max: u64,
+    (steps_max, bytes_max): (u64, u64),
     read_bytes: &mut usize,
 ) -> Result<Places, ShardStateError> {
     let objects = |packs: &[&IntactPack]| -> BTreeSet<ObjectId> {
@@ -190,7 +193,6 @@ fn retain_proven(
     };
     unlisted.retain(|pack| head.number.saturating_sub(oldest_row(pack)) < steps_max);
     let Some(oldest) = unlisted.iter().map(|pack| oldest_row(pack)).min() else { return Ok(places) };
-    let bytes_max = steps_max.saturating_mul(PROOF_BYTES_PER_STEP);
     let proven = prove_index(reads, (token, head), oldest, bytes_max, read_bytes)?;
     unlisted.retain(|pack| oldest_row(pack) >= proven);
     let objects = objects(unlisted);

@@ -312,7 +312,8 @@ fn remove_unreachable(node: &Node, shard: ShardId, mut packs: Vec<IntactPack>) -
     // An error is ignored here, because the other readers of the disk report it.
     let snapshot = node.environment.disk.snapshot().ok()?;
     let applied = SnapshotMeta::read(&*snapshot, shard).ok()??.index;
-    let removal = PackRemoval::plan(&*snapshot, applied, &packs, limits.searched_steps);
+    let removal =
+        PackRemoval::plan(&*snapshot, applied, &packs, limits.searched_steps, limits.searched_bytes);
     let bytes = removal.read_bytes();
     if !removal.is_empty() {
         node.machines.tell_engine(shard, Event::RemovePacks((shard, removal)));

@@ -59,7 +59,7 @@ fn plan_up_to(world: &World, site: usize, steps_max: u64) -> Event {
     let limits = ReadLimits { portion_bytes: usize::MAX, ..ReadLimits::PRODUCTION };
     let packs = check_page(disk, disk_tables::OBJECT, &range.start..&range.end, &limits).unwrap().packs;
     let applied = SnapshotMeta::read(disk, ZERO).unwrap().unwrap().index;
-    Event::RemovePacks((ZERO, PackRemoval::plan(disk, applied, &packs, steps_max)))
+    Event::RemovePacks((ZERO, PackRemoval::plan(disk, applied, &packs, steps_max, u64::MAX)))
 }
 
 fn plan(world: &World, site: usize) -> Event {

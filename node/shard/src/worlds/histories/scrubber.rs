@@ -29,7 +29,7 @@ impl Scrubber {
     ) -> Checked {
         let Some(removal) = self.plan.take() else {
             let steps_max = pick(rng, &[1, 3, 1_000, 1_000]);
-            self.plan = Some(plan(rng, store, written, steps_max)?);
+            self.plan = Some(plan(rng, store, written, (steps_max, 1_024 * steps_max))?);
             return Ok(());
         };
         let kept = (0..).zip(log).skip(dropped.min(removal.applied() as usize) + 1);
@@ -40,13 +40,18 @@ impl Scrubber {
 
 /// Scrubs an idle replica that has dropped its whole log. Only the rows that kept steps need may stay.
 pub(super) fn scrub_all(rng: &mut Rng, store: &mut StoredShard) -> Checked {
-    let removal = plan(rng, store, store.replica.state.applied() as usize, u64::MAX)?;
+    let removal = plan(rng, store, store.replica.state.applied() as usize, (u64::MAX, u64::MAX))?;
     store.replica.tables.apply(&removal.changes(std::iter::empty())?);
     store.strays.clear();
     (0..ACTORS).try_for_each(|actor| check_object_rows(store.reads(), &key(actor), &store.strays))
 }
 
-fn plan(rng: &mut Rng, store: &StoredShard, written: usize, steps_max: u64) -> Checked<PackRemoval> {
+fn plan(
+    rng: &mut Rng,
+    store: &StoredShard,
+    written: usize,
+    (steps_max, bytes_max): (u64, u64),
+) -> Checked<PackRemoval> {
     let (range, limits) = (keys::token_range(ALL.0, ALL.1), small_limits::<ReadLimits>(rng));
     let (mut next, mut packs) = (Some(range.start), Vec::new());
     while let Some(from) = next {
@@ -55,5 +60,5 @@ fn plan(rng: &mut Rng, store: &StoredShard, written: usize, steps_max: u64) -> C
         packs.extend(page.packs);
         next = page.next;
     }
-    Ok(PackRemoval::plan(store.reads(), written as u64, &packs, steps_max))
+    Ok(PackRemoval::plan(store.reads(), written as u64, &packs, steps_max, bytes_max))
 }
