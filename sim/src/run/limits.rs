@@ -3,8 +3,9 @@
 //! A run of twenty seconds would never reach the production limits, so two thirds of the runs use small limits. For
 //! each group of limits, the seed chooses whether none, few, some or most of them are small. Thus related limits are
 //! often small together. No limit is small in every run, because a small limit can also hide a bug.
+//!
+//! Each group and each limit draws from a child seed of its name. So a new limit leaves the others as they were.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -147,24 +148,23 @@ impl LimitChoice {
     /// The limits that differ from production.
     pub fn small(&self, seed: &Seed) -> Vec<ChosenLimit> {
         match self {
-            Self::Drawn => drawn(seed),
+            Self::Drawn => drawn(seed, &mut NodeLimits::default()),
             Self::Chosen(chosen) => chosen.clone(),
         }
     }
 }
 
-fn drawn(seed: &Seed) -> Vec<ChosenLimit> {
-    let mut rng = seed.child("limits").rng();
-    let has_small = rng.below(PRODUCTION_ONE_OF) > 0;
+fn drawn(seed: &Seed, limits: &mut impl LimitSet) -> Vec<ChosenLimit> {
+    let (of_limits, of_groups) = (seed.child("limits"), seed.child("groups of limits"));
+    let has_small = of_limits.rng().below(PRODUCTION_ONE_OF) > 0;
     let mut sets = seed.child("limits together").rng();
     let together: Vec<&str> =
         SMALL_TOGETHER.into_iter().filter(|_| sets.chance(TOGETHER_SHARE)).flatten().copied().collect();
-    let (mut shares, mut small) = (BTreeMap::new(), Vec::new());
-    NodeLimits::default().each(&mut |limit| {
-        let room = limit.name.split('.').next().unwrap_or_default().to_owned();
-        let share = *shares
-            .entry(room)
-            .or_insert_with(|| SMALL_SHARES[rng.below(SMALL_SHARES.len() as u64) as usize]);
+    let mut small = Vec::new();
+    limits.each(&mut |limit| {
+        let group = limit.name.split('.').next().unwrap_or_default();
+        let share = SMALL_SHARES[of_groups.child(group).rng().below(SMALL_SHARES.len() as u64) as usize];
+        let mut rng = of_limits.child(&limit.name).rng();
         let is_often = OFTEN_SMALL.contains(&limit.name.as_str());
         let is_small = rng.chance(if is_often { 0.5 } else { share });
         let value = limit.small[rng.below(limit.small.len() as u64) as usize];
@@ -222,6 +222,33 @@ mod tests {
         let without = without.count();
         assert!((50..100).contains(&without), "{without} of 200");
         assert!(never.is_empty(), "{never:?} of {all}");
+    }
+
+    gritmesh_runtime::limits! {
+        /// A new limit of an old group.
+        struct NewLimit in "engine" {
+            /// Any count.
+            added: usize = 100, small ["1", "2"];
+        }
+    }
+
+    /// The limits of a node, after a new one.
+    struct WithNewLimit;
+
+    impl LimitSet for WithNewLimit {
+        fn each(&mut self, visit: &mut dyn FnMut(gritmesh_runtime::NamedLimit<'_>)) {
+            NewLimit::default().each(visit);
+            NodeLimits::default().each(visit);
+        }
+    }
+
+    #[test]
+    fn a_new_limit_leaves_the_values_of_the_others() {
+        for number in 0..50 {
+            let mut others = drawn(&Seed::from_number(number), &mut WithNewLimit);
+            others.retain(|limit| limit.name != "engine.added");
+            assert_eq!(others, small(number), "seed {number}");
+        }
     }
 
     #[test]
