@@ -20,6 +20,8 @@ mod draft;
 mod faults;
 mod host;
 mod model;
+#[cfg(test)]
+mod pinned;
 mod process;
 mod scene;
 mod settled;
@@ -28,10 +30,10 @@ use std::time::Duration;
 
 use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{Instant, Seed};
-use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, pick, require};
+use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, pick, require, shrink_limits};
 
 use cluster::Cluster;
-use conditions::{ACTORS, NODES};
+use conditions::{ACTORS, NODES, ShrinkLimits};
 use faults::Fault;
 use process::Process;
 use scene::{Call, Cause, WorldEvent};
@@ -41,7 +43,11 @@ use scene::{Call, Cause, WorldEvent};
 /// # Errors
 /// If an engine breaks a promise. The text says which.
 pub fn play(seed: u64) -> Result<(), String> {
-    let mut world = World::new(seed);
+    play_with(seed, shrink_limits)
+}
+
+fn play_with(seed: u64, shrink: ShrinkLimits) -> Result<(), String> {
+    let mut world = World::new(seed, shrink);
     world.advance(Duration::from_secs(6));
     world.heal();
     world.settle(|cluster| settled::check(cluster))?;
@@ -59,9 +65,9 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, shrink: ShrinkLimits) -> Self {
         let mut rng = Seed::from_number(seed).rng();
-        let (faults, mut cluster) = (faults::draw(&mut rng), Cluster::new(rng));
+        let (faults, mut cluster) = (faults::draw(&mut rng), Cluster::new(rng, shrink));
         let timeline = &mut cluster.scene.timeline;
         (0..NODES).for_each(|node| timeline.at(Instant::ZERO, WorldEvent::Start(node)));
         timeline.after(Duration::from_millis(100), WorldEvent::Control);
@@ -175,7 +181,14 @@ mod tests {
         let short = [76, 98, 448, 541, 598];
         // A leader is deposed in the batch that commits a step with a message. A hibernating replica misses its removal.
         let long = [15_427_248_719_548_716_190, 3_624_565_953_944_695_893];
-        for seed in (0..10).chain(short).chain(long) {
+        for seed in short.into_iter().chain(long) {
+            assert_eq!(
+                super::play_with(seed, super::pinned::shrink_in_sequence),
+                Ok(()),
+                "pinned seed {seed}"
+            );
+        }
+        for seed in 0..10 {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }
