@@ -3,6 +3,7 @@
 mod context;
 mod edn;
 mod marks;
+mod part;
 mod progress;
 mod replay;
 mod run;
@@ -61,6 +62,9 @@ enum Command {
         after_help = "Examples:\n  gritmesh sim worlds\n  gritmesh sim worlds replicas --seeds 10000\n  gritmesh sim worlds replicas --from 4711 --seeds 1"
     )]
     Worlds(worlds::Arguments),
+    /// Runs one part of a default seed, for the tool that plants bugs
+    #[command(hide = true)]
+    Part(part::Arguments),
     /// Measures the behaviour of clusters of up to thousands of members
     Scale(scale::ScaleArgs),
 }
@@ -77,6 +81,7 @@ impl SimArgs {
             Command::Shrink(arguments) => shrink::shrink_run(&arguments, context),
             Command::Sweep(arguments) => sweep::sweep(&arguments, context),
             Command::Worlds(arguments) => worlds::play(&arguments, context),
+            Command::Part(arguments) => part::run_part(&arguments, context),
             Command::Scale(arguments) => scale::scale(&arguments, context),
         };
         match ended {

@@ -225,7 +225,16 @@ pub fn run(options: RunOptions) -> Report {
 ///
 /// # Panics
 /// In the same cases as [`run`].
-pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
+pub fn run_and_inspect(options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
+    run_with_worlds(options, alone::WORLDS, inspect)
+}
+
+/// Runs a cluster, and then only the given small worlds.
+pub(crate) fn run_with_worlds(
+    mut options: RunOptions,
+    worlds: &[alone::SmallWorld],
+    inspect: impl FnOnce(&History),
+) -> Report {
     let plan = plan(&options);
     let small = options.limits.small(&parse_seed(&options.seed));
     let limits = limits_with(&small).unwrap_or_else(|error| panic!("{error}"));
@@ -282,7 +291,7 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     check::all(&history.lock(), &mut |code, at, detail| {
         sim.world_mut().report_past_finding(at, code, detail);
     });
-    for wrong in alone::play(&parse_seed(&options.seed).child("machines alone")) {
+    for wrong in alone::play(worlds, &parse_seed(&options.seed)) {
         sim.world_mut().report_past_finding(Instant::ZERO, alone::CODE, wrong);
     }
     finish_trace(&mut sim);

@@ -124,6 +124,15 @@ fn a_run_begins_with_options_that_repeat_it() {
 }
 
 #[test]
+fn the_parts_of_a_seed_run_alone() {
+    let trace = |out: &str| out.lines().find(|line| line.starts_with("trace ")).unwrap().to_owned();
+    assert_eq!(trace(&sim("part cluster --seed 9").1), trace(&sim("run --seed 9").1));
+    assert!(sim("part").1.contains("world catalog\n"));
+    assert_eq!(sim("part catalog --seed 9").0, 0);
+    assert_eq!(sim("part nothing").0, USAGE);
+}
+
+#[test]
 fn a_run_that_is_the_same_twice_is_reported_as_once() {
     let run = "run --seed 9 --nodes 2 --seconds 1";
     assert_eq!(sim(&format!("{run} --twice")).1, sim(run).1);

@@ -51,13 +51,14 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     SmallWorld { name: "engines", runs: 1, play: gritmesh_core::worlds::play_engines },
 ];
 
-/// Runs all small worlds. Returns the first violation of each, with the command that repeats it.
-pub(super) fn play(seed: &Seed) -> Vec<String> {
+/// Runs small worlds as the run of this seed does. Returns the first violation of each, with the command that repeats it.
+pub(crate) fn play(worlds: &[SmallWorld], seed: &Seed) -> Vec<String> {
+    let seed = seed.child("machines alone");
     let first_violation = |world: &SmallWorld| {
         let mut rng = seed.child(world.name).rng();
         (0..world.runs).find_map(|_| world.run(rng.next_u64()).err())
     };
-    WORLDS.iter().filter_map(first_violation).collect()
+    worlds.iter().filter_map(first_violation).collect()
 }
 
 impl SmallWorld {
@@ -105,7 +106,7 @@ mod tests {
     #[test]
     fn nothing_is_wrong_with_machines_alone() {
         for seed in 0..20 {
-            assert_eq!(play(&Seed::from_number(seed)), Vec::<String>::new(), "seed {seed}");
+            assert_eq!(play(WORLDS, &Seed::from_number(seed)), Vec::<String>::new(), "seed {seed}");
         }
     }
 }
