@@ -15,7 +15,7 @@ use crate::programs::Tests;
 use crate::trial::Found;
 
 /// Limit of the processor time for one seed or unit test with no bug active.
-const RUN_TIME_MAX: Duration = Duration::from_secs(400);
+pub(crate) const RUN_TIME_MAX: Duration = Duration::from_secs(400);
 
 /// With a bug, a check may use `SLOWDOWN_MAX` times the time that it needs without a bug, plus `SLOWDOWN_MORE`. If it
 /// needs more, for example because the bug makes a node spin forever, the check has found the bug.
@@ -24,7 +24,7 @@ const SLOWDOWN_MORE: Duration = Duration::from_secs(4);
 
 /// A check's limit of elapsed time is its limit of processor time multiplied by this factor. The limit of
 /// elapsed time ends a check that blocks forever without using the processor.
-const WAIT_FACTOR: u32 = 8;
+pub(crate) const WAIT_FACTOR: u32 = 8;
 
 /// What a check runs.
 #[derive(Clone, Debug)]
@@ -35,8 +35,8 @@ pub(crate) enum Subject {
 
 impl Subject {
     /// Lists the unit tests of a test program.
-    pub(crate) fn unit_tests(copy: &SourceCopy, program: &Tests) -> Result<Vec<Self>> {
-        let mut command = copy.program(&program.path, NO_BUG, RUN_TIME_MAX);
+    pub(crate) fn unit_tests(program: &Tests) -> Result<Vec<Self>> {
+        let mut command = SourceCopy::program(&program.path, NO_BUG, RUN_TIME_MAX);
         // The skipped tests check compiler messages. They build a crate for each case, and cannot find a bug
         // in a protocol machine.
         command.args(["--list", "--skip", "misuse::"]);
@@ -46,8 +46,8 @@ impl Subject {
         Ok(names.map(|name| Self::UnitTest { program: program.clone(), name: name.to_owned() }).collect())
     }
 
-    /// Runs the seed or the unit test with `bug` active. Returns `None` if the program exceeds its limits.
-    fn run(&self, copy: &SourceCopy, bug: usize, limit: Duration) -> Result<Option<Output>> {
+    /// Runs the seed or the unit test with `bugs` active. Returns `None` if the program exceeds its limits.
+    fn run(&self, copy: &SourceCopy, bugs: &[usize], limit: Duration) -> Result<Option<Output>> {
         let (path, folder, arguments): (PathBuf, PathBuf, &[&str]) = match self {
             Self::Seed(seed) => (
                 copy.simulator(),
@@ -58,7 +58,7 @@ impl Subject {
                 (program.path.clone(), program.folder.clone(), &["--exact", name])
             }
         };
-        let mut command = copy.program(&path, bug, limit);
+        let mut command = SourceCopy::program(&path, bugs, limit);
         command.args(arguments).current_dir(folder);
         run(command, WAIT_FACTOR * limit)
     }
@@ -99,7 +99,7 @@ impl Check {
 
     /// Runs the seed or unit test with the given bug switched on. Returns how it failed, or `None` if it passed.
     pub(crate) fn find(&self, copy: &SourceCopy, bug: usize) -> Result<Option<Found>> {
-        let output = self.subject.run(copy, bug, SLOWDOWN_MAX * self.took + SLOWDOWN_MORE)?;
+        let output = self.subject.run(copy, &[bug], time_with_bugs(self.took))?;
         let passes = output.as_ref().is_some_and(|output| output.success);
         Ok((!passes).then(|| self.subject.found(output.as_ref())))
     }
@@ -119,12 +119,17 @@ impl Check {
     }
 }
 
-fn reached_in(text: &str) -> BTreeSet<usize> {
+/// The limit of processor time for a run with bugs, if the run without bugs took this long.
+pub(crate) fn time_with_bugs(took: Duration) -> Duration {
+    SLOWDOWN_MAX * took + SLOWDOWN_MORE
+}
+
+pub(crate) fn reached_in(text: &str) -> BTreeSet<usize> {
     text.lines().filter_map(|line| line.rsplit_once(REACHED)?.1.parse().ok()).collect()
 }
 
 /// Extracts the name of the invariant from a line of this form: `finding  12.3s n1 reached_is_served: …`
-fn invariant_in(text: &str) -> &str {
+pub(crate) fn invariant_in(text: &str) -> &str {
     let finding = text.lines().find(|line| line.starts_with("finding "));
     let invariant = finding.and_then(|line| line.split_whitespace().find_map(|word| word.strip_suffix(':')));
     invariant.unwrap_or("crash of the process")

@@ -1,7 +1,7 @@
 //! Copies the source code and plants all bugs in the copy, each behind a switch.
 //!
 //! A separate build for each bug would take a minute. Therefore one build includes all bugs, and a process
-//! reads the number of its active bug from the environment at startup.
+//! reads the numbers of its active bugs from the environment at startup.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -17,11 +17,11 @@ use crate::bug::{Bug, root};
 use crate::edit;
 use crate::process::limited;
 
-/// The environment variable with the number of the active bug.
+/// The environment variable with the numbers of the active bugs, separated by commas. It is 0 if none is active.
 const CHOSEN: &str = "GRITMESH_PLANTED";
 
-/// The number that activates no bug.
-pub(crate) const NO_BUG: usize = 0;
+/// The list that activates no bug.
+pub(crate) const NO_BUG: &[usize] = &[];
 
 /// In a run without an active bug, a process prints this prefix and a bug's number when it first reaches the
 /// code of that bug.
@@ -40,22 +40,29 @@ const SWITCH: &str = r#"
 #[doc(hidden)]
 pub fn planted(number: usize) -> bool {
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-    static CHOSEN: std::sync::OnceLock<Option<usize>> = std::sync::OnceLock::new();
+    static CHOSEN: std::sync::OnceLock<Vec<bool>> = std::sync::OnceLock::new();
     static REACHED: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
-    let chosen = *CHOSEN.get_or_init(|| std::env::var("GRITMESH_PLANTED").ok()?.parse().ok());
-    if chosen == Some(0) && !REACHED[number].load(Relaxed) {
+    let chosen = CHOSEN.get_or_init(|| {
+        let mut chosen = vec![false; 1 << 16];
+        for text in std::env::var("GRITMESH_PLANTED").unwrap_or_default().split_terminator(',') {
+            chosen[text.parse::<usize>().expect("it is the number of a bug")] = true;
+        }
+        chosen
+    });
+    if chosen[0] && !REACHED[number].load(Relaxed) {
         REACHED[number].store(true, Relaxed);
         let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("reached switch {number}\n").as_bytes());
     }
-    chosen == Some(number)
+    chosen[number]
 }
 "#;
 
-/// A copy of all files that git does not ignore, with its own target directory. It is deleted when the value is
-/// dropped, unless `keep` is true.
+/// A copy of all files that git does not ignore. It is deleted when the value is dropped, unless `keep` is true.
 pub(crate) struct SourceCopy {
     folder: PathBuf,
     keep: bool,
+    /// The workspace's target directory, if the copy is built there. Otherwise the copy has its own.
+    shared_target: Option<PathBuf>,
     /// The original texts of the files with bugs, and that of [`SWITCH_FILE`].
     original: BTreeMap<String, String>,
 }
@@ -73,9 +80,11 @@ pub(crate) fn tracked() -> Result<Vec<String>> {
 
 impl SourceCopy {
     /// Creates the copy, or updates the copy that an earlier run has kept.
-    pub(crate) fn make(bugs: &[Bug], keep: bool) -> Result<Self> {
+    pub(crate) fn make(bugs: &[Bug], keep: bool, quick_build: bool) -> Result<Self> {
         let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
-        let mut copy = Self { folder: target.join("mutants"), keep, original: BTreeMap::new() };
+        let target = std::path::absolute(target)?;
+        let (folder, shared_target) = (target.join("mutants"), quick_build.then_some(target));
+        let mut copy = Self { folder, keep, shared_target, original: BTreeMap::new() };
         for name in tracked()? {
             let Ok(original) = fs::read(root().join(&name)) else { continue };
             if name == SWITCH_FILE || bugs.iter().any(|bug| bug.file == name) {
@@ -121,18 +130,42 @@ impl SourceCopy {
     }
 
     fn target(&self) -> PathBuf {
-        self.folder.join("target")
+        self.shared_target.clone().unwrap_or_else(|| self.folder.join("target"))
     }
 
-    /// The path of the simulator, which must have been built.
+    /// Whether the copy uses the dependencies that the workspace has built.
+    pub(crate) const fn shares_target(&self) -> bool {
+        self.shared_target.is_some()
+    }
+
+    /// The path of the simulator, after [`Self::take_simulator`].
     pub(crate) fn simulator(&self) -> PathBuf {
-        self.target().join("debug/examples/simulator")
+        self.folder.join("simulator")
     }
 
-    /// A command that runs a program of the copy with one active bug, or with [`NO_BUG`].
-    pub(crate) fn program(&self, path: &Path, bug: usize, processor_time: Duration) -> Command {
+    /// The path of the file that lists the runs of this simulator.
+    pub(crate) fn journal(&self) -> PathBuf {
+        self.folder.join("journal.jsonl")
+    }
+
+    /// Takes the simulator out of the target directory, where another build could replace it. If it differs from the
+    /// one that an earlier run has kept, that run's journal is emptied.
+    pub(crate) fn take_simulator(&self) -> Result<()> {
+        let built = self.target().join("debug/examples/simulator");
+        let new = fs::read(&built).with_context(|| format!("{} cannot be read", built.display()))?;
+        if !fs::read(self.simulator()).is_ok_and(|old| old == new) {
+            fs::write(self.journal(), "")?;
+            fs::copy(&built, self.simulator())?;
+        }
+        Ok(())
+    }
+
+    /// A command that runs a program of the copy with these bugs active, or with [`NO_BUG`].
+    pub(crate) fn program(path: &Path, bugs: &[usize], processor_time: Duration) -> Command {
         let mut command = limited(path, processor_time);
-        command.env(CHOSEN, bug.to_string()).env_remove("RUST_BACKTRACE");
+        let numbers: Vec<String> = bugs.iter().map(usize::to_string).collect();
+        let numbers = if bugs.is_empty() { "0".to_owned() } else { numbers.join(",") };
+        command.env(CHOSEN, numbers).env_remove("RUST_BACKTRACE");
         // The seed is fixed, because a property test must reach the same code with a bug as without one.
         command.env("PROPTEST_RNG_SEED", "1");
         // Shrinking and saving are off, because nobody reads the input that made a property test fail.
@@ -144,15 +177,18 @@ impl SourceCopy {
     pub(crate) fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(self.source()).env("CARGO_TARGET_DIR", self.target());
-        // The copied script is not executable, and the copy's tests must be fully optimised anyway.
+        // The copied script is not executable, and the copy's tests must be optimised anyway.
         command.env("RUSTC_WORKSPACE_WRAPPER", "");
-        command.env("RUSTFLAGS", "-A warnings");
-        command.env("CARGO_PROFILE_DEV_OPT_LEVEL", OPT_LEVEL).env("CARGO_PROFILE_DEV_DEBUG", "0");
-        // The workspace's profile sets `lto = "off"`. Unlike `off`, `false` inlines across the codegen units of a
-        // crate.
-        command.env("CARGO_PROFILE_DEV_LTO", "false");
         // An incremental build pays off only if the copy is built again, which seldom happens.
-        command.env("CARGO_INCREMENTAL", "0");
+        command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "0");
+        // The settings above change only the packages of the workspace. In a shared target directory, they give the
+        // copy's packages their own file names. Those below would rebuild all dependencies.
+        if !self.shares_target() {
+            command.env("RUSTFLAGS", "-A warnings").env("CARGO_PROFILE_DEV_OPT_LEVEL", OPT_LEVEL);
+            // The workspace's profile sets `lto = "off"`. Unlike `off`, `false` inlines across the codegen units of a
+            // crate.
+            command.env("CARGO_PROFILE_DEV_LTO", "false");
+        }
         command
     }
 }

@@ -70,7 +70,12 @@ pub(crate) fn build(copy: &SourceCopy, bugs: &mut Vec<Bug>, unit_tests: bool) ->
     let packages: Vec<&str> = MACHINES.iter().flat_map(|package| ["--package", package]).collect();
     let all = ["build", "--keep-going", "--message-format", "json"];
     let tests = [&all[..], &["--tests", "--features", FEATURES], &packages].concat();
-    let simulator = [&all[..], &["--package", "gritmesh-sim", "--example", "simulator"], &packages].concat();
+    // The dependencies that the workspace has built have the features of all its packages.
+    let scope = match copy.shares_target() {
+        true => vec!["--workspace"],
+        false => [&packages[..], &["--package", "gritmesh-sim"]].concat(),
+    };
+    let simulator = [&all[..], &["--example", "simulator"], &scope].concat();
     let built = loop {
         let reports = if unit_tests { cargo(copy, &tests)? } else { Vec::new() };
         let invalid = match drop_invalid(copy, bugs, &reports) {
@@ -82,6 +87,7 @@ pub(crate) fn build(copy: &SourceCopy, bugs: &mut Vec<Bug>, unit_tests: bool) ->
         ensure!(error.is_empty(), "the code with all bugs in it does not build:\n{error}");
         copy.plant(bugs)?;
     };
+    copy.take_simulator()?;
     let tests = built.into_iter().filter_map(|report| {
         let folder = report.manifest_path.parent().map(Path::to_owned)?;
         Some(Tests { folder, path: report.executable? })

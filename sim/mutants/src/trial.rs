@@ -9,7 +9,7 @@ use crate::bug::Bug;
 use crate::check::{Check, Subject};
 use crate::copy::SourceCopy;
 use crate::process::on_all_cores;
-use crate::programs;
+use crate::programs::Tests;
 
 /// Unit tests that take longer than this do not run on generated changes, because they would dominate the total time.
 const SLOW_TEST: Duration = Duration::from_secs(10);
@@ -19,6 +19,18 @@ const SLOW_TEST: Duration = Duration::from_secs(10);
 pub(crate) struct Trial {
     pub(crate) bug: Bug,
     pub(crate) found: Found,
+    pub(crate) tried: Tried,
+}
+
+/// How the seeds have tried a bug. It matters only if they did not find it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tried {
+    /// Each seed has tried the bug alone, or never runs its code.
+    Alone,
+    /// All seeds have run, but some only together with other bugs, which may have masked this one.
+    InGroup,
+    /// Only this many seeds have run so far.
+    Partly(u64),
 }
 
 /// The test that found a bug.
@@ -33,25 +45,25 @@ pub(crate) enum Found {
 }
 
 /// Runs the seeds of the simulator and the unit tests to look for bugs.
-pub(crate) struct TestRunner {
-    copy: SourceCopy,
+pub(crate) struct TestRunner<'a> {
+    copy: &'a SourceCopy,
     /// The checks that run the simulator, in ascending order of their seeds.
     seeds: Vec<Check>,
     /// The checks that run a unit test, the quickest first.
     unit_tests: Vec<Check>,
 }
 
-impl TestRunner {
-    /// Builds the copy of the source code, and runs all tests with no bug active.
+impl<'a> TestRunner<'a> {
+    /// Runs the unit tests of `programs` and the first `seeds` seeds with no bug active.
     ///
     /// # Errors
-    /// If the copy does not build, or a test fails.
-    pub(crate) fn open(copy: SourceCopy, bugs: &mut Vec<Bug>, seeds: u64, unit_tests: bool) -> Result<Self> {
+    /// If a test fails.
+    pub(crate) fn open(copy: &'a SourceCopy, programs: &[Tests], seeds: u64) -> Result<Self> {
         let mut tests = Vec::new();
-        for program in programs::build(&copy, bugs, unit_tests)? {
-            tests.extend(Subject::unit_tests(&copy, &program)?);
+        for program in programs {
+            tests.extend(Subject::unit_tests(program)?);
         }
-        let measure = |subjects: &[Subject]| on_all_cores(subjects, |subject| Check::measure(&copy, subject));
+        let measure = |subjects: &[Subject]| on_all_cores(subjects, |subject| Check::measure(copy, subject));
         let mut unit_tests = measure(&tests)?;
         unit_tests.sort_by_key(Check::took);
         let seeds = measure(&(1..=seeds).map(Subject::Seed).collect::<Vec<_>>())?;
@@ -72,7 +84,7 @@ impl TestRunner {
             tests.filter(reaches).partition(|test| bug.is_by_rule() && test.is_test_of(&file));
         let seeds: Vec<&Check> = self.seeds.iter().filter(reaches).collect();
         for check in first.iter().chain(&seeds).chain(&last) {
-            if let Some(found) = check.find(&self.copy, bug.number)? {
+            if let Some(found) = check.find(self.copy, bug.number)? {
                 return Ok(found);
             }
         }
