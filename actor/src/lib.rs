@@ -85,7 +85,7 @@ pub use call::retried_firing::RetriedFiring;
 pub use call::retry_policy::{Backoff, RetryPolicy};
 pub use call::terminal_error::TerminalError;
 pub use durable::large_blob::LargeBlob;
-pub use durable::migration::{DELETE, MIGRATE};
+pub use durable::migration::{DELETE, FORGET_PEERS, MIGRATE};
 pub use durable::older_form::{MigrateBack, OlderForm};
 pub use durable::state_codec::{CollectionVisitor, Migrate, StateCodec, Storable};
 pub use durable::stored_state::StoredState;

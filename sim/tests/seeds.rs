@@ -50,6 +50,12 @@ fn late_answers_split_writes_and_takeovers_occur() {
     panic!("{missing:?} did not occur");
 }
 
+#[test]
+fn actors_forget_peers_in_some_run() {
+    let marks = |seed: u64| run(RunOptions::drawn(seed.to_string())).marks.in_nodes;
+    assert!((1..=100).any(|seed| marks(seed).contains_key(&Mark::ForgetsPeers)));
+}
+
 /// A seed whose run finds the injected bug.
 fn caught_by(sabotage: Sabotage, code: &str) -> u64 {
     caught_in(sabotage, code, |options| options)

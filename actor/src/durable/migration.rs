@@ -1,5 +1,6 @@
 //! The calls that every durable actor answers without a handler. With [`MIGRATE`] and [`DELETE`], an operator migrates
-//! or deletes the actor. With [`ATTACHMENTS`], a node asks which large objects the actor needs.
+//! or deletes the actor. With [`ATTACHMENTS`], a node asks which large objects the actor needs. With
+//! [`FORGET_PEERS`], a node lets the store shrink the actor's mailboxes.
 //!
 //! A state of an older version is migrated whenever its actor loads, and the next step stores the result. Until
 //! that step, every build must be able to read the old state. A call to [`MIGRATE`] makes the step at once,
@@ -40,9 +41,14 @@ pub const MIGRATE: &str = "$migrate";
 /// method of an application can have this name.
 pub const DELETE: &str = "$delete";
 
+/// The method whose step lets the store forget other actors with which the actor has exchanged messages. It has no
+/// arguments and no answer. The store knows which actors it may forget, and makes no step if there are none. No method
+/// of an application can have this name.
+pub const FORGET_PEERS: &str = "$forget_peers";
+
 /// Whether every durable actor has this method.
 pub(crate) fn is_built_in(method: &str) -> bool {
-    [MIGRATE, DELETE, ATTACHMENTS].contains(&method)
+    [MIGRATE, DELETE, ATTACHMENTS, FORGET_PEERS].contains(&method)
 }
 
 /// Whether `header` is a call to one of the built-in methods of durable actors, such as `$delete`. Only a plain call
@@ -115,6 +121,10 @@ fn run<A>(
     }
     if header.method == ATTACHMENTS {
         list_attachments(activation, &header, payload, cell.durable());
+        return TurnEnd::State(cell);
+    }
+    if header.method == FORGET_PEERS {
+        forget_peers(activation, &header, payload, cell.durable());
         return TurnEnd::State(cell);
     }
     let mut durable = cell.take_durable();
@@ -225,6 +235,19 @@ fn list_attachments(
     });
     let reply: OnCommit = Box::new(move |committed| payload.answer(committed.and(answer)));
     submit(activation, durable, reply, None, header.awaited_until());
+}
+
+/// Makes a step that leaves the state as it is.
+fn forget_peers(
+    activation: &Arc<dyn TurnOwner>,
+    header: &Header,
+    payload: Box<EncodedPayload>,
+    durable: &mut DurableState,
+) {
+    let draft = Draft::new(Cow::Borrowed(FORGET_PEERS), InvocationSource::Call);
+    let nothing = encode(&()).expect("an empty value can be encoded");
+    let reply: OnCommit = Box::new(move |committed| payload.answer(committed.map(|()| nothing)));
+    submit(activation, durable, reply, Some(draft), header.awaited_until());
 }
 
 fn failure_of(error: SaveError) -> Failure {

@@ -13,7 +13,7 @@ mod request;
 
 use std::task::Poll;
 
-use gritmesh_actor::{ATTACHMENTS, DELETE, MIGRATE};
+use gritmesh_actor::{ATTACHMENTS, DELETE, FORGET_PEERS, MIGRATE};
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Reads};
 use gritmesh_shard::{
     ActorKey, ReadLimits, ShardStateError, Verification, letter_from_actor, letter_from_outside,
@@ -32,10 +32,10 @@ pub(crate) use request::{ActorRequest, released_call, sender_text};
 const MARK: char = '$';
 
 /// Whether a method is administrative. The leader's engine handles such methods, never the actor. [`MIGRATE`],
-/// [`DELETE`] and [`ATTACHMENTS`] also begin with `$`, but the actor handles them. `MIGRATE` needs the code of
-/// the actor's type, and the other two must not run at the same time as a handler.
+/// [`DELETE`], [`ATTACHMENTS`] and [`FORGET_PEERS`] also begin with `$`, but the actor handles them. `MIGRATE` needs
+/// the code of the actor's type, and the others must not run at the same time as a handler.
 pub(crate) fn is_administrative(method: &str) -> bool {
-    method.starts_with(MARK) && ![MIGRATE, DELETE, ATTACHMENTS].contains(&method)
+    method.starts_with(MARK) && ![MIGRATE, DELETE, ATTACHMENTS, FORGET_PEERS].contains(&method)
 }
 
 /// A search for a sent message reads at most this many of the newest steps, so it misses the messages of older steps.

@@ -32,6 +32,7 @@ mod durable;
 mod dynamic_call;
 mod excess;
 mod failed_messages;
+mod forgetting;
 mod gauges;
 mod handler;
 mod history_cuts;

@@ -82,11 +82,13 @@ pub enum Mark {
     ReplacesRows,
     /// The last step and the head of a deleted actor were removed.
     Purges,
+    /// The fences for quiet peers of an actor are on the disk, and the actor is about to forget these peers.
+    ForgetsPeers,
 }
 
 impl Mark {
     /// Every rare event. New ones are added at the end, because an aimed fault names its event by the index here.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::Votes,
         Self::Leads,
         Self::LeadsInJoint,
@@ -124,6 +126,7 @@ impl Mark {
         Self::FiresAfterTakeover,
         Self::ReplacesRows,
         Self::Purges,
+        Self::ForgetsPeers,
     ];
 }
 

@@ -39,7 +39,7 @@ use crate::rows::PausedRow;
 
 pub use cut::{CutCommand, LooseEntry};
 pub(crate) use encoding::{CUT, STEP, VERSION, bodies};
-pub use purge::{Fence, PurgeCommand};
+pub use purge::{Fence, FenceCommand, PurgeCommand};
 pub(crate) use purge::{read_tokens, write_tokens};
 
 /// Size limit of an entry. The entry and the fields that the log adds must fit into one frame.
@@ -115,6 +115,8 @@ pub enum Command {
     CutHistory(Box<CutCommand>),
     /// Removes the last step and the head of a deleted actor.
     Purge(Box<PurgeCommand>),
+    /// Raises the shard's fences and its highest sequence number, so that an actor can forget peers.
+    Fence(FenceCommand),
 }
 
 /// Moves the head of one actor by one step and stores the step's outputs. This is a compare-and-set: it happens

@@ -1,18 +1,19 @@
 //! Fixtures that unit tests and simulated worlds share: a replica on an in-memory disk, and a fake node that collects
 //! the steps which histories propose.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use gritmesh_actor::OnCommit;
-use gritmesh_runtime::{Failure, Token};
+use gritmesh_runtime::{ActorAddress, Failure, Token};
 use gritmesh_testkit::MemoryDisk;
 use parking_lot::Mutex;
 
 use crate::{
-    ActorKey, Applied, Command, Commands, Damage, Outcome, Proposal, Proposer, ShardStateMachine,
-    detach_packs,
+    ActorKey, Applied, Command, Commands, Damage, Outcome, Proposal, Proposer, ReleasedPeers,
+    ShardStateMachine, detach_packs,
 };
 
 /// All tokens.
@@ -86,6 +87,8 @@ pub(crate) struct Node {
     pub(crate) elections: AtomicU64,
     /// The callbacks that wait for earlier proposals. If this is `None`, each callback is called immediately.
     pub(crate) observers: Mutex<Option<Vec<OnCommit>>>,
+    /// The peers that each actor may forget.
+    pub(crate) released: Mutex<BTreeMap<ActorAddress, ReleasedPeers>>,
 }
 
 impl Proposer for Node {
@@ -102,6 +105,10 @@ impl Proposer for Node {
 
     fn holds_lease(&self, _: Token) -> bool {
         self.has_lease.load(Ordering::Relaxed)
+    }
+
+    fn take_released(&self, actor: &ActorAddress) -> Option<ReleasedPeers> {
+        self.released.lock().remove(actor)
     }
 
     fn now_unix_ms(&self) -> u64 {

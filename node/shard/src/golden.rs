@@ -188,6 +188,11 @@ fn purge() -> PurgeCommand {
     }
 }
 
+fn fence() -> Command {
+    let PurgeCommand { tokens, sequence, fences, .. } = purge();
+    Command::Fence(crate::FenceCommand { tokens, sequence, fences })
+}
+
 /// The key of the record of purged actors, and its row.
 fn purge_record() -> Vec<u8> {
     let mut record = PurgeRecord::new(purge().tokens);
@@ -250,6 +255,7 @@ fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("entry-cut-1", cut((None, None))),
         ("entry-cut-remainder-1", cut((Some(id(9)), Some(id(8))))),
         ("entry-purge-2", Commands::encode(&[Command::Purge(Box::new(purge()))])),
+        ("entry-fence-3", Commands::encode(&[fence()])),
         ("purges-2", purge_record()),
         ("transfer-request-1", request().encode()),
     ];
@@ -285,6 +291,9 @@ fn samples_can_be_decoded() {
     let entry = Bytes::from(Commands::encode(&purge));
     assert_eq!(Commands::decode(&entry).unwrap(), purge);
     assert!(Commands::check_level(&entry, 1).unwrap_err().needs_newer_release());
+    let entry = Bytes::from(Commands::encode(&[fence()]));
+    assert_eq!(Commands::decode(&entry).unwrap(), [fence()]);
+    assert!(Commands::check_level(&entry, 2).unwrap_err().needs_newer_release());
     assert_eq!(TransferRequest::decode(request().encode().into()).unwrap(), request());
     assert_eq!(disk_tables::HEAD.number(), 3, "chunks identify tables by number");
 }

@@ -17,10 +17,13 @@ use crate::error::ShardStateError;
 
 /// The highest format level that this release supports. A release that adds a command to the logs, or a new
 /// encoding of rows or objects, raises it.
-pub const FORMAT_LEVEL: u8 = 2;
+pub const FORMAT_LEVEL: u8 = 3;
 
 /// The level from which a shard [purges](crate::PurgeCommand) deleted actors.
 pub const PURGE_LEVEL: u8 = 2;
+
+/// The level from which a shard raises its [fences](crate::FenceCommand), so that living actors can forget peers.
+pub const FENCE_LEVEL: u8 = 3;
 
 /// The level of shards whose level was never raised.
 pub const FIRST_LEVEL: u8 = 1;

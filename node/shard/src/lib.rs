@@ -22,6 +22,7 @@
 //! * `history` gives an activation access to its past and builds its next step.
 //! * `cut_planner` chooses old steps to delete. A `horizon` stands for the deleted steps, and `loose_object` keeps
 //!   those of their objects that the kept steps still need. `purge` removes the last step of a deleted actor.
+//!   `forgetting` removes quiet peers from the mailboxes of a living one.
 //! * `delivery` sends the messages of committed steps, and `reminders` fires their reminders. Both retry
 //!   until they succeed. `unread` reads their rows for a new leader. `replay` names the dead letter that a call runs
 //!   again.
@@ -42,6 +43,7 @@ mod error;
 #[cfg(any(test, feature = "worlds"))]
 mod fixtures;
 mod flat;
+mod forgetting;
 #[cfg(test)]
 mod golden;
 mod history;
@@ -78,8 +80,8 @@ pub use backoff::{ATTEMPTS_BEFORE_PAUSE, BackoffLimits, Refusals};
 pub use codec::{attach_packs, detach_packs};
 pub use command::{
     COMMANDS_BYTES_MAX, COMMANDS_MAX, Command, Commands, CutCommand, DeadLetterEntry, EXPIRED_RECORDS_MAX,
-    Fence, LOCATED_MAX, LooseEntry, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX, ReminderEntry,
-    StepCommand,
+    Fence, FenceCommand, LOCATED_MAX, LooseEntry, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX,
+    ReminderEntry, StepCommand,
 };
 pub use cut_planner::{CutLimits, CutPlanner, PlannedCut, cut_due_unix_ms, excess_history};
 pub use dead_letter::{StoredDeadLetter, date_letter};
@@ -88,10 +90,13 @@ pub use delivery::{
     WaitingMessage,
 };
 pub use error::ShardStateError;
+pub use forgetting::{ForgettingLimits, LastOfPeer, QuietPeers, ReleasedPeers, quiet_peers};
 pub use history::{Damage, Histories, HistoryLimits, Proposal, Proposer};
 pub use horizon::{CutReason, Horizon};
 pub use keys::ActorKey;
-pub use level::{FIRST_LEVEL, FORMAT_LEVEL, PURGE_LEVEL, check_level, delete_level, put_level, stored_level};
+pub use level::{
+    FENCE_LEVEL, FIRST_LEVEL, FORMAT_LEVEL, PURGE_LEVEL, check_level, delete_level, put_level, stored_level,
+};
 pub use limits::ShardLimits;
 pub use objects::{DiskObjects, intact_pack, repair};
 pub use outside::{

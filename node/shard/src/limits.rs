@@ -4,6 +4,7 @@ use gritmesh_runtime::{LimitSet, NamedLimit};
 
 use crate::backoff::BackoffLimits;
 use crate::delivery::{DeliveryLimits, OutboxLimits};
+use crate::forgetting::ForgettingLimits;
 use crate::history::HistoryLimits;
 use crate::page::ReadLimits;
 use crate::reminders::ReminderLimits;
@@ -29,6 +30,8 @@ pub struct ShardLimits {
     pub transfer: TransferLimits,
     /// Limits of the outbox.
     pub outbox: OutboxLimits,
+    /// Limits of the forgetting of peers.
+    pub forgetting: ForgettingLimits,
 }
 
 impl LimitSet for ShardLimits {
@@ -41,5 +44,6 @@ impl LimitSet for ShardLimits {
         self.read.each(see);
         self.transfer.each(see);
         self.outbox.each(see);
+        self.forgetting.each(see);
     }
 }

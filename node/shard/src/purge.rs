@@ -22,8 +22,8 @@
 //!
 //! The command is a compare-and-set on the head. If the actor has made another step, it changes nothing.
 //!
-//! **Deliberately absent.** The removal of the cursors that other actors keep for a purged actor: only their own steps
-//! could change their histories. The removal of packs of uncommitted steps: `pack_removal` does that. The purge of
+//! **Deliberately absent.** The removal of the cursors that other actors keep for a purged actor: `forgetting` does
+//! that with steps of their own. The removal of packs of uncommitted steps: `pack_removal` does that. The purge of
 //! an actor whose inbox and outbox are too large for one cut: its last step does not count as a tombstone.
 
 use gritmesh_runtime::{ActorAddress, Reads, Table, Token};

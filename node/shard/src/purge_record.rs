@@ -1,4 +1,5 @@
-//! The one record that a shard keeps about all its purged actors. Its size does not grow with their number.
+//! The one record that a shard keeps about all its purged actors and forgotten peers. Its size does not grow with their
+//! number.
 
 use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, Table, Token};
@@ -15,14 +16,14 @@ const VERSION: u8 = 1;
 const KEY: &[u8] = b"purges/";
 const WHAT: &str = "the record of a shard's purged actors";
 
-/// The record of a shard's purged actors. A shard gets it with its first purge.
+/// The record of a shard's purged actors. A shard gets it with its first purge, or before an actor first forgets peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PurgeRecord {
     /// The first and the last token of the shard.
     tokens: (Token, Token),
-    /// The log index of the last purge.
+    /// The log index of the last purge; 0 before the first one.
     index: u64,
-    /// The highest sequence number of a message that a purged actor has sent.
+    /// The highest sequence number of a message that a purged actor has sent, or that was sent to a forgotten peer.
     sequence: u64,
     /// The fences: at most one for each sending shard, sorted by the shards' tokens.
     fences: Vec<Fence>,
@@ -54,13 +55,26 @@ impl PurgeRecord {
     /// Records a purge. `index` is the log index of its command.
     pub(crate) fn add(&mut self, purge: &PurgeCommand, index: u64) {
         self.index = index;
-        self.sequence = self.sequence.max(purge.sequence);
-        for fence in &purge.fences {
+        self.raise(purge.sequence, &purge.fences);
+    }
+
+    /// Raises the highest sequence number and the fences. Lower values change nothing.
+    pub(crate) fn raise(&mut self, sequence: u64, fences: &[Fence]) {
+        self.sequence = self.sequence.max(sequence);
+        for fence in fences {
             match self.fences.binary_search_by_key(&fence.tokens, |known| known.tokens) {
                 Ok(at) => self.fences[at].index = self.fences[at].index.max(fence.index),
                 Err(at) => self.fences.insert(at, *fence),
             }
         }
+    }
+
+    /// Whether the record was raised to these values, or beyond them.
+    pub(crate) fn covers(&self, sequence: u64, fences: &[Fence]) -> bool {
+        let is_known = |fence: &Fence| {
+            self.fences.iter().any(|known| known.tokens == fence.tokens && known.index >= fence.index)
+        };
+        sequence <= self.sequence && fences.iter().all(is_known)
     }
 
     /// Whether a delivery may be a duplicate of a message that a purged actor has processed. `log_index` is the last

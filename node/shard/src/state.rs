@@ -5,20 +5,21 @@
 //!
 //! **Design.** [`ShardStateMachine`] turns an entry into changes of tables and reports the outcomes. A command depends
 //! on one thing only, the head of an actor: a step is a compare-and-set, and so are a cut and a purge. Heads stay in
-//! memory until the engine reports that they are on disk. A bounded cache then keeps some, to save reads. A purge also
-//! updates the shard's [`PurgeRecord`]. A snapshot replaces that record and the heads in the same batch. No command may
-//! read another table, because an interrupted snapshot transfer leaves newer rows there.
+//! memory until the engine reports that they are on disk. A bounded cache then keeps some, to save reads. Purges and
+//! fences update the shard's [`PurgeRecord`]. A snapshot replaces that record and the heads in the same batch. No
+//! command may read another table, because an interrupted snapshot transfer leaves newer rows there.
 //!
 //! **Deliberately absent.** Writing. The caller puts the changes of an entry into one batch with the index of the
 //! last applied entry. That batch needs no sync of its own, because lost entries are applied again.
 
 mod outcome;
+mod step_rows;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use gritmesh_runtime::{Change, Reads, limits};
+use gritmesh_runtime::{Change, Reads, Token, limits};
 
-use crate::command::{Command, CutCommand, PurgeCommand, ReminderEntry, StepCommand};
+use crate::command::{Command, CutCommand, PurgeCommand, StepCommand};
 use crate::disk_tables;
 use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
@@ -26,7 +27,7 @@ use crate::level::{FIRST_LEVEL, PURGE_LEVEL};
 use crate::purge_record::PurgeRecord;
 use crate::rows::HeadRow;
 use crate::sabotage::StateSabotage;
-use crate::step_index::{IndexedStep, location_rows};
+use step_rows::{outputs, reminder};
 
 pub use outcome::Outcome;
 
@@ -60,7 +61,7 @@ pub struct ShardStateMachine {
     acknowledged: BTreeMap<(ActorKey, ActorKey), u64>,
     /// The shard's format level.
     level: u8,
-    /// The record of the purged actors; `None` until a purge loads it.
+    /// The record of the purged actors; `None` until a command needs it.
     purges: Option<PurgeRecord>,
 }
 
@@ -133,6 +134,7 @@ impl ShardStateMachine {
                 Command::Step(step) => self.load_head(&step.actor, reads)?,
                 Command::CutHistory(cut) => self.load_head(&cut.actor, reads)?,
                 Command::Purge(purge) => self.load_for_purge(purge, reads)?,
+                Command::Fence(fence) => self.load_record(fence.tokens, reads)?,
                 _ => {}
             }
         }
@@ -185,11 +187,16 @@ impl ShardStateMachine {
     }
 
     fn load_for_purge(&mut self, purge: &PurgeCommand, reads: &dyn Reads) -> Result<(), ShardStateError> {
-        if self.purges.is_none() {
-            let stored = PurgeRecord::read(reads, purge.actor.token())?;
-            self.purges = Some(stored.unwrap_or_else(|| PurgeRecord::new(purge.tokens)));
-        }
+        self.load_record(purge.tokens, reads)?;
         self.load_head(&purge.actor, reads)
+    }
+
+    fn load_record(&mut self, tokens: (Token, Token), reads: &dyn Reads) -> Result<(), ShardStateError> {
+        if self.purges.is_none() {
+            let stored = PurgeRecord::read(reads, tokens.0)?;
+            self.purges = Some(stored.unwrap_or_else(|| PurgeRecord::new(tokens)));
+        }
+        Ok(())
     }
 
     fn command(&mut self, command: Command, changes: &mut Vec<Change>) -> Outcome {
@@ -232,6 +239,12 @@ impl ShardStateMachine {
             Command::Purge(purge) => {
                 let is_done = self.purge(&purge, changes);
                 Outcome::Purged { actor: purge.actor, is_done }
+            }
+            Command::Fence(fence) => {
+                let record = self.purges.as_mut().expect("`apply` has loaded the record");
+                record.raise(fence.sequence, &fence.fences);
+                changes.push(record.row());
+                Outcome::Fenced
             }
         }
     }
@@ -348,45 +361,6 @@ impl ShardStateMachine {
                 self.heads.remove(&actor);
             }
         }
-    }
-}
-
-/// Adds the rows for the objects and the outputs of a step to `changes`. The step's pack is already on disk.
-fn outputs(step: &StepCommand, changes: &mut Vec<Change>) {
-    let actor = &step.actor;
-    let indexed = IndexedStep {
-        number: step.number,
-        time_unix_ms: step.time_unix_ms,
-        id: step.head,
-        located: step.located.clone(),
-    };
-    changes.push(indexed.row(actor.token()));
-    // Most steps have no such rows, and then need not allocate the value that the rows share.
-    if !indexed.located.is_empty() {
-        changes.extend(location_rows(actor.token(), &step.head, indexed.located));
-    }
-    for sent in &step.outbox {
-        let key = keys::outbox(actor, &sent.receiver, sent.sequence);
-        changes.push(Change::put(disk_tables::OUTBOX, key, sent.row.as_ref()));
-    }
-    changes.extend(step.reminders.iter().map(|entry| reminder(actor, entry)));
-    if let Some((key, row)) = &step.answer {
-        changes.push(Change::put(disk_tables::IDEMPOTENCY_RECORD, actor.with(key), row.as_ref()));
-    }
-    if let Some(letter) = &step.dead_letter {
-        let key = keys::dead_letter(actor, &letter.sender, letter.sequence);
-        changes.push(match &letter.row {
-            Some(row) => Change::put(disk_tables::DEAD_LETTER, key, row.as_ref()),
-            None => Change::delete(disk_tables::DEAD_LETTER, key),
-        });
-    }
-}
-
-fn reminder(actor: &ActorKey, entry: &ReminderEntry) -> Change {
-    let key = actor.with(&entry.name);
-    match &entry.row {
-        Some(row) => Change::put(disk_tables::REMINDER, key, row.as_ref()),
-        None => Change::delete(disk_tables::REMINDER, key),
     }
 }
 

@@ -32,7 +32,7 @@ const OFTEN_SMALL: [&str; 5] = [
 
 /// Sets of limits that have little effect unless the whole set is small. In a run with small limits, each set is made
 /// small with the probability [`TOGETHER_SHARE`].
-const SMALL_TOGETHER: [&[&str]; 4] = [
+const SMALL_TOGETHER: [&[&str]; 5] = [
     // Effect: replicas need snapshots, and each snapshot takes many requests and writes.
     &["replica.kept_entries", "replica.cut_entries", "transfer.window_heads", "pulls.load_bytes"],
     // Effect: a new leader makes steps before it has read its pending messages and reminders.
@@ -41,6 +41,8 @@ const SMALL_TOGETHER: [&[&str]; 4] = [
     &["objects.kept", "objects.settled_after", "objects.check_every", "objects.round_again"],
     // Effect: the log becomes full and refuses steps.
     &["replica.uncommitted_bytes", "engine.entry_bytes"],
+    // Effect: actors forget their peers.
+    &["forgetting.peers", "forgetting.steps", "forgetting.quiet"],
 ];
 const TOGETHER_SHARE: f64 = 0.3;
 

@@ -6,7 +6,7 @@ use gritmesh_actor::{CallError, Context, actor, handlers};
 use gritmesh_core::NodeOptions;
 use gritmesh_core::disk_tables;
 use gritmesh_runtime::ActorAddress;
-use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, keys};
+use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, ForgettingLimits, PURGE_LEVEL, keys, show};
 use gritmesh_sim::{Intervention, NodeIndex, Sim};
 use serde::{Deserialize, Serialize};
 
@@ -174,4 +174,54 @@ fn a_message_that_a_stalled_leader_sends_after_the_purge_does_not_run_again() {
         assert!(sim.run_until(LIMIT, Sim::is_ready));
         assert!(reports(&mut sim) <= 2, "a stall after {micros} µs");
     }
+}
+
+/// Options with which an actor forgets its peers from 21 entries on, after two quiet seconds.
+fn forgetting(format_level: u8) -> NodeOptions {
+    let (mut options, quiet) =
+        (NodeOptions { format_level, ..NodeOptions::default() }, Duration::from_secs(2));
+    options.limits.shard.forgetting =
+        ForgettingLimits { peers: 20, steps: 0, quiet, portion: 16, asked_at_once: 4 };
+    options
+}
+
+/// The largest number of entries that the mailboxes of the office have on a disk.
+fn entries(sim: &Sim) -> u64 {
+    let on =
+        |node| show(&*sim.world().disk_contents(NodeIndex(node)), &address("office/o"), None).unwrap().peers;
+    (0..3).map(on).map(|(senders, receivers)| senders + receivers).max().unwrap()
+}
+
+#[test]
+fn an_actor_with_ever_new_peers_keeps_few_and_gets_each_message_once() {
+    let mut sim = start(6, forgetting(FORMAT_LEVEL));
+    for round in 1..=4 {
+        // Half of the jobs have the address of one that the office has forgotten.
+        (0..40).for_each(|number| give(&mut sim, &format!("j{}", round * 20 + number)));
+        assert_eq!(reports(&mut sim), round * 40);
+        if round == 2 {
+            sim.restart(leader(&sim, "office/o"));
+            assert!(sim.run_until(LIMIT, Sim::is_ready));
+        }
+        sim.advance(Duration::from_secs(15));
+        assert!(entries(&sim) <= 20, "{} entries in round {round}", entries(&sim));
+    }
+    assert_eq!(reports(&mut sim), 160);
+}
+
+#[test]
+fn an_actor_keeps_its_peers_until_the_upgrade_is_finalized() {
+    let mut sim = start(7, forgetting(PURGE_LEVEL));
+    (0..20).for_each(|number| give(&mut sim, &format!("j{number}")));
+    for node in 0..3 {
+        sim.set_release(node, FORMAT_LEVEL);
+        sim.restart(node);
+        assert!(sim.run_until(LIMIT, Sim::is_ready));
+    }
+    sim.advance(Duration::from_secs(15));
+    assert_eq!(entries(&sim), 40);
+    let node = sim.node(0).unwrap().clone();
+    assert_eq!(sim.block_on(node.finalize_upgrade(false, LIMIT)).unwrap().unwrap().finalized, 64);
+    sim.advance(Duration::from_secs(15));
+    assert_eq!(entries(&sim), 0);
 }

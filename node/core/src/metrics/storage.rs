@@ -29,6 +29,7 @@ pub(crate) struct StorageMetrics {
     due_s: AtomicU32,
     pub(crate) expired_letters: Count,
     pub(crate) purged_actors: Count,
+    pub(crate) forgotten_peers: Count,
     pub(crate) copied_bytes: Count,
     pub(crate) copy_limit: Level,
     pub(crate) bytes_to_copy: Level,
@@ -49,6 +50,11 @@ impl StorageMetrics {
                 "Dead letters deleted because of their age",
             ),
             purged_actors: registered(registry, "purged_actors", "Deleted actors of which nothing is left"),
+            forgotten_peers: registered(
+                registry,
+                "forgotten_peers",
+                "Quiet senders and receivers that actors could forget",
+            ),
             copied_bytes: registered(registry, "copied_bytes", "Bytes sent to nodes that lacked a copy"),
             copy_limit: registered(
                 registry,

@@ -6,7 +6,7 @@ use gritmesh_actor::{
     Actor, DeadLetter, DedupResult, Draft, Envelope, Header, InvocationSource, OnCommit, Persistence,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads, Token};
-use gritmesh_shard::{ActorKey, Damage, Histories, Proposal, Proposer, newest_build};
+use gritmesh_shard::{ActorKey, Damage, Histories, Proposal, Proposer, ReleasedPeers, newest_build};
 use gritmesh_store::ObjectId;
 
 use super::{Node, counts, deployments, pausing};
@@ -135,6 +135,12 @@ impl Proposer for Node {
     fn holds_lease(&self, token: Token) -> bool {
         let now = self.environment.clock.now();
         self.cluster.shard_of(token).is_some_and(|shard| self.hosting.holds_lease(shard, now))
+    }
+
+    fn take_released(&self, actor: &ActorAddress) -> Option<ReleasedPeers> {
+        let (_, peers) = self.hosting.released.lock().take_if(|(address, _)| *address == *actor)?;
+        counts::reach(self, self.cluster.shard_of(actor.token()), Mark::ForgetsPeers);
+        Some(peers)
     }
 
     fn forgets_cursors(&self) -> bool {

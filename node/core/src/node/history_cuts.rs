@@ -17,7 +17,8 @@
 //! Each cut deletes a limited number of steps and objects, so a long history delays nothing else. If this node does not
 //! host a type, the actors of that type keep their steps, because only the type says how many they need.
 //!
-//! The same task finds the deleted actors that can be [purged](super::purges).
+//! The same task finds the deleted actors that can be [purged](super::purges), and starts the
+//! [forgetting](super::forgetting) of peers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -30,6 +31,7 @@ use gritmesh_shard::{
     excess_history, head,
 };
 
+use super::forgetting::Forgetting;
 use super::log_limit::LogLimit;
 use super::purges::Purges;
 use super::stored::Heads;
@@ -59,9 +61,11 @@ pub(super) fn start(node: &Arc<Node>) {
     let (clock, spawn) = (Arc::clone(&node.environment.clock), Arc::clone(&node.environment.spawn));
     node.environment.spawn.spawn(Box::pin(async move {
         let (mut round, mut pause) = (Round::default(), limits.look_every);
+        let mut forgetting = Forgetting::default();
         loop {
             spawn.sleep_until(clock.now() + pause).await;
             let Some(node) = weak.upgrade() else { return };
+            forgetting.handle_tick(&node);
             let histories = round.next(&node, limits.looked_at.max(1));
             drop(node);
             for some in histories.chunks(limits.looked_at_once.max(1)) {

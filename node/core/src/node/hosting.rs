@@ -8,6 +8,7 @@ use gritmesh_actor::{
     ActivationPhase, ActorType, AnyActivation, Directory, Header, Host, Registry, ReleaseGuard,
 };
 use gritmesh_runtime::{ActorAddress, Epoch, Failure, FailureCode, Instant, NodeId, Rng, ShardId, Token};
+use gritmesh_shard::ReleasedPeers;
 use gritmesh_sharding::Route;
 use parking_lot::Mutex;
 
@@ -32,6 +33,8 @@ pub(super) struct Hosting {
     rng: Mutex<Rng>,
     metrics: Arc<Metrics>,
     pub(super) paused_types: PausedTypes,
+    /// The actor that this node is asking to forget peers, with these peers.
+    pub(super) released: Mutex<Option<(ActorAddress, ReleasedPeers)>>,
 }
 
 impl Hosting {
@@ -44,6 +47,7 @@ impl Hosting {
             rng: Mutex::new(rng),
             metrics,
             paused_types: PausedTypes::default(),
+            released: Mutex::new(None),
         }
     }
 

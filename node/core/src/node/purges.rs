@@ -100,7 +100,7 @@ fn plan(node: &Node, shard: ShardId, actor: &ActorKey) -> Option<PlannedPurge> {
 }
 
 /// Asks a sender's shard for its fence. `None` if the sender holds a message for the receiver, or does not answer.
-async fn ask_sender(node: &Node, sender: &ActorAddress, receiver: &ActorAddress) -> Option<Fence> {
+pub(super) async fn ask_sender(node: &Node, sender: &ActorAddress, receiver: &ActorAddress) -> Option<Fence> {
     let tokens = node.cluster.tokens_of(node.cluster.shard_of(sender.token())?)?;
     let timeout = Some(node.options.limits.calls.delivery);
     let answer = administration::send(node, sender, admin::released_call(receiver), timeout).await.ok()?;

@@ -386,6 +386,7 @@ pub(super) fn result_of(outcome: &Outcome) -> Result<(), Failure> {
         }
         Outcome::Stepped(_)
         | Outcome::Purged { .. }
+        | Outcome::Fenced
         | Outcome::Acknowledged { .. }
         | Outcome::Paused { .. }
         | Outcome::Resumed { .. }

@@ -52,7 +52,8 @@ pub(crate) enum ShardEvent {
     /// Begin to plan a cut: the deletion of an actor's oldest steps. `wall_ms` is the time of the wall clock. `on_full`
     /// is called if the shard is planning too many other cuts, and dropped otherwise.
     BeginCut { cut: Box<DueCut>, wall_ms: u64, on_full: OnCommit },
-    /// Write the changes of all applied entries to the disk now, so that a cut can be planned. Report when done.
+    /// Write the changes of all applied entries to the disk now, so that a cut can be planned or an actor finds
+    /// new fences. Report when done.
     FlushForCut(OnCommit),
     /// The planning of a cut of an actor's history has ended. `cut` is `None` if nothing is to be deleted.
     CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<CutCommand>, OnCommit)> },

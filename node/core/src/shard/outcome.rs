@@ -44,7 +44,7 @@ pub(super) fn perform(
             return outputs.map_or(Ok(()), |outputs| outputs.handle_reminder_change(actor, message, context));
         }
         Outcome::Refused { .. } | Outcome::Resumed { .. } | Outcome::DeadLetterDropped { .. } => {}
-        Outcome::LevelSet { .. } | Outcome::HistoryCut { .. } | Outcome::Purged { .. } => {}
+        Outcome::LevelSet { .. } | Outcome::HistoryCut { .. } | Outcome::Purged { .. } | Outcome::Fenced => {}
     }
     Ok(())
 }

@@ -6,12 +6,12 @@ use gritmesh_store::ObjectId;
 
 use super::{
     COMMANDS_BYTES_MAX, COMMANDS_MAX, Command, Commands, CutCommand, DeadLetterEntry, EXPIRED_RECORDS_MAX,
-    LOCATED_MAX, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
+    FenceCommand, LOCATED_MAX, OutboxEntry, PurgeCommand, REMINDER_CHANGES_MAX, ReminderEntry, StepCommand,
 };
 use crate::error::ShardStateError;
 use crate::flat::{Reader, Write};
 use crate::keys::{ACTOR_KEY_BYTES_MAX, ActorKey, PLAIN_IDEMPOTENCY_KEY_BYTES_MAX};
-use crate::level::{FIRST_LEVEL, PURGE_LEVEL, check_level};
+use crate::level::{FENCE_LEVEL, FIRST_LEVEL, PURGE_LEVEL, check_level};
 use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 
 /// The version of the encoding.
@@ -26,6 +26,7 @@ const OUTSIDE_MESSAGE: u8 = 7;
 const SET_LEVEL: u8 = 8;
 const CUT_HISTORY: u8 = 9;
 const PURGE: u8 = 10;
+const FENCE: u8 = 11;
 
 /// A mark that an entry has instead of a pack's length if the pack is gone, because its step was cut from the history.
 pub(crate) const CUT: u32 = u32::MAX;
@@ -73,6 +74,7 @@ impl Commands {
                 (SET_LEVEL, body) => check_level(Reader::new(body, "a command").u8()?, supported)?,
                 (STEP..=CUT_HISTORY, _) => {}
                 (PURGE, _) => check_level(PURGE_LEVEL, supported)?,
+                (FENCE, _) => check_level(FENCE_LEVEL, supported)?,
                 (tag, _) => return Err(ShardStateError::UnknownCommand { tag }),
             }
         }
@@ -112,6 +114,7 @@ impl Command {
             | Self::SetLevel { .. }
             | Self::CutHistory(_) => FIRST_LEVEL,
             Self::Purge(_) => PURGE_LEVEL,
+            Self::Fence(_) => FENCE_LEVEL,
         }
     }
 
@@ -130,6 +133,7 @@ impl Command {
             Self::OutsideMessage { message, .. } => 2 * ACTOR + message.name.len() + row_len(&message.row),
             Self::CutHistory(cut) => cut.size_hint(),
             Self::Purge(purge) => purge.size_hint(),
+            Self::Fence(fence) => fence.size_hint(),
         }
     }
 
@@ -145,6 +149,7 @@ impl Command {
             Self::SetLevel { .. } => SET_LEVEL,
             Self::CutHistory(_) => CUT_HISTORY,
             Self::Purge(_) => PURGE,
+            Self::Fence(_) => FENCE,
         });
         let length_at = entry.len();
         entry.u32(0);
@@ -174,6 +179,7 @@ impl Command {
             Self::SetLevel { level } => entry.u8(*level),
             Self::CutHistory(cut) => cut.write(entry),
             Self::Purge(purge) => purge.write(entry),
+            Self::Fence(fence) => fence.write(entry),
         }
         let length = u32::try_from(entry.len() - length_at - 4).expect("an entry is smaller than a frame");
         entry[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
@@ -203,6 +209,7 @@ impl Command {
             SET_LEVEL => Self::SetLevel { level: body.u8()? },
             CUT_HISTORY => Self::CutHistory(Box::new(CutCommand::read(&mut body)?)),
             PURGE => Self::Purge(Box::new(PurgeCommand::read(&mut body)?)),
+            FENCE => Self::Fence(FenceCommand::read(&mut body)?),
             // The log's records have checksums, so the tag is not damaged: a newer release has written the
             // command.
             _ => return Err(ShardStateError::UnknownCommand { tag }),

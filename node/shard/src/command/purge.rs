@@ -1,4 +1,5 @@
-//! The command that removes the last step of a deleted actor. The module `purge` says when that is safe.
+//! The commands that change a shard's fences: one removes the last step of a deleted actor, and one lets a living actor
+//! forget peers. The modules `purge` and `forgetting` say when that is safe.
 
 use gritmesh_runtime::{Change, Token};
 use gritmesh_store::ObjectId;
@@ -25,6 +26,17 @@ pub struct PurgeCommand {
     /// The highest sequence number of the messages that the actor has sent; 0 if it has sent none.
     pub sequence: u64,
     /// The fences for the shards of the actor's senders.
+    pub fences: Vec<Fence>,
+}
+
+/// Raises the fences and the highest sequence number of a shard, and never lowers them. It changes no actor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FenceCommand {
+    /// The first and the last token of the shard.
+    pub tokens: (Token, Token),
+    /// The highest sequence number of the messages to the receivers that an actor will forget; 0 if there are none.
+    pub sequence: u64,
+    /// The fences for the shards of the senders that the actor will forget.
     pub fences: Vec<Fence>,
 }
 
@@ -80,6 +92,24 @@ impl PurgeCommand {
             return Err(body.malformed());
         }
         Ok(Self { actor, head, located, has_loose, tokens, sequence, fences: Fence::read_all(body)? })
+    }
+}
+
+impl FenceCommand {
+    /// The size of the encoded command, or a little more.
+    pub(crate) const fn size_hint(&self) -> usize {
+        32 + Fence::BYTES * self.fences.len()
+    }
+
+    pub(crate) fn write(&self, body: &mut Vec<u8>) {
+        write_tokens(self.tokens, body);
+        body.u64(self.sequence);
+        self.fences.iter().for_each(|fence| fence.write(body));
+    }
+
+    pub(crate) fn read(body: &mut Reader) -> Result<Self, ShardStateError> {
+        let (tokens, sequence) = (read_tokens(body)?, body.u64()?);
+        Ok(Self { tokens, sequence, fences: Fence::read_all(body)? })
     }
 }
 

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use gritmesh_actor::{
-    Collection, DedupResult, Draft, InvocationSource, OnCommit, Outgoing, Persistence, ReminderInfo,
+    Collection, DedupResult, Draft, FORGET_PEERS, InvocationSource, OnCommit, Outgoing, Persistence,
+    ReminderInfo,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
-use gritmesh_store::{ObjectId, SortedMap, Value};
+use gritmesh_store::{Object, ObjectId, SortedMap, Value};
 
 use super::collection::TreeCollection;
 use super::letters::ActorLetters;
@@ -20,6 +21,7 @@ use super::reminder_changes::{self, ReminderRows};
 use crate::command::Command;
 use crate::disk_tables;
 use crate::error::ShardStateError;
+use crate::forgetting::is_deleted;
 use crate::keys::{self, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::objects::StepObjects;
 use crate::outside::letters_full;
@@ -42,6 +44,8 @@ const CHECKED_TURNS: u32 = 256;
 pub(super) struct Newest {
     pub(super) id: ObjectId,
     pub(super) number: u64,
+    /// Whether the step is known to have deleted the actor.
+    pub(super) deletes: bool,
 }
 
 /// The history of one activation.
@@ -94,7 +98,7 @@ impl ActorHistory {
             let objects = StepObjects::of_head(&*pool.reads, &history.actor, &head)?;
             let step = objects.step();
             step.build().into_iter().for_each(|build| pool.proposer.found_build(build));
-            history.newest = Some(Newest { id: head.id, number: head.number });
+            history.newest = Some(Newest { id: head.id, number: head.number, deletes: is_deleted(&head) });
             history.inbox.root = step.inbox();
             history.outbox.root = step.outbox();
             let core = SortedMap::tree(&objects, Some(step.core()));
@@ -184,6 +188,21 @@ impl ActorHistory {
             }
             Err(error) => DedupResult::CachedReply(Err(self.pool.failed(error))),
         }
+    }
+
+    /// Removes the peers that the node has released from both mailboxes, and adds the new nodes to `objects`. Returns
+    /// whether anything has changed. If so, the caller must make a step.
+    fn forget_peers(&mut self, objects: &mut Vec<Object>) -> Result<bool, Failure> {
+        let Some(peers) = self.pool.proposer.take_released(&self.address) else { return Ok(false) };
+        // The next turn may need the record in place of the entries, and reads it from the disk.
+        let is_covered = self.pool.purges()?.is_some_and(|it| it.covers(peers.sequence(), peers.fences()));
+        // A step would make a deleted actor alive again.
+        if !is_covered || self.newest.is_some_and(|newest| newest.deletes) {
+            return Ok(false);
+        }
+        let forgets_senders = self.inbox.forget(&self.pool, peers.senders(), objects)?;
+        let forgets_receivers = self.outbox.forget(&self.pool, peers.receivers(), objects)?;
+        Ok(forgets_senders || forgets_receivers)
     }
 
     /// Wraps `on_commit`, so that a refused step marks the history as broken.
@@ -310,13 +329,25 @@ impl Persistence for ActorHistory {
             return on_commit(Err(aborted(*code)));
         }
         let Some(draft) = step else { return self.observe(on_commit) };
+        let mut objects = Vec::with_capacity(4);
+        if draft.method == FORGET_PEERS && matches!(draft.origin, InvocationSource::Call) {
+            match self.forget_peers(&mut objects) {
+                Ok(true) => {}
+                Ok(false) => return self.observe(on_commit),
+                Err(unreadable) => {
+                    // The inbox may already have nodes that are in no step.
+                    self.mark_broken(unreadable.code);
+                    return on_commit(Err(unreadable));
+                }
+            }
+        }
         let caused_by = match &draft.origin {
             InvocationSource::Message { from, .. } if !draft.sends.is_empty() => Some(ActorKey::of(from)),
             _ => None,
         };
         let deletes_state = draft.deletes && (self.state.is_some() || self.core.len() > 1);
         let frees_space = deletes_state || self.pool.proposer.frees_space(&self.address, &draft.method);
-        match self.build_step(draft) {
+        match self.build_step(draft, objects) {
             Ok((step, volatile)) => {
                 let (token, command) = (self.pool.token, Command::Step(Box::new(step)));
                 let on_commit = self.track_outcome(on_commit);

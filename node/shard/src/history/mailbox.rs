@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use gritmesh_actor::DedupResult;
 use gritmesh_runtime::{ActorAddress, Failure};
-use gritmesh_store::{ObjectId, SortedMap, Value};
+use gritmesh_store::{Changes, Object, ObjectId, SortedMap, Value};
 
 use super::limits::HistoryLimits;
 use super::pool::ObjectPool;
+use crate::forgetting::LastOfPeer;
 
 /// The last message to or from another actor: the sequence number and the id.
 pub(super) type LastMessage = (u64, ObjectId);
@@ -31,7 +32,7 @@ impl Mailbox {
     ) -> Result<DedupResult, Failure> {
         let last = self.last(pool, from)?;
         // Refuse a delivery from before the fence, because a purged actor with this address may have processed the
-        // message. If the message is still unprocessed, the sender sends it again.
+        // message, or this actor before it forgot the sender. If the message is unprocessed, the sender sends it again.
         if last.is_none() && pool.purges()?.is_some_and(|purges| purges.is_fenced(from.token(), log_index)) {
             return Ok(DedupResult::OutOfOrder);
         }
@@ -63,6 +64,30 @@ impl Mailbox {
         };
         self.keep(key.to_vec(), last, &pool.limits);
         Ok(last)
+    }
+
+    /// Removes the peers whose last message is still the given one, and adds the new nodes to `objects`. Returns whether
+    /// it has removed any.
+    pub(super) fn forget(
+        &mut self,
+        pool: &ObjectPool,
+        peers: &[LastOfPeer],
+        objects: &mut Vec<Object>,
+    ) -> Result<bool, Failure> {
+        let mut changes = Changes::new();
+        for (peer, released) in peers {
+            if self.last(pool, peer)?.is_some_and(|(sequence, _)| sequence == *released) {
+                changes.insert(peer.as_key().as_bytes().to_vec(), None);
+            }
+        }
+        if changes.is_empty() {
+            return Ok(false);
+        }
+        let edited =
+            SortedMap::mailbox(pool, self.root).edit(changes).map_err(|error| pool.read_failed(error))?;
+        objects.extend(edited.new);
+        *self = Self { root: edited.root, recent: BTreeMap::new() };
+        Ok(true)
     }
 
     /// Caches the last messages to or from some actors. The mailbox's tree contains them too, so the cache may drop any

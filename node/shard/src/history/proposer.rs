@@ -6,6 +6,7 @@ use gritmesh_store::ObjectId;
 
 use crate::command::Command;
 use crate::error::ShardStateError;
+use crate::forgetting::ReleasedPeers;
 use crate::keys::ActorKey;
 
 /// The services that a node provides to histories.
@@ -31,6 +32,11 @@ pub trait Proposer: Send + Sync {
     /// Whether this node holds the lease of the token's shard. If so, it knows every committed step of the
     /// shard.
     fn holds_lease(&self, token: Token) -> bool;
+
+    /// Takes the peers that an actor may forget now, if the node has found any.
+    fn take_released(&self, _actor: &ActorAddress) -> Option<ReleasedPeers> {
+        None
+    }
 
     /// Whether processed messages run again. This is a deliberate bug that the simulator must find.
     #[doc(hidden)]

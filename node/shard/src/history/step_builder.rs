@@ -7,8 +7,8 @@ use bytes::Bytes;
 use gritmesh_actor::{Draft, Flushed, InvocationSource, Outgoing, RetriedFiring, SENDS_PER_STEP_MAX};
 use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, UnixTime};
 use gritmesh_store::{
-    CONTENT_BYTES_MAX, Changes, Content, GritError, INLINE_VALUE_BYTES_MAX, MemoryObjects, Message, Object,
-    ObjectId, ObjectKind, Pack, PackError, SortedMap, Step, Value, blob_of,
+    CONTENT_BYTES_MAX, Changes, Content, INLINE_VALUE_BYTES_MAX, MemoryObjects, Message, Object, ObjectId,
+    ObjectKind, Pack, PackError, SortedMap, Step, Value, blob_of,
 };
 
 use super::actor::{ActorHistory, Newest, STATE, field};
@@ -24,6 +24,9 @@ use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow};
 /// dead letter is not counted, because its message has already passed this limit in an earlier step.
 const STEP_BYTES_MAX: usize = 2 * 1024 * 1024;
 
+/// The command of a step, and its messages to volatile actors.
+type BuiltStep = (StepCommand, Vec<Outgoing>);
+
 /// A step under construction.
 struct StepBuilder {
     objects: Vec<Object>,
@@ -35,11 +38,11 @@ struct StepBuilder {
 
 impl ActorHistory {
     /// Builds the next step from a draft. The new step becomes the history's newest step immediately, before it is
-    /// committed.
-    pub(super) fn build_step(&mut self, draft: Draft) -> Result<(StepCommand, Vec<Outgoing>), Failure> {
+    /// committed. `objects` are the new objects that it has so far.
+    pub(super) fn build_step(&mut self, draft: Draft, objects: Vec<Object>) -> Result<BuiltStep, Failure> {
         let proposer = &self.pool.proposer;
         let mut builder = StepBuilder {
-            objects: Vec::with_capacity(4),
+            objects,
             outbox: Vec::new(),
             time_unix_ms: proposer.now_unix_ms(),
             epoch: proposer.epoch(self.pool.token),
@@ -77,7 +80,7 @@ impl ActorHistory {
         builder.objects.push(step);
         let pack = Pack::encode(&builder.objects).map_err(too_large)?;
         let located = self.keep_objects(head, core, &builder.objects);
-        self.newest = Some(Newest { id: head, number });
+        self.newest = Some(Newest { id: head, number, deletes: draft.deletes });
         let refused = (&*draft.method, draft.dead_letter);
         let (dead_letter, outside) = self.change_letters(&draft.origin, &draft.answer, refused, &builder)?;
         let mut reminders = match (reminders, self.reminders.get_mut()) {
@@ -151,7 +154,7 @@ impl ActorHistory {
         let nothing = MemoryObjects::new();
         let entries: Changes =
             self.core.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
-        let edited = SortedMap::tree(&nothing, None).edit(entries).map_err(|error| self.failed(error))?;
+        let edited = SortedMap::tree(&nothing, None).edit(entries).map_err(|it| self.pool.read_failed(it))?;
         builder.objects.extend(edited.new);
         Ok(edited.root.expect("a core always contains the state"))
     }
@@ -358,10 +361,6 @@ impl ActorHistory {
         let row = DeadLetterRow { id, time_unix_ms, method, failure, arguments, reminder }.encode();
         self.letters.add(step.number, row.len());
         Some(DeadLetterEntry { sender, sequence, row: Some(row.into()) })
-    }
-
-    fn failed(&self, error: GritError) -> Failure {
-        self.pool.read_failed(error)
     }
 }
 

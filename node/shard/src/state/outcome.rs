@@ -83,4 +83,6 @@ pub enum Outcome {
         /// False if the actor has made another step, or was purged before. Then nothing was changed.
         is_done: bool,
     },
+    /// The fences and the highest sequence number of the shard are at least those of the command.
+    Fenced,
 }

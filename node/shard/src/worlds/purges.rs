@@ -6,7 +6,9 @@
 //! **Design.** Histories, state, delivery, cuts and purges are the real ones, on a disk that lags behind the logs. The
 //! seed chooses the next event. The link may repeat any packet of the whole run at any time. The world demands:
 //!
-//! * Each message runs once and in order, also if its sender or its receiver is purged and comes back.
+//! * Each message runs once and in order, also if its sender or its receiver is purged and comes back, or forgets
+//!   the other one.
+//! * When no message is in flight, a living actor can forget all its peers.
 //! * The sequence numbers of a pair only grow, and no message is sent after its row was removed.
 //! * Only a deleted actor is purged, and the log can still be read afterwards.
 //! * A follower has the same rows as its leader, also if a transfer has made it skip purges.
@@ -15,6 +17,7 @@
 //! **Deliberately absent.** A follower that takes over, and the content of states. The world of `histories` has both.
 
 mod follower;
+mod forgetting;
 mod leader;
 mod model;
 
@@ -54,13 +57,15 @@ enum WorldEvent {
     Tidy,
     Settle,
     Purge,
+    Forget,
+    ForgetAll,
     ChangeLeader,
     Follow,
     Transfer,
 }
 
 /// Three possible weights for each kind of event. A run picks one of the three.
-const WEIGHTS: [(WorldEvent, [usize; 3]); 13] = [
+const WEIGHTS: [(WorldEvent, [usize; 3]); 15] = [
     (WorldEvent::Call, [6, 10, 15]),
     (WorldEvent::Unload, [1, 2, 6]),
     (WorldEvent::Commit, [15, 25, 40]),
@@ -71,6 +76,8 @@ const WEIGHTS: [(WorldEvent, [usize; 3]); 13] = [
     (WorldEvent::Tidy, [15, 30, 50]),
     (WorldEvent::Settle, [0, 2, 5]),
     (WorldEvent::Purge, [2, 4, 8]),
+    (WorldEvent::Forget, [0, 10, 30]),
+    (WorldEvent::ForgetAll, [0, 3, 8]),
     (WorldEvent::ChangeLeader, [1, 4, 10]),
     (WorldEvent::Follow, [1, 2, 4]),
     (WorldEvent::Transfer, [1, 2, 4]),
@@ -107,6 +114,8 @@ struct World {
     past: Vec<Packet>,
     /// The purges that still have to ask senders, or to be proposed.
     plans: BTreeMap<ActorAddress, PlannedPurge>,
+    /// The actors that are forgetting their peers.
+    forgetting: BTreeMap<ActorAddress, forgetting::Stage>,
     model: Arc<Mutex<Model>>,
 }
 
@@ -130,6 +139,7 @@ impl World {
             link: Arc::default(),
             past: Vec::new(),
             plans: BTreeMap::new(),
+            forgetting: BTreeMap::new(),
             model: Arc::default(),
             rng,
         }
@@ -178,6 +188,8 @@ impl World {
             WorldEvent::Tidy => self.tidy(&actor)?,
             WorldEvent::Settle => self.settle()?,
             WorldEvent::Purge => self.purge(&actor)?,
+            WorldEvent::Forget => self.forget(&actor)?,
+            WorldEvent::ForgetAll => self.forget_all(&actor)?,
             WorldEvent::ChangeLeader => self.change_leader(shard_of(&actor))?,
             WorldEvent::Follow => self.follower.follow(&mut self.leaders[0])?,
             WorldEvent::Transfer => self.follower.transfer(&mut self.rng, &mut self.leaders[0])?,
@@ -320,9 +332,14 @@ impl World {
     fn finish(&mut self) -> Checked {
         self.settle()?;
         self.model.lock().check_all_run()?;
-        for actor in self.actors.clone() {
-            self.purge(&actor)?;
+        let mut actors = self.actors.clone();
+        let survivor = actors.pop().expect("the world has actors");
+        for actor in &actors {
+            self.purge(actor)?;
         }
+        self.settle()?;
+        self.check_forgets(&survivor)?;
+        self.purge(&survivor)?;
         self.settle()?;
         self.follower.follow(&mut self.leaders[0])?;
         self.leaders.iter_mut().try_for_each(Leader::restart)?;

@@ -106,6 +106,7 @@ pub(super) fn stepping(command: &Command) -> Option<&ActorKey> {
         | Command::ExpireIdempotencyRecords { .. }
         | Command::SetLevel { .. }
         | Command::CutHistory(_)
+        | Command::Fence(_)
         | Command::OutsideMessage { .. } => None,
     }
 }

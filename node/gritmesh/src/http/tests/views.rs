@@ -79,7 +79,7 @@ async fn verbose_readiness_has_notes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_without_a_new_format_is_finalized_already() {
     let node = start_ready().await;
-    let expected = json!({"format_level": 2, "shards": 64, "finalized": 64, "unreachable": []});
+    let expected = json!({"format_level": 3, "shards": 64, "finalized": 64, "unreachable": []});
     for body in ["", r#"{"dry_run": true}"#] {
         assert_eq!(node.post("/v1/cluster/finalize-upgrade", body).value, expected, "{body}");
     }

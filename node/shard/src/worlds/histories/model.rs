@@ -149,7 +149,8 @@ impl Model {
             Command::Step(_)
             | Command::OutsideMessage { .. }
             | Command::SetLevel { .. }
-            | Command::Purge(_) => {
+            | Command::Purge(_)
+            | Command::Fence(_) => {
                 unreachable!("steps have their own method, and the world proposes no other commands")
             }
         };

@@ -15,8 +15,8 @@ use crate::fixtures::{Node, Replica};
 use crate::worlds::violation::{Checked, demand};
 use crate::{
     ActorKey, Command, CutLimits, CutPlanner, Delivery, DeliveryEffect, Histories, Outcome, PURGE_LEVEL,
-    PairName, PendingMessage, Proposal, Proposer, ShardLimits, ShardStateMachine, Unread, UnreadPage,
-    attach_packs, pending_of_pair,
+    PairName, PendingMessage, Proposal, Proposer, ReleasedPeers, ShardLimits, ShardStateMachine, Unread,
+    UnreadPage, attach_packs, pending_of_pair,
 };
 
 pub(super) struct Leader {
@@ -127,6 +127,11 @@ impl Leader {
             frees_space: false,
             on_commit,
         });
+    }
+
+    /// Keeps the peers that an actor may forget. They outlast a change of leader, because they must stay valid.
+    pub(super) fn release(&self, address: &ActorAddress, peers: ReleasedPeers) {
+        self.node.released.lock().insert(address.clone(), peers);
     }
 
     /// Proposes to cut the steps before an actor's deletion, if there are any.

@@ -1,0 +1,159 @@
+//! Lets actors with many peers forget the quiet ones. The module `forgetting` of `gritmesh-shard` explains why that is
+//! safe.
+//!
+//! ```text
+//!   read a portion ──► ask the shard of each sender ──► Fence ──► log ──► disk ──► call the actor, which makes a step
+//! ```
+//!
+//! A node works on one actor at a time. After a failure, it goes on to the next actor, and the next round tries again.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use futures::future::join_all;
+use gritmesh_actor::{FORGET_PEERS, codec};
+use gritmesh_runtime::{ActorAddress, Instant, ShardId};
+use gritmesh_shard::{
+    ActorKey, Command, FENCE_LEVEL, LastOfPeer, PairName, Proposer, QuietPeers, ReleasedPeers,
+    ShardStateError, quiet_peers, stored_level,
+};
+
+use super::purges::ask_sender;
+use super::released::released_at;
+use super::stored::Heads;
+use super::{Node, administration};
+use crate::admin::{refuse_paused, yield_once};
+use crate::shard::{Commit, ShardEvent, callback};
+use crate::status::StoredQuery;
+
+/// The progress of the rounds through the actors of the shards that this node leads.
+#[derive(Default)]
+pub(super) struct Forgetting {
+    /// The actor after which the round continues. `None` between two rounds.
+    after: Option<String>,
+    /// The earliest time of the next round. `None` during a round.
+    pauses_until: Option<Instant>,
+    /// Whether a task still works on the last actors.
+    is_running: Arc<AtomicBool>,
+}
+
+impl Forgetting {
+    /// Starts a task for the next few actors, unless the last task still runs or the rounds pause.
+    pub(super) fn handle_tick(&mut self, node: &Node) {
+        let (now, limits) = (node.environment.clock.now(), &node.options.limits);
+        if self.is_running.load(Ordering::Acquire) || self.pauses_until.is_some_and(|until| now < until) {
+            return;
+        }
+        let query = StoredQuery { after: self.after.take(), ..StoredQuery::default() };
+        let limit = limits.cut.looked_at.max(1);
+        let actors: Vec<_> = Heads::after(node, &query).take(limit).collect();
+        self.after =
+            actors.last().filter(|_| actors.len() == limit).map(|(_, address, _)| address.to_string());
+        self.pauses_until = self.after.is_none().then(|| now + limits.shard.forgetting.quiet);
+        self.is_running.store(true, Ordering::Release);
+        let (is_running, weak) = (Arc::clone(&self.is_running), node.machines.weak_node());
+        let at_once = limits.cut.looked_at_once.max(1);
+        node.environment.spawn.spawn(Box::pin(async move {
+            for some in actors.chunks(at_once) {
+                for (actor, address, _) in some {
+                    forget(&weak, actor, address).await;
+                }
+                yield_once().await;
+            }
+            is_running.store(false, Ordering::Release);
+        }));
+    }
+}
+
+/// Goes through the mailboxes of an actor once. Returns `None` if it ends early.
+async fn forget(weak: &Weak<Node>, actor: &ActorKey, address: &ActorAddress) -> Option<()> {
+    let shard = weak.upgrade()?.cluster.shard_of(actor.token())?;
+    let mut from = Some(Vec::new());
+    while let Some(key) = from {
+        let QuietPeers { senders, receivers, next } = read(&*weak.upgrade()?, shard, (actor, address), &key)?;
+        let released = release(weak, shard, address, (senders, receivers)).await?;
+        if released.count() > 0 {
+            write_fences(weak, shard, &released).await?;
+            make_step(&*weak.upgrade()?, address, released).await?;
+        }
+        from = next;
+        yield_once().await;
+    }
+    Some(())
+}
+
+/// Reads a portion of an actor's quiet peers. `None` if the actor need not or cannot forget any.
+fn read(
+    node: &Node,
+    shard: ShardId,
+    (actor, address): (&ActorKey, &ActorAddress),
+    from: &[u8],
+) -> Option<QuietPeers> {
+    let (disk, limits) = (&*node.environment.disk, &node.options.limits.shard.forgetting);
+    if !node.hosting.is_durable(address) || stored_level(disk, shard).ok()? < FENCE_LEVEL {
+        return None;
+    }
+    let snapshot = disk.snapshot().map_err(ShardStateError::from);
+    let quiet =
+        snapshot.and_then(|snapshot| quiet_peers(&*snapshot, actor, from, node.now_unix_ms(), limits));
+    let quiet = quiet.unwrap_or_else(|error| {
+        tracing::warn!(token = %actor.token(), %error, "the peers of an actor cannot be read");
+        error.damage().into_iter().for_each(|damage| node.damaged(damage));
+        None
+    });
+    quiet.filter(|_| refuse_paused(disk, address).is_ok())
+}
+
+/// Selects the peers to or from which no message is in an outbox.
+async fn release(
+    weak: &Weak<Node>,
+    shard: ShardId,
+    address: &ActorAddress,
+    (senders, receivers): (Vec<LastOfPeer>, Vec<LastOfPeer>),
+) -> Option<ReleasedPeers> {
+    let mut released = ReleasedPeers::default();
+    let at_once = weak.upgrade()?.options.limits.shard.forgetting.asked_at_once.max(1);
+    for some in senders.chunks(at_once) {
+        let node = weak.upgrade()?;
+        let questions: Vec<_> = some.iter().map(|(sender, _)| ask_sender(&node, sender, address)).collect();
+        let fences = join_all(questions).await;
+        for (sender, fence) in some.iter().zip(fences) {
+            fence.into_iter().for_each(|fence| released.add_sender(sender.clone(), fence));
+        }
+    }
+    let node = weak.upgrade()?;
+    for receiver in receivers {
+        // As long as `Delivery` remembers a pair, it expects consecutive sequence numbers.
+        let pair = PairName { sender: address.clone(), receiver: receiver.0.clone() };
+        if released_at(&node, shard, &pair).is_some() {
+            released.add_receiver(receiver);
+        }
+    }
+    Some(released)
+}
+
+/// Commits the fences of these peers, and waits until they are on the disk, where the actor reads them.
+async fn write_fences(weak: &Weak<Node>, shard: ShardId, released: &ReleasedPeers) -> Option<()> {
+    let command = Command::Fence(released.command(weak.upgrade()?.cluster.tokens_of(shard)?));
+    let (on_commit, committed) = callback();
+    weak.upgrade()?.machines.tell_shard(shard, ShardEvent::Commit(Commit::of(command, Some(on_commit))));
+    committed.await.ok()?.ok()?;
+    let (on_written, written) = callback();
+    weak.upgrade()?.machines.tell_shard(shard, ShardEvent::FlushForCut(on_written));
+    written.await.ok()?.ok()
+}
+
+/// Calls the actor, whose history then takes the released peers from this node.
+async fn make_step(node: &Node, address: &ActorAddress, released: ReleasedPeers) -> Option<()> {
+    let count = released.count() as u64;
+    *node.hosting.released.lock() = Some((address.clone(), released));
+    let (call, timeout) = ((FORGET_PEERS, codec::encode_no_arguments()), node.options.limits.calls.delivery);
+    let answer = administration::send(node, address, call, Some(timeout)).await;
+    // If the shard has moved, the call ran on another node, and changed nothing.
+    let is_taken = node.hosting.released.lock().take().is_none();
+    if answer.is_err() || !is_taken {
+        return None;
+    }
+    node.metrics.storage.forgotten_peers.inc_by(count);
+    Some(())
+}
