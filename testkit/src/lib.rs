@@ -7,7 +7,7 @@
 //! **Design.** A [`SimulatedWorld`] contains a few machines. It owns a [`Timeline`], and says what its events
 //! do. [`MemoryDisk`] is a node's disk in memory. It passes the same conformance tests as the real disk, and
 //! the test chooses its faults. A world makes its random choices with [`pick`], [`weighted_events`] and
-//! [`shrink_limits`], and checks promises with [`require`].
+//! [`shrink_limits`], and checks promises with [`require`]. An [`Audit`] checks the state of a part.
 //!
 //! The network, the crashes and the checked rules differ from world to world, so each world has its own code
 //! for them. But the methods have the same names in all worlds, and most of them also in the simulator of
@@ -27,6 +27,7 @@
 //! **Deliberately absent.** Everything that knows a protocol, because this package depends on
 //! `gritmesh-runtime` alone. Only tests and the simulator use it, so the nodes of an application do not contain it.
 
+mod audit;
 mod checked;
 mod clock;
 mod disk;
@@ -34,6 +35,7 @@ mod draws;
 mod recorded;
 mod timeline;
 
+pub use audit::{Audit, require_all};
 pub use checked::{Checked, require};
 pub use clock::ManualClock;
 pub use disk::{MemoryDisk, TableRows};
