@@ -9,6 +9,9 @@
 //! | ready | firing | a slot for a retry is free |
 //! | firing, ready | waiting | the wall clock shows that the reminder is not due yet |
 
+#[cfg(any(test, feature = "worlds"))]
+mod audit;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;

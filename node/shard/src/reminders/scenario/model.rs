@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gritmesh_runtime::{Failure, FailureCode, Instant};
+use gritmesh_testkit::Audit;
 
 use crate::limits::ShardLimits;
 use crate::reminders::{PendingReminder, ReminderEffect, ReminderName, Reminders};
@@ -109,6 +110,7 @@ impl Model {
             found,
             (self.known.len(), self.count(Known::is_firing), letters),
         )?;
+        machine.index.audit()?;
         self.check_deadline((now, unix_ms), machine.next_deadline())
     }
 
