@@ -54,4 +54,10 @@ impl Budget {
     pub(super) const fn bodies(&self) -> usize {
         self.bodies
     }
+
+    /// The bodies in memory, their bytes, the reserved bodies, and the running reads.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) const fn totals(&self) -> [usize; 4] {
+        [self.bodies, self.bytes, self.reserved, self.loads]
+    }
 }

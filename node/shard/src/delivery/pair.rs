@@ -7,6 +7,8 @@
 //!    acknowledged       └ moves back to a refused message, or to `first`
 //! ```
 
+#[cfg(any(test, feature = "worlds"))]
+pub(super) mod audit;
 mod pruning;
 mod waiting;
 

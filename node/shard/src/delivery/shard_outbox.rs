@@ -1,5 +1,8 @@
 //! The pairs of one shard's senders, with their timers and their common memory budget.
 
+#[cfg(any(test, feature = "worlds"))]
+mod audit;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;

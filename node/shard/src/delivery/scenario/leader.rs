@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use gritmesh_runtime::{Failure, Instant, Rng, ShardId};
+use gritmesh_testkit::Audit;
 
 use super::pair_model::PairModel;
 use super::room_model::RoomModel;
@@ -164,6 +165,7 @@ impl Leader {
         demand(bodies <= most, || format!("{bodies} bodies are in memory"))?;
         let loads = pairs.values().filter(|model| model.loading.is_some()).count();
         demand(loads <= limits.delivery.loads_per_shard, || format!("{loads} reads are running"))?;
+        delivery.outbox.audit()?;
         let is_stalled = pending > 0 && loads == 0 && delivery.next_deadline().is_none();
         demand(!is_stalled, || "messages are pending, but no timer and no read is running".into())?;
         Ok(effects)
