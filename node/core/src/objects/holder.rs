@@ -3,6 +3,9 @@
 //! Only [`Holder`] changes them. A read of the disk does not show changes that are still being written, so
 //! the holder remembers these changes. It never deletes a piece that an upload is just claiming.
 
+#[cfg(any(test, feature = "worlds"))]
+mod audit;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

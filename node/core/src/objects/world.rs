@@ -11,7 +11,7 @@ use futures::channel::oneshot;
 use gritmesh_runtime::{Disk, DiskError, Instant, NodeId, Reads, Rng, Seed, UnixTime};
 use gritmesh_store::ObjectId;
 use gritmesh_store::exchange::{Answer, Claim, Holding, Piece, UploadId};
-use gritmesh_testkit::{Checked, MemoryDisk, require};
+use gritmesh_testkit::{Audit, Checked, MemoryDisk, require};
 
 use super::holder::{Done, Holder};
 use super::{Persist, claim_key, piece_key};
@@ -31,6 +31,7 @@ pub fn play(seed: u64) -> Checked {
     let mut world = World::new(seed);
     for _ in 0..EVENTS {
         world.step()?;
+        world.holder.audit()?;
         world.check_disk()?;
     }
     world.settle()?;
