@@ -1,5 +1,8 @@
 //! Requests moves from the leaders on this node, until each of their shards has reached its target.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(super) mod audit;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

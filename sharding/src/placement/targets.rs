@@ -1,5 +1,8 @@
 //! Computes the target of each shard: the nodes that should hold and lead it.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(super) mod audit;
+
 use std::collections::BTreeMap;
 
 use gritmesh_runtime::{Instant, NodeId, ShardId};

@@ -15,7 +15,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed, ShardId};
 use gritmesh_testkit::{SimulatedWorld, Timeline};
 
-use super::{Candidate, Effect, Event, Options, Placement};
+use super::{Candidate, Effect, Event, Options, Placement, moves, targets};
 use crate::ring::RingMember;
 use crate::table::{Descriptor, ShardTable, Version};
 pub use life::play;
@@ -233,6 +233,8 @@ impl World {
         process.observer.check(self.timeline.now, process.machine.table(), &out);
         let overdue = process.machine.next_deadline().is_some_and(|due| due <= self.timeline.now);
         assert!(!overdue, "the next deadline is in the past");
+        assert_eq!(targets::audit::check(&process.machine, self.timeline.now), Ok(()));
+        assert_eq!(moves::audit::check(&process.machine, self.timeline.now), Ok(()));
         for effect in out {
             self.perform(number, effect);
         }
