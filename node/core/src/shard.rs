@@ -21,6 +21,8 @@
 //! **Deliberately absent.** State that shards share. The engine owns it and passes it as a [`Context`].
 
 pub(crate) mod advance;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod audit;
 mod commits;
 mod error;
 mod event;

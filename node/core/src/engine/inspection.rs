@@ -1,5 +1,8 @@
 //! The state of an engine's replicas, for debugging.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod audit;
+
 use gritmesh_runtime::{Instant, NodeId, ShardId};
 use gritmesh_shard::WaitingMessage;
 use gritmesh_sharding::ReplicaStatus;

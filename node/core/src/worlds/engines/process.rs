@@ -9,7 +9,7 @@ use gritmesh_actor::{Envelope, Header};
 use gritmesh_runtime::{Failure, FailureCode, Incarnation, Instant, Seed, ShardId, UnixTime};
 use gritmesh_shard::{FORMAT_LEVEL, PairName};
 use gritmesh_sharding::ReplicaOptions;
-use gritmesh_testkit::{Checked, pick, require};
+use gritmesh_testkit::{Audit, Checked, pick, require};
 
 use super::actors::Actors;
 use super::bulk::{self, BulkWork};
@@ -162,6 +162,7 @@ impl Process {
             self.engine.handle(now, Event::Tick, &mut out);
         }
         self.engine.flush(now, &mut out);
+        self.engine.audit()?;
         self.busy_until =
             self.busy_until.max(now + Duration::from_micros(pick(&mut scene.rng, &[20, 1_000])));
         out.take_for_disk().for_each(|persist| disk.begin(self.id, persist, scene));

@@ -3,7 +3,7 @@
 use gritmesh_runtime::ShardId;
 use gritmesh_shard::stored_level;
 use gritmesh_sharding::{MemberRole, ReplicaStatus};
-use gritmesh_testkit::{Checked, require};
+use gritmesh_testkit::{Audit, Checked, require};
 
 use super::cluster::Cluster;
 use super::conditions::{NODES, node_of, unreadable};
@@ -21,6 +21,8 @@ pub(super) fn check(cluster: &Cluster) -> Checked {
     }
     cluster.scene.model.check_finished()?;
     cluster.processes.iter().flatten().try_for_each(|process| process.check_idle())?;
+    let leftover = cluster.processes.iter().flatten().find_map(|process| process.engine.leftover());
+    require(leftover.is_none(), || format!("an engine has unfinished work: {leftover:?}"))?;
     for shard in cluster.scene.conditions.shards() {
         for node in 0..NODES {
             let checked = check_rows(cluster, shard, node);
