@@ -1,7 +1,7 @@
 //! Checks after a batch that the parts of a shard agree, and that no work waits for a wake-up that will not come.
 
 use gritmesh_runtime::Instant;
-use gritmesh_testkit::{Checked, require_all};
+use gritmesh_testkit::{Audit, Checked, require_all};
 
 use super::Shard;
 use super::serving::{ActivationCheck, Phase};
@@ -33,7 +33,8 @@ pub(crate) fn check(shard: &Shard, shared: &Shared, wakes_at: Option<Instant>) -
         ("only a leader has a lease", leads || serving.lease() == Instant::ZERO),
         ("queued commands wait only for the disk", !commits.has_queued() || shared.writer.is_writing()),
     ];
-    require_all("the shard", &rules)
+    require_all("the shard", &rules)?;
+    commits.audit()
 }
 
 /// The first kind of unfinished work, if there is any.
@@ -43,5 +44,5 @@ pub(crate) fn leftover(shard: &Shard) -> Option<&'static str> {
         ("a transfer of the leadership", !shard.serving.is_handing_over()),
         ("the installation of a snapshot", !shard.tables.is_installing()),
     ];
-    parts.into_iter().find(|(_, is_done)| !is_done).map(|(what, _)| what)
+    parts.into_iter().find(|(_, is_done)| !is_done).map(|(what, _)| what).or_else(|| shard.commits.leftover())
 }

@@ -5,6 +5,8 @@
 //! All callbacks wait in one queue in the order of their arrival. The log commits in the same order, so the
 //! front of the queue is always decided next.
 
+#[cfg(any(test, feature = "worlds"))]
+mod audit;
 mod entry;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -35,8 +37,7 @@ pub(super) struct Commits {
     unpersisted: BTreeMap<ActorKey, UnpersistedSteps>,
     /// The last entry whose effect on the state is on the disk.
     persisted_to: u64,
-    /// The last refused step of each actor. The actor builds further steps on it until it learns of the
-    /// refusal.
+    /// The last refused step of each actor. The actor builds further steps on it until it learns of the refusal.
     refused: BTreeMap<ActorKey, (ObjectId, Failure)>,
     /// All refused steps, oldest first. This order decides which steps are removed from `refused`.
     refused_order: VecDeque<(ActorKey, ObjectId)>,
@@ -234,8 +235,7 @@ impl Commits {
         (step.expected == Some(before)).then_some(failure)
     }
 
-    /// Refuses the commands that are not proposed yet, because the disk is full. Their callers need not wait
-    /// for room.
+    /// Refuses the commands that are not proposed yet, because the disk is full. Their callers need not wait for room.
     pub(super) fn refuse_queued(&mut self, out: &mut Effects) {
         for queued in std::mem::take(&mut self.queued) {
             match queued {
