@@ -4,6 +4,9 @@
 //! it. Changes that the log can repeat after a crash are written less often, see
 //! [`write_behind`](super::write_behind).
 
+#[cfg(any(test, feature = "worlds"))]
+mod audit;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

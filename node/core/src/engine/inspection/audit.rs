@@ -25,6 +25,7 @@ impl Audit for Engine {
             ("the effects of reminders are performed", shared.reminders.is_empty()),
         ];
         require_all("the engine", &rules)?;
+        shared.writer.audit()?;
         shards.iter().try_for_each(|(id, shard)| {
             audit::check(shard, shared, wakes_at).map_err(|wrong| format!("shard {id}: {wrong}"))
         })
