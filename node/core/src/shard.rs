@@ -32,6 +32,8 @@ pub(crate) mod key_ranges;
 mod outcome;
 mod outputs;
 mod placement;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod published;
 mod rebalance;
 mod serving;
 mod snapshots;

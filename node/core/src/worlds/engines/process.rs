@@ -19,10 +19,12 @@ use super::disk_checks;
 use super::host::NoPayload;
 use super::model::tag_in;
 use super::scene::{Call, Cause, Local, ProcessId, Scene, WorldEvent};
+use crate::engine::inspection::audit::running_shards;
 use crate::engine::{Effect, Effects, Engine, Event, Metric, Options, Outbound, Report, Run};
 use crate::machine::Machine;
 use crate::options::Sabotage;
 use crate::shard::ShardEvent;
+use crate::shard::published::Published;
 use crate::watcher::Mark;
 use crate::wire::{Bulk, LogMessages};
 
@@ -34,6 +36,7 @@ pub(super) struct Process {
     pub(super) engine: Engine,
     actors: Actors,
     bulk: BulkWork,
+    published: Published,
     inbox: VecDeque<Event>,
     /// The engine handles nothing before this time, so events gather into batches.
     pub(super) busy_until: Instant,
@@ -69,6 +72,7 @@ impl Process {
             engine,
             actors: Actors::new(id, disk.tables.clone(), scene),
             bulk: BulkWork::new(id, disk.tables.clone()),
+            published: Published::default(),
             inbox: VecDeque::from([Event::Restore]),
             busy_until: Instant::ZERO,
             calls: BTreeMap::new(),
@@ -170,6 +174,7 @@ impl Process {
         // The callbacks come first, so that the model knows the committed steps when it checks the other effects.
         let mut others = Vec::new();
         for effect in out.take_others() {
+            self.published.handle_effect(&effect);
             match effect {
                 Effect::Run(Run::Notify { on_commit, result }) => on_commit(result),
                 Effect::Lease { shard, until, epoch } => {
@@ -183,6 +188,7 @@ impl Process {
                 other => others.push(other),
             }
         }
+        running_shards(&self.engine).map_or(Ok(()), |shards| self.published.check(shards))?;
         let acknowledged = self.actors.take_results(scene)?;
         others.into_iter().try_for_each(|effect| self.perform(effect, disk, scene))?;
         acknowledged.into_iter().try_for_each(|tag| self.check_acknowledged(tag, scene))?;
