@@ -11,9 +11,8 @@ use crate::engine::context::Shared;
 pub(crate) fn check(shard: &Shard, shared: &Shared, wakes_at: Option<Instant>) -> Checked {
     let Shard { id, replica, tables, commits, serving, outputs, snapshots, .. } = shard;
     let (leads, is_evicting) = (serving.leads(), serving.is_evicting());
-    // A leader whose move wakes it outside of `advance` may get its first tick only with the next event.
-    let tick = replica.next_deadline().filter(|_| !leads);
-    let due = [tick, serving.transfer_deadline(), snapshots.next_deadline()].into_iter().flatten().min();
+    let deadlines = [replica.next_deadline(), serving.transfer_deadline(), snapshots.next_deadline()];
+    let due = deadlines.into_iter().flatten().min();
     let is_phase_right = match serving.phase() {
         Phase::Inactive => !leads,
         Phase::Activating => leads,

@@ -50,6 +50,10 @@ pub(super) fn rebalance(shard: &mut Shard, context: &mut Context<'_>) {
         Action::AskForTarget => context.out.push(Effect::Report(Report::HasLearner(shard.id))),
         Action::HandOver(successor) => shard.hand_over(successor, context),
     }
+    // A move that must wait has still woken a hibernating leader.
+    if let Some(due) = shard.replica.next_deadline() {
+        context.shared.agenda.wake_by(due);
+    }
 }
 
 /// Wakes a hibernating follower that the shard table does not list. It may have missed its removal, and only a
