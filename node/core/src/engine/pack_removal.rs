@@ -17,8 +17,8 @@ pub(super) fn remove_packs(
     context: &mut Context<'_>,
 ) {
     let writer = &mut context.shared.writer;
-    // The heads that make the packs of a transfer reachable arrive at its end.
-    if receivers.is_receiving(id) || writer.is_full() {
+    // The heads that make the packs of a transfer reachable arrive at its end. And a late write would bring rows back.
+    if receivers.may_write(id) || writer.is_full() {
         return;
     }
     let log = shards.get(&id).and_then(|shard| KeptCommands::of(shard.replica()));

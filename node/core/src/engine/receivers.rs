@@ -60,6 +60,11 @@ impl SnapshotReceivers {
         self.shards.contains_key(&shard)
     }
 
+    /// Whether a transfer may still write rows of the shard. It may have ended already.
+    pub(crate) fn may_write(&self, shard: ShardId) -> bool {
+        self.is_receiving(shard) || self.loads.is_in_flight(shard)
+    }
+
     /// Whether the replica must not advance, because it could apply entries while a part of a snapshot is being
     /// written. The entries would end the transfer. It ends at once instead, so that no further write delays them.
     pub(crate) fn delays(&mut self, replica: &Replica) -> bool {
