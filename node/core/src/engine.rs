@@ -43,7 +43,7 @@ pub(crate) mod recovery;
 mod replicas;
 mod returned_peers;
 mod routed_call;
-mod router;
+pub(crate) mod router;
 mod routes;
 pub(crate) mod slot;
 mod stored_shards;

@@ -20,6 +20,8 @@
 mod parked;
 mod pending;
 mod sending;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::BTreeMap;
 
