@@ -4,6 +4,9 @@
 //! was last used. That takes time in proportion to the actors in memory, so the sweep yields to other tasks. Otherwise a
 //! node with many actors would miss heartbeats, and lose the leadership of its shards.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

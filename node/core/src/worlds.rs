@@ -7,4 +7,5 @@ pub use crate::engine::router::world::play as play_router;
 pub use crate::engine::write_behind::world::play as play_write_behind;
 pub use crate::objects::catalog::world::play as play_catalog;
 pub use crate::objects::world::play as play_holder;
+pub use crate::passivation::world::play as play_passivation;
 pub use engines::play as play_engines;

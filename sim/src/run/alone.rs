@@ -47,6 +47,7 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     SmallWorld { name: "write-behind", runs: 1, play: gritmesh_core::worlds::play_write_behind },
     SmallWorld { name: "duplicates", runs: 1, play: gritmesh_core::worlds::play_duplicates },
     SmallWorld { name: "router", runs: 2, play: gritmesh_core::worlds::play_router },
+    SmallWorld { name: "passivation", runs: 2, play: gritmesh_core::worlds::play_passivation },
     SmallWorld { name: "holder", runs: 2, play: gritmesh_core::worlds::play_holder },
     SmallWorld { name: "catalog", runs: 1, play: gritmesh_core::worlds::play_catalog },
     SmallWorld { name: "engines", runs: 1, play: gritmesh_core::worlds::play_engines },
