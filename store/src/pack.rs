@@ -96,6 +96,17 @@ impl Pack {
         Ok(pack)
     }
 
+    /// Opens a pack like [`Self::open`] with `verify`. Also returns the ids that the check has computed, in the order
+    /// of [`Self::iter`], so that the caller need not hash the objects again.
+    ///
+    /// # Errors
+    /// If the bytes are not a pack.
+    pub fn open_with_ids(bytes: impl Into<Arc<[u8]>>) -> Result<(Self, Vec<ObjectId>), PackError> {
+        let pack = Self::open(bytes, false)?;
+        let ids = pack.check_objects()?;
+        Ok((pack, ids))
+    }
+
     /// Accesses the step of an unopened pack without copying. The checks are those of [`Self::open`] without
     /// `verify`.
     ///
@@ -149,11 +160,14 @@ impl Pack {
         self.iter().find(|entry| entry.id() == *id)
     }
 
-    fn check_objects(&self) -> Result<(), PackError> {
+    /// Checks all objects and their order. Returns their ids.
+    fn check_objects(&self) -> Result<Vec<ObjectId>, PackError> {
+        let mut ids = Vec::new();
         let mut last = None;
         for entry in self.iter() {
             let id = entry.id();
             check_object(entry.kind, entry.bytes).map_err(|error| PackError::Object { id, error })?;
+            ids.push(id);
             if entry.kind == ObjectKind::Step {
                 continue;
             }
@@ -162,7 +176,7 @@ impl Pack {
                 _ => last = Some(id),
             }
         }
-        Ok(())
+        Ok(ids)
     }
 }
 

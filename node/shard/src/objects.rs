@@ -228,13 +228,13 @@ pub(crate) fn check_pack(
     token: Token,
     bytes: &[u8],
 ) -> Result<(ObjectId, Pack, Vec<ObjectId>), ShardStateError> {
-    let pack = Pack::open(bytes, true)?;
+    let (pack, ids) = Pack::open_with_ids(bytes)?;
     let step = pack.step()?;
     if ActorAddress::from_key(step.actor_key()).map(|address| address.token()) != Ok(token) {
         return Err(ShardStateError::Malformed { what: "the token of a pack" });
     }
-    let (id, core) = (pack.step_id(), step.core());
-    let entries: Vec<_> = pack.iter().skip(1).map(|entry| (entry.kind, entry.id())).collect();
+    let (id, core) = (ids[0], step.core());
+    let entries: Vec<_> = pack.iter().map(|entry| entry.kind).zip(ids).skip(1).collect();
     if !entries.contains(&(ObjectKind::Tree, core)) || !are_referred_to(&pack, &entries) {
         return Err(ShardStateError::Malformed {
             what: "the core of a pack, or an object that nothing refers to,",

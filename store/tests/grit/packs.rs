@@ -18,6 +18,8 @@ fn the_step_comes_first_regardless_of_the_order() {
     assert_eq!(pack.step().unwrap().to_step().unwrap(), full_step());
     let opened = Pack::open(pack.bytes().clone(), true).unwrap();
     assert_eq!(opened.iter().count(), 3);
+    let ids: Vec<_> = pack.iter().map(|entry| entry.id()).collect();
+    assert_eq!(Pack::open_with_ids(pack.bytes().clone()).unwrap().1, ids);
     assert_eq!(opened.find(&a.id()).unwrap().to_object(), a);
     assert_eq!(opened.find(&id(0)), None);
 }
