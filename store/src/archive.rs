@@ -20,9 +20,17 @@ pub(crate) fn encode<T>(record: &T, size_hint: usize) -> Arc<[u8]>
 where
     T: for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Error>>,
 {
+    encode_to_vec(record, size_hint).into()
+}
+
+/// Encodes a record without the copy into shared memory.
+pub(crate) fn encode_to_vec<T>(record: &T, size_hint: usize) -> Vec<u8>
+where
+    T: for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, Error>>,
+{
     let mut buffer = Vec::with_capacity(size_hint + 1);
     buffer.push(FORMAT);
-    to_bytes_in::<_, Error>(record, buffer).expect("serialization into memory cannot fail").into()
+    to_bytes_in::<_, Error>(record, buffer).expect("serialization into memory cannot fail")
 }
 
 /// Accesses a record without copying. Every length and text in it is checked first.

@@ -84,6 +84,20 @@ impl Blob {
         Ok(blob)
     }
 
+    /// Checks the same as [`Self::decode`]. Most bytes of large states are in blobs without headers, and for those
+    /// this function copies the data once instead of three times.
+    pub(crate) fn check(bytes: &[u8]) -> Result<(), ObjectError> {
+        let view = Self::view(bytes)?;
+        let Some(data) = view.data().filter(|_| view.headers().next().is_none()) else {
+            return Self::decode(bytes).map(drop);
+        };
+        let record = BlobRecord { headers: &[], body: BodyRecord::Data(data) };
+        if archive::encode_to_vec(&record, bytes.len()).as_slice() != bytes {
+            return Err(ObjectError::NotCanonical { kind: ObjectKind::Blob });
+        }
+        Ok(())
+    }
+
     /// Accesses a blob without copying. This checks lengths, texts and the order of headers, but not that the
     /// encoding is canonical.
     ///

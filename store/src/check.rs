@@ -25,7 +25,7 @@ impl Object {
 pub(crate) fn check_object(kind: ObjectKind, bytes: &[u8]) -> Result<(), ObjectError> {
     at_most("an object", bytes.len() as u64, OBJECT_BYTES_MAX as u64)?;
     match kind {
-        ObjectKind::Blob => Blob::decode(bytes).map(drop),
+        ObjectKind::Blob => Blob::check(bytes),
         ObjectKind::Tree => map::check_node(MapKind::Tree, bytes),
         ObjectKind::Mailbox => map::check_node(MapKind::Mailbox, bytes),
         ObjectKind::Message => Message::decode(bytes).map(drop),
