@@ -154,11 +154,17 @@ impl SnapshotAssembly {
         Ok(Some(TransferRequest { tokens: self.tokens, cursor: cursor.clone(), heads, end }))
     }
 
-    /// The newest history of an actor for which this replica has all packs.
-    fn known(&self, actor: &ActorKey, reads: &dyn Reads) -> Result<Option<KnownHistory>, ShardStateError> {
-        match self.complete_heads.get(actor.as_bytes()) {
-            Some(known) => Ok(Some(*known)),
-            None => Ok(read_head(actor, reads)?.map(|row| KnownHistory::of(&row))),
+    /// The newest history of an actor for which this replica has all packs. `reads` is `None` if the disk is known to
+    /// have no head of the actor.
+    fn known(
+        &self,
+        actor: &ActorKey,
+        reads: Option<&dyn Reads>,
+    ) -> Result<Option<KnownHistory>, ShardStateError> {
+        match (self.complete_heads.get(actor.as_bytes()), reads) {
+            (Some(known), _) => Ok(Some(*known)),
+            (None, Some(reads)) => Ok(read_head(actor, reads)?.map(|row| KnownHistory::of(&row))),
+            (None, None) => Ok(None),
         }
     }
 
@@ -168,10 +174,18 @@ impl SnapshotAssembly {
     /// # Errors
     /// If any content of the chunk is invalid. The transfer cannot continue.
     pub fn take(&mut self, chunk: Chunk, reads: &dyn Reads) -> Result<Vec<Change>, ShardStateError> {
+        // A new replica has none of the heads, and one read shows that for the whole chunk. A head outside of this
+        // range is out of order, so the chunk is then refused.
+        let has_heads = match chunk.head_keys() {
+            Some(range) => !reads.scan(disk_tables::HEAD, &range.start..&range.end, 1)?.is_empty(),
+            None => false,
+        };
         let mut written = Vec::new();
         for item in chunk.items {
             match item {
-                Item::Head { actor, row, is_new } => self.head(actor, (row, is_new), reads, &mut written)?,
+                Item::Head { actor, row, is_new } => {
+                    self.head(actor, (row, is_new), (reads, has_heads), &mut written)?;
+                }
                 Item::Pack(pack) => {
                     let current = self.current.as_mut().ok_or(UNREQUESTED)?;
                     current.pack(&pack, &self.limits, &mut written)?;
@@ -262,12 +276,12 @@ impl SnapshotAssembly {
         &mut self,
         actor: ActorKey,
         (row, is_new): (Bytes, bool),
-        reads: &dyn Reads,
+        (reads, has_heads): (&dyn Reads, bool),
         written: &mut Vec<Change>,
     ) -> Result<(), ShardStateError> {
         self.end_packs(written)?;
         let head = HeadRow::decode(row.clone())?;
-        let known = self.known(&actor, reads)?;
+        let known = self.known(&actor, has_heads.then_some(reads))?;
         self.check_order(0, Bytes::copy_from_slice(actor.as_bytes()))?;
         self.add_bytes(actor.as_bytes().len() + row.len())?;
         self.heads.push(Change::put(disk_tables::HEAD, actor.as_bytes(), row.as_ref()));

@@ -1,5 +1,7 @@
 //! A part of the state, as the leader sends it.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use gritmesh_runtime::Table;
 use gritmesh_store::ObjectId;
@@ -36,6 +38,17 @@ impl Chunk {
             self.items.insert(0, Item::Level(level));
         }
         self
+    }
+
+    /// The range of keys from the chunk's first head to its last one; `None` if it has no head.
+    pub(super) fn head_keys(&self) -> Option<Range<Vec<u8>>> {
+        let mut actors = self.items.iter().filter_map(|item| match item {
+            Item::Head { actor, .. } => Some(actor),
+            _ => None,
+        });
+        let first = actors.next()?;
+        let last = actors.next_back().unwrap_or(first);
+        Some(first.as_bytes().to_vec()..last.with(&[0]))
     }
 }
 
