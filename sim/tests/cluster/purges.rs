@@ -6,7 +6,7 @@ use gritmesh_actor::{CallError, Context, actor, handlers};
 use gritmesh_core::NodeOptions;
 use gritmesh_core::disk_tables;
 use gritmesh_runtime::ActorAddress;
-use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, ForgettingLimits, PURGE_LEVEL, keys, show};
+use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, ForgettingLimits, PURGE_LEVEL, PurgeRecord, keys, show};
 use gritmesh_sim::{Intervention, NodeIndex, Sim};
 use serde::{Deserialize, Serialize};
 
@@ -223,5 +223,26 @@ fn an_actor_keeps_its_peers_until_the_upgrade_is_finalized() {
     let node = sim.node(0).unwrap().clone();
     assert_eq!(sim.block_on(node.finalize_upgrade(false, LIMIT)).unwrap().unwrap().finalized, 64);
     sim.advance(Duration::from_secs(15));
+    assert_eq!(entries(&sim), 0);
+}
+
+#[test]
+fn no_fences_are_written_for_an_actor_whose_type_is_paused() {
+    let (mut options, quiet) = (forgetting(FORMAT_LEVEL), Duration::from_secs(60));
+    options.limits.shard.forgetting.quiet = quiet;
+    // A purge would write fences too.
+    options.limits.cut.purges = 0;
+    let mut sim = start(8, options);
+    // The first round ends before the office exists, and the second one begins after the pause.
+    sim.advance(Duration::from_secs(5));
+    (0..20).for_each(|number| give(&mut sim, &format!("j{number}")));
+    assert_eq!(reports(&mut sim), 20);
+    let node = sim.node(0).unwrap().clone();
+    sim.block_on(node.pause_type("office", None, "a move")).unwrap().unwrap();
+    sim.advance(2 * quiet);
+    let record = PurgeRecord::read(&*sim.world().disk_contents(NodeIndex(0)), address("office/o").token());
+    assert_eq!((record.unwrap(), entries(&sim)), (None, 40));
+    assert!(sim.block_on(node.resume_type("office", None)).unwrap().unwrap());
+    sim.advance(2 * quiet);
     assert_eq!(entries(&sim), 0);
 }

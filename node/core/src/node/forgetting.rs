@@ -21,7 +21,7 @@ use gritmesh_shard::{
 use super::purges::ask_sender;
 use super::released::released_at;
 use super::stored::Heads;
-use super::{Node, administration};
+use super::{Node, administration, pausing};
 use crate::admin::{refuse_paused, yield_once};
 use crate::shard::{Commit, ShardEvent, callback};
 use crate::status::StoredQuery;
@@ -101,7 +101,14 @@ fn read(
         error.damage().into_iter().for_each(|damage| node.damaged(damage));
         None
     });
-    quiet.filter(|_| refuse_paused(disk, address).is_ok())
+    quiet.filter(|_| may_run(node, address))
+}
+
+/// Whether neither the actor nor its type is paused. A paused actor makes no step, so it would be useless to wake the
+/// shards of its senders and write their fences in each round.
+fn may_run(node: &Node, address: &ActorAddress) -> bool {
+    refuse_paused(&*node.environment.disk, address).is_ok()
+        && pausing::pauses_of(node, address).is_ok_and(|pauses| pauses.is_none_or(|it| !it.has_whole_type()))
 }
 
 /// Selects the peers to or from which no message is in an outbox.

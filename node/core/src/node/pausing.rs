@@ -27,15 +27,20 @@ pub(super) fn open(
         let detail = format!("Gritmesh itself uses the tenant `{}`", actor.tenant());
         return Err(Failure::new(FailureCode::BadAddress, detail));
     }
+    let Some(pauses) = pauses_of(node, actor)? else { return open() };
+    let hosted = node.hosting.type_of(actor);
+    pauses.restrict(actor.actor_type(), methods_of(hosted.as_deref()), open)
+}
+
+/// The pauses of an actor's type, as its shard stores them. `None` if there are none.
+pub(super) fn pauses_of(node: &Node, actor: &ActorAddress) -> Result<Option<TypePauses>, Failure> {
     let (actor_type, types) = (actor.actor_type(), &node.hosting.paused_types);
-    let Some(marker) = types.marker_for(actor, shards(&node.cluster.routes())) else { return open() };
+    let Some(marker) = types.marker_for(actor, shards(&node.cluster.routes())) else { return Ok(None) };
     let row = match types.has_changed(actor_type) {
         true => paused(&NewestRows::of(node, disk_tables::PAUSED), &marker),
         false => paused(&*node.environment.disk, &marker),
     };
-    let Some(row) = row.map_err(ShardStateError::into_failure)? else { return open() };
-    let hosted = node.hosting.type_of(actor);
-    TypePauses::read(&row.reason).restrict(actor_type, methods_of(hosted.as_deref()), open)
+    Ok(row.map_err(ShardStateError::into_failure)?.map(|row| TypePauses::read(&row.reason)))
 }
 
 fn methods_of(hosted: Option<&dyn ActorType>) -> impl Iterator<Item = MethodNames<'_>> {
