@@ -36,8 +36,8 @@ limits! {
         /// An actor forgets its quiet peers if its two mailboxes together have more entries than this. That many take
         /// about 100 KB, and fit into a tombstone that can be purged.
         peers: u64 = 1_000, small ["0", "2", "8"];
-        /// The peers of an actor with fewer steps are not counted, unless its history was cut. Counting reads a step,
-        /// and most actors have short histories.
+        /// The peers of an actor that has made fewer steps are not counted. Counting reads a step, and most actors
+        /// have short histories.
         steps: u64 = 100, small ["0", "5"];
         /// A peer is quiet if its entry has not changed for this long. A node also pauses this long after it has
         /// checked all its actors. So a pair in use is not forgotten again and again.
@@ -130,7 +130,7 @@ pub fn quiet_peers(
     limits: &ForgettingLimits,
 ) -> Result<Option<QuietPeers>, ShardStateError> {
     let Some(head) = read_head(actor, reads)? else { return Ok(None) };
-    if is_deleted(&head) || (head.number < limits.steps && head.horizon.is_none()) {
+    if is_deleted(&head) || head.number < limits.steps {
         return Ok(None);
     }
     let newest = StepObjects::of_head(reads, actor, &head)?;

@@ -46,10 +46,15 @@ impl Forgetting {
         }
         let query = StoredQuery { after: self.after.take(), ..StoredQuery::default() };
         let limit = limits.cut.looked_at.max(1);
-        let actors: Vec<_> = Heads::after(node, &query).take(limit).collect();
+        let mut actors: Vec<_> = Heads::after(node, &query).take(limit).collect();
         self.after =
             actors.last().filter(|_| actors.len() == limit).map(|(_, address, _)| address.to_string());
         self.pauses_until = self.after.is_none().then(|| now + limits.shard.forgetting.quiet);
+        // Most actors have short histories, and then need no further read.
+        actors.retain(|(_, _, steps)| *steps >= limits.shard.forgetting.steps);
+        if actors.is_empty() {
+            return;
+        }
         self.is_running.store(true, Ordering::Release);
         let (is_running, weak) = (Arc::clone(&self.is_running), node.machines.weak_node());
         let at_once = limits.cut.looked_at_once.max(1);

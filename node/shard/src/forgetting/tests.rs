@@ -156,6 +156,14 @@ fn an_actor_with_few_peers_or_steps_forgets_nothing() {
 }
 
 #[test]
+fn the_peers_of_an_actor_with_few_steps_are_not_counted_after_a_cut() {
+    let mut shard = with_carts(3);
+    shard.cut(1, &CutLimits::PRODUCTION);
+    let counts = |steps| read(&shard, &[], u64::MAX, &ForgettingLimits { steps, ..LIMITS }).is_some();
+    assert_eq!([counts(3), counts(4)], [true, false]);
+}
+
+#[test]
 fn a_peer_is_quiet_only_a_minute_after_its_last_message() {
     let mut shard = with_carts(2);
     shard.node.now.store(1_000, Ordering::Relaxed);
