@@ -188,7 +188,8 @@ mod tests {
                 "pinned seed {seed}"
             );
         }
-        for seed in 0..10 {
+        // In the first seed, a second history is opened while only the step of another one is in flight.
+        for seed in std::iter::once(12_644_145_943_943_428_152).chain(0..10) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }

@@ -81,7 +81,10 @@ impl Actors {
         };
         // A node opens a second history, for example, to store a dead letter. Its step loses against steps in flight.
         let has_rival = self.has_steps_in_flight(actor) && !activation.is_stale && scene.rng.chance(0.1);
-        match has_rival && matches!(call.cause, Cause::Write) {
+        // Against the step of another rival it could win, and the activation would not notice. On a node that is
+        // harmless, because a dead letter changes no state. Here a rival makes any step.
+        let is_own = |turn: &Turn| turn.activation == activation.number && turn.committed_before.is_none();
+        match has_rival && self.turns.values().any(is_own) && matches!(call.cause, Cause::Write) {
             true => self.open(actor, scene).map(|mut rival| self.turn(&mut rival, call, scene))?,
             false => self.turn(&mut activation, call, scene),
         }
