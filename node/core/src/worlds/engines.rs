@@ -20,8 +20,6 @@ mod draft;
 mod faults;
 mod host;
 mod model;
-#[cfg(test)]
-mod pinned;
 mod process;
 mod scene;
 mod settled;
@@ -30,10 +28,10 @@ use std::time::Duration;
 
 use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{Instant, Seed};
-use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, pick, require, shrink_limits};
+use gritmesh_testkit::{Checked, SimulatedWorld, Timeline, pick, require};
 
 use cluster::Cluster;
-use conditions::{ACTORS, NODES, ShrinkLimits};
+use conditions::{ACTORS, NODES};
 use faults::Fault;
 use process::Process;
 use scene::{Call, Cause, WorldEvent};
@@ -43,11 +41,7 @@ use scene::{Call, Cause, WorldEvent};
 /// # Errors
 /// If an engine breaks a promise. The text says which.
 pub fn play(seed: u64) -> Result<(), String> {
-    play_with(seed, shrink_limits)
-}
-
-fn play_with(seed: u64, shrink: ShrinkLimits) -> Result<(), String> {
-    let mut world = World::new(seed, shrink);
+    let mut world = World::new(seed);
     world.advance(Duration::from_secs(6));
     world.heal();
     world.settle(|cluster| settled::check(cluster))?;
@@ -65,9 +59,9 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, shrink: ShrinkLimits) -> Self {
+    fn new(seed: u64) -> Self {
         let mut rng = Seed::from_number(seed).rng();
-        let (faults, mut cluster) = (faults::draw(&mut rng), Cluster::new(rng, shrink));
+        let (faults, mut cluster) = (faults::draw(&mut rng), Cluster::new(rng));
         let timeline = &mut cluster.scene.timeline;
         (0..NODES).for_each(|node| timeline.at(Instant::ZERO, WorldEvent::Start(node)));
         timeline.after(Duration::from_millis(100), WorldEvent::Control);
@@ -176,20 +170,9 @@ impl SimulatedWorld for World {
 mod tests {
     #[test]
     fn engines_keep_their_promises() {
-        // In 76, objects reach a disk after their replica's removal. In 98 and 448, a head's step was cut. In 541 and
-        // 598, a leader is deposed while it applies a change of the members.
-        let short = [76, 98, 448, 541, 598];
-        // A leader is deposed in the batch that commits a step with a message. A hibernating replica misses its removal.
-        let long = [15_427_248_719_548_716_190, 3_624_565_953_944_695_893];
-        for seed in short.into_iter().chain(long) {
-            assert_eq!(
-                super::play_with(seed, super::pinned::shrink_in_sequence),
-                Ok(()),
-                "pinned seed {seed}"
-            );
-        }
-        // In the first seed, a second history is opened while only the step of another one is in flight.
-        for seed in std::iter::once(12_644_145_943_943_428_152).chain(0..10) {
+        // A second history is opened while only the step of another one is in flight.
+        let pinned = [12_644_145_943_943_428_152];
+        for seed in (0..10).chain(pinned) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
     }

@@ -7,7 +7,7 @@ use gritmesh_actor::InvocationSource;
 use gritmesh_runtime::{NodeId, Rng, ShardId, UnixTime};
 use gritmesh_testkit::{Checked, pick};
 
-use super::conditions::{ACTORS, NODES, ShrinkLimits, node_id, unix_ms};
+use super::conditions::{ACTORS, NODES, node_id, unix_ms};
 use super::disk::SlowDisk;
 use super::process::Process;
 use super::scene::{Call, Cause, Local, ProcessId, Scene, WorldEvent};
@@ -24,8 +24,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn new(rng: Rng, shrink: ShrinkLimits) -> Self {
-        let scene = Scene::new(rng, shrink);
+    pub(super) fn new(rng: Rng) -> Self {
+        let scene = Scene::new(rng);
         Self {
             disks: scene.durable.clone().map(SlowDisk::new),
             processes: Default::default(),

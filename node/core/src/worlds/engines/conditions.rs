@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use gritmesh_runtime::{ActorAddress, Instant, NodeId, Rng, ShardId};
 use gritmesh_sharding::ShardTable;
-use gritmesh_testkit::pick;
+use gritmesh_testkit::{pick, shrink_limits};
 
 use crate::limits::NodeLimits;
 
 pub(super) const NODES: usize = 4;
 pub(super) const ACTORS: usize = 5;
-
-/// Makes each limit small with a probability. The pinned seeds of the tests need their own way to do so.
-pub(super) type ShrinkLimits = fn(&mut Rng, &mut NodeLimits, f64);
 
 pub(super) struct Conditions {
     /// The shards and their tokens. This table never learns of leaders.
@@ -28,12 +25,12 @@ pub(super) struct Conditions {
 }
 
 impl Conditions {
-    pub(super) fn draw(rng: &mut Rng, shrink: ShrinkLimits) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         let address = |actor| ActorAddress::new("t", &format!("a{actor}")).expect("the address is valid");
         Self {
             table: ShardTable::initial(pick(rng, &[1, 2])).expect("the number of shards is valid"),
             addresses: std::array::from_fn(address),
-            limits: limits(rng, shrink),
+            limits: limits(rng),
             tables_pause: Duration::from_millis(pick(rng, &[5, 100, 500])),
             mishaps: pick(rng, &[0.0, 0.01, 0.05]),
             disk_ms: pick(rng, &[1, 8, 25]),
@@ -58,9 +55,9 @@ impl Conditions {
     }
 }
 
-fn limits(rng: &mut Rng, shrink: ShrinkLimits) -> NodeLimits {
+fn limits(rng: &mut Rng) -> NodeLimits {
     let (mut limits, share) = (NodeLimits::default(), pick(rng, &[0.2, 0.6]));
-    shrink(rng, &mut limits, share);
+    shrink_limits(rng, &mut limits, share);
     // A run has only a few hundred steps, so some limits must be even smaller to be reached.
     limits.replica.kept_entries = pick(rng, &[2, 2, 10, 50]);
     limits.replica.cut_entries = pick(rng, &[1, 5]);

@@ -10,7 +10,7 @@ use gritmesh_shard::{HeadRow, PendingMessage, PendingReminder};
 use gritmesh_sharding::{Descriptor, Hosting, Routing, RoutingMember, ShardTable};
 use gritmesh_testkit::{Checked, MemoryDisk, Timeline, require};
 
-use super::conditions::{Conditions, NODES, ShrinkLimits, node_id, node_of};
+use super::conditions::{Conditions, NODES, node_id, node_of};
 use super::model::Model;
 use crate::engine::{BulkTask, Event, Routes};
 use crate::shard::ShardEvent;
@@ -99,8 +99,8 @@ pub(super) struct Scene {
 }
 
 impl Scene {
-    pub(super) fn new(mut rng: Rng, shrink: ShrinkLimits) -> Self {
-        let conditions = Conditions::draw(&mut rng, shrink);
+    pub(super) fn new(mut rng: Rng) -> Self {
+        let conditions = Conditions::draw(&mut rng);
         Self {
             timeline: Timeline::default(),
             rng,
