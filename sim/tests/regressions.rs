@@ -88,9 +88,24 @@ fn all() -> Vec<(String, Regression)> {
 }
 
 #[test]
-fn regressions_stay_fixed() {
+fn regressions_stay_fixed_1_of_3() {
+    stay_fixed(0);
+}
+
+#[test]
+fn regressions_stay_fixed_2_of_3() {
+    stay_fixed(1);
+}
+
+#[test]
+fn regressions_stay_fixed_3_of_3() {
+    stay_fixed(2);
+}
+
+/// Runs every third file. One test for all files would come close to the time after which it counts as hung.
+fn stay_fixed(first: usize) {
     let mut failed = Vec::new();
-    for (name, regression) in all() {
+    for (name, regression) in all().into_iter().skip(first).step_by(3) {
         // Some files have values that seeds no longer draw, and that the command line refuses.
         let limit = |text: &String| {
             let (name, value) = text.split_once('=').unwrap_or_else(|| panic!("{name}: {text}"));
