@@ -110,7 +110,10 @@ impl Shard {
 
     /// Creates the shard on this node after its leader has added a new replica here.
     pub(crate) fn join(id: ShardId, replica: ReplicaId, now: Instant, shared: &Shared) -> Self {
-        let replica = Replica::join(shared.options.replica_setup(id), replica, now);
+        let mut replica = Replica::join(shared.options.replica_setup(id), replica, now);
+        // The leader may be gone already, and the routes may never change again. The replica must know whom to ask.
+        let entry = shared.routes.as_ref().and_then(|routes| routes.table.shard(id));
+        replica.set_holders(entry.map_or(&[], |entry| entry.replicas.as_slice()));
         let serving = Serving::after(shared.evictions.running(id));
         Self { serving, ..Self::new(id, FIRST_LEVEL, replica, &shared.options) }
     }

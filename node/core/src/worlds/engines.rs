@@ -170,8 +170,9 @@ impl SimulatedWorld for World {
 mod tests {
     #[test]
     fn engines_keep_their_promises() {
-        // A second history is opened while only the step of another one is in flight.
-        let pinned = [12_644_145_943_943_428_152];
+        // A second history is opened while only the step of another one is in flight. A late message of a former
+        // leader creates a replica after the last change of the routes.
+        let pinned = [12_644_145_943_943_428_152, 17_754_425_874_804_105_244];
         for seed in (0..10).chain(pinned) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");
         }
