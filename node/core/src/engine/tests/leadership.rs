@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::FailureCode;
+use gritmesh_runtime::{FailureCode, UnixTime};
 
 use super::world::{FOURTH, ME, OTHER, Seen, THIRD, World, ZERO, delivered, on_commit};
 use crate::engine::Event;
@@ -276,4 +276,24 @@ fn a_leader_that_is_deposed_while_it_applies_a_change_does_not_claim_the_new_ter
     let after = world.replica(0).unwrap();
     assert!(after.term > before.term && after.config.epoch > before.config.epoch, "{after:?}");
     assert!(world.reported_voters.is_empty(), "only a leader reports");
+}
+
+#[test]
+fn a_hibernating_follower_that_missed_its_removal_wakes_and_removes_itself() {
+    let hibernates = |world: &World| world.replica(2).unwrap().hibernating;
+    let clock = || [Event::WallClock(UnixTime(1_000))];
+    let mut world = World::three();
+    world.advance_ms(10_000);
+    world.feed(2, clock());
+    assert!(hibernates(&world), "the shard table lists the follower");
+    world.isolate(2);
+    world.want(&[ME, OTHER], ME);
+    world.advance_ms(10_000);
+    world.heal();
+    world.publish();
+    assert!(hibernates(&world), "the follower has missed its removal");
+    world.feed(2, clock());
+    assert!(!hibernates(&world), "the shard table no longer lists the follower");
+    world.advance_ms(20_000);
+    assert!(world.replica(2).is_none());
 }
