@@ -1,6 +1,6 @@
 //! After a transfer, the replica has the same rows as its source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use super::chunk::Item;
 use super::*;
 use crate::disk_tables;
 use crate::scenario::{ALL, Replica, Shard};
-use crate::{ActorKey, CutLimits, ShardStateError};
+use crate::{ActorKey, CutLimits, DiskObjects, ShardStateError};
 
 const LIMITS: TransferLimits = TransferLimits::PRODUCTION;
 /// A replica of these tests writes its rows when they have this size: a few rows, often of two tables.
@@ -78,6 +78,24 @@ fn stream(
     Ok((assembly, packs))
 }
 
+/// The rows that must be equal on all replicas. If several packs contain an object, its location row may name any of
+/// them. So a location row is emptied if it names a pack with its object, and stays as it is otherwise.
+fn comparable_rows(tables: &MemoryDisk) -> BTreeMap<(Table, Vec<u8>), Vec<u8>> {
+    let leads_to_object = |key: &[u8], row: &[u8]| {
+        let (token, id) = key.split_first_chunk()?;
+        let [id, step] = [id, row].map(|id| id.try_into().ok().map(ObjectId::from_bytes));
+        let pack = DiskObjects::new(tables, Token(u64::from_be_bytes(*token))).pack(&step?).ok()?;
+        Some(pack.find(&id?).is_some())
+    };
+    let mut rows = tables.rows();
+    for ((table, key), row) in &mut rows {
+        if *table == disk_tables::OBJECT && leads_to_object(key, row) == Some(true) {
+            row.clear();
+        }
+    }
+    rows
+}
+
 fn history(steps: &[(u8, u16)], old: usize) -> (MemoryDisk, Arc<MemoryDisk>) {
     let mut shard = Shard::new();
     steps[..old].iter().for_each(|(of, seed)| shard.varied_step(*of, *seed));
@@ -98,7 +116,7 @@ proptest! {
         let (before, after) = history(&steps, old.index(steps.len() + 1));
         let had: BTreeSet<Vec<u8>> = before.rows().into_keys().map(|(_, key)| key).collect();
         let written = transfer(&after, &before, chunk_bytes).unwrap();
-        prop_assert_eq!(before.rows(), after.rows());
+        prop_assert_eq!(comparable_rows(&before), comparable_rows(&after));
         // Location rows of objects that were sent again are rewritten; packs are not.
         let packs = written.iter().filter(|key| {
             let row = &after.rows()[&(disk_tables::OBJECT, (*key).clone())];
@@ -128,7 +146,7 @@ proptest! {
         let all = stream((&after, &scratch), SnapshotAssembly::new(ALL, LIMITS), chunk_bytes, usize::MAX).unwrap().1;
         let (assembly, rest) = stream((&after, &before), assembly.restart(), chunk_bytes, usize::MAX).unwrap();
         before.apply(&assembly.finish());
-        prop_assert_eq!(before.rows(), after.rows());
+        prop_assert_eq!(comparable_rows(&before), comparable_rows(&after));
         prop_assert!(rest <= all, "{} packs were sent, but only {} without the first {}", rest, all, first);
         if is_complete {
             prop_assert!(rest <= all - whole, "received packs were sent again: {} of {}", rest, all);
@@ -159,7 +177,7 @@ proptest! {
 
         let mut replica = Replica::on(behind.into(), applied as u64);
         shard.replica.log[applied..].iter().for_each(|commands| drop(replica.commit(commands)));
-        prop_assert_eq!(replica.tables.rows(), shard.replica.tables.rows());
+        prop_assert_eq!(comparable_rows(&replica.tables), comparable_rows(&shard.replica.tables));
     }
 
     #[test]
@@ -189,13 +207,7 @@ proptest! {
             before.apply(&assembly.take(chunk, &before).unwrap());
         }
         before.apply(&assembly.finish());
-        // If several packs have an object, its location row may name any of them.
-        let compared = |tables: &MemoryDisk| {
-            let mut rows = tables.rows();
-            rows.values_mut().filter(|row| row.len() == crate::keys::ID_BYTES).for_each(Vec::clear);
-            rows
-        };
-        prop_assert_eq!(compared(&before), compared(after));
+        prop_assert_eq!(comparable_rows(&before), comparable_rows(after));
         for (_, address, _) in crate::stored_actors(&before, ALL, None, 100).unwrap() {
             prop_assert!(crate::verify_actor(&before, &address, u64::MAX).unwrap().is_whole);
         }
@@ -230,6 +242,32 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn an_object_of_two_packs_survives_a_cut_whichever_pack_its_location_row_names() {
+    let (mut leader, mut follower) = (Shard::new(), Shard::new());
+    for state in [1, 2, 3, 1, 4] {
+        leader.step("account/alice", &[state; 2_000]);
+    }
+    // A history above this limit arrives newest step first, so the oldest pack writes the location row last.
+    let limits = TransferLimits { scanned_steps: 2, ..LIMITS };
+    let (from, to) = (leader.replica.tables.clone(), follower.replica.tables.clone());
+    let mut assembly = SnapshotAssembly::new(ALL, limits);
+    while let Some(request) = assembly.request(&*to).unwrap() {
+        let chunk = next_chunk(&*from, &request, &request.cursor, false, &limits).unwrap();
+        to.apply(&assembly.take(chunk, &*to).unwrap());
+    }
+    to.apply(&assembly.finish());
+    assert_ne!(to.rows(), from.rows());
+    assert_eq!(comparable_rows(&to), comparable_rows(&from));
+
+    let actor = ActorKey::of(&"account/alice".parse().unwrap());
+    let planned = crate::scenario::plan_cut(&*from, &actor, 3, &CutLimits::PRODUCTION).unwrap();
+    let cut = [crate::Command::CutHistory(Box::new(planned.command))];
+    leader.replica.commit(&cut);
+    follower.replica.commit(&cut);
+    assert_eq!(to.rows(), from.rows(), "the cut leads both rows to the kept pack");
 }
 
 #[test]
