@@ -83,6 +83,25 @@ fn a_tenant_cannot_keep_any_number_of_pieces_by_offering_them_again() {
 }
 
 #[test]
+fn the_upload_of_a_pinned_object_keeps_no_further_pieces() {
+    let small = small_pieces();
+    let mut sim = with_pieces(kept_for_a_minute(), &small[..2]);
+    let objects = sim.node(0).unwrap().objects("default").unwrap();
+    let added = sim.block_on(async {
+        objects.complete(objects.new_upload(), small[0].id()).await?;
+        let upload = objects.pin(small[0].id(), true).await?.upload.parse().unwrap();
+        assert_eq!(objects.missing(upload, vec![small[1].id()]).await, Ok(Vec::new()));
+        let mut sent = objects.upload_pieces(upload)?;
+        sent.push(small[2].encode().to_vec()).await?;
+        sent.finish().await
+    });
+    added.unwrap().unwrap();
+    assert_eq!(keys(&sim, PIECE).len(), 3);
+    sim.advance(Duration::from_secs(120));
+    assert_eq!(keys(&sim, PIECE).len(), 1, "the offered piece and the sent piece belong to no object");
+}
+
+#[test]
 fn pieces_expire_on_both_sides_of_an_unreadable_claim() {
     let mut sim = with_pieces(kept_for_a_minute(), &small_pieces());
     let (pieces, claims) = (keys(&sim, PIECE), keys(&sim, CLAIM));

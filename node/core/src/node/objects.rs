@@ -30,7 +30,7 @@ pub use upload::{PieceUpload, Upload};
 pub use verification::VerifiedObject;
 
 use crate::objects::{CatalogEntry, ExpectedRef, LargeObjectError, RefChange};
-use of_tenant::{of_catalog, refused_by_catalog};
+use of_tenant::{of_catalog, refused_by_catalog, unlisted};
 use room::Room;
 use upload::claim_all;
 
@@ -40,13 +40,18 @@ impl LargeObjects {
     /// # Errors
     /// If too many uploads and downloads run on this node.
     pub fn upload(&self) -> Result<Upload, LargeObjectError> {
-        Ok(Upload::new(self.upload_pieces(self.new_upload())?))
+        self.begin_upload(self.limits().transfers)
     }
 
     /// Like [`Self::upload`], for a handler. Fails if half of the node's transfer permits are already in use. A handler
     /// may keep its upload open for minutes without writing, so the other half is reserved for clients and deployments.
     fn upload_of_actor(&self) -> Result<Upload, LargeObjectError> {
-        let transfer = self.node.transfers.begin(self.limits().transfers.div_ceil(2))?;
+        self.begin_upload(self.limits().transfers.div_ceil(2))
+    }
+
+    /// Begins an upload, unless this node already runs `transfers` uploads and downloads.
+    fn begin_upload(&self, transfers: usize) -> Result<Upload, LargeObjectError> {
+        let transfer = self.node.transfers.begin(transfers)?;
         Ok(Upload::new(PieceUpload::new(self.clone(), self.new_upload(), transfer)))
     }
 
@@ -84,7 +89,7 @@ impl LargeObjects {
     pub fn upload_pieces(&self, upload: UploadId) -> Result<PieceUpload, LargeObjectError> {
         self.check_time(upload)?;
         let transfer = self.node.transfers.begin(self.limits().transfers)?;
-        Ok(PieceUpload::new(self.clone(), upload, transfer))
+        Ok(PieceUpload::new(self.clone(), unlisted(upload), transfer))
     }
 
     /// Returns those `ids` whose pieces the cluster lacks. The upload claims the other pieces, so that they do not
@@ -100,7 +105,7 @@ impl LargeObjects {
         self.check_time(upload)?;
         // The holders must look up each piece, so this request counts against the limit of concurrent uploads.
         let _transfer = self.node.transfers.begin(self.limits().transfers)?;
-        Ok(renewals::offer(self, upload, ids).await)
+        Ok(renewals::offer(self, unlisted(upload), ids).await)
     }
 
     /// Checks whether the tenant has room for a new object of this size. [`Upload`] does this by itself. A client that

@@ -42,7 +42,8 @@ impl LargeObjects {
 
     /// Creates the id of an upload whose pieces the caller stores one by one.
     pub fn new_upload(&self) -> UploadId {
-        UploadId::new(self.now(), self.node.transfers.rng.lock().next_u64())
+        // The number 0 is reserved for `unlisted`.
+        UploadId::new(self.now(), self.node.transfers.rng.lock().next_u64().max(1))
     }
 
     /// Offers pieces to their holders. Returns the pieces that too few holders have: fewer than a majority.
@@ -139,6 +140,13 @@ impl fmt::Debug for LargeObjects {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LargeObjects").field("tenant", &self.tenant).finish_non_exhaustive()
     }
+}
+
+/// The id under which pieces are claimed for an upload that a client names. No catalog lists such an id, so these claims
+/// always expire. A client can read the upload id of a pinned object in its catalog. Claims under that id would keep
+/// any pieces forever, and the tenant's limit would not count them.
+pub(super) const fn unlisted(upload: UploadId) -> UploadId {
+    UploadId::new(upload.begun(), 0)
 }
 
 /// The error for a failed call to the catalog, if the failure is not one of the catalog's own errors.
