@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use gritmesh_core::{Catalog, LargeObjectError, NodeOptions, disk_tables};
 use gritmesh_sim::{NodeIndex, Sim};
 use gritmesh_store::{Blob, BlobBody, LEAF_BYTES};
@@ -99,6 +100,23 @@ fn the_upload_of_a_pinned_object_keeps_no_further_pieces() {
     assert_eq!(keys(&sim, PIECE).len(), 3);
     sim.advance(Duration::from_secs(120));
     assert_eq!(keys(&sim, PIECE).len(), 1, "the offered piece and the sent piece belong to no object");
+}
+
+#[test]
+fn an_object_that_is_completed_several_times_at_once_is_subtracted_from_the_unfinished_bytes_once() {
+    let leaves: Vec<Blob> = (0..6).map(|number| Blob::of_data(vec![number; LEAF_BYTES])).collect();
+    // The node accepts four leaves in unfinished uploads.
+    let options = NodeOptions { tenant_objects_bytes: Some(2 * LEAF_BYTES as u64), ..kept_for_a_minute() };
+    let mut sim = with_pieces(options, &leaves[..4]);
+    let objects = sim.node(0).unwrap().objects("default").unwrap();
+    let completions = (0..4).map(|_| objects.complete(objects.new_upload(), leaves[0].id()));
+    let completed = sim.block_on(join_all(completions)).unwrap();
+    assert!(completed.iter().all(Result::is_ok), "{completed:?}");
+    let pushed = sim.block_on(async {
+        let mut sent = objects.upload_pieces(objects.new_upload()).unwrap();
+        [sent.push(leaves[4].encode().to_vec()).await, sent.push(leaves[5].encode().to_vec()).await]
+    });
+    assert!(matches!(pushed, Ok([Ok(()), Err(LargeObjectError::TooManyUnfinished { .. })])), "{pushed:?}");
 }
 
 #[test]

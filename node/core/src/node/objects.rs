@@ -134,13 +134,17 @@ impl LargeObjects {
             return Err(invalid(ObjectError::Invalid { what: "the header list of a large object" }).into());
         }
         let length = blob.length();
+        let completion = self.node.transfers.begin_completion(self.piece(id));
         // A few small indexes can describe terabytes, so the limit is checked before any of them is read.
         let is_new = self.list(id.to_string(), None, 1).await?.is_empty();
         // A small object is a single piece that is larger than its content, so count the larger size.
-        let mut unfinished_bytes = length.max(root.len() as u64);
+        let bytes = length.max(root.len() as u64);
+        // Only a new object lowers the count of unfinished bytes, and only once. Otherwise a client could reset the
+        // count by completing an object repeatedly, or many times at once.
+        let mut finished_bytes = if is_new && completion.is_some() { bytes } else { 0 };
         if is_new {
             self.check_room(length).await?;
-            unfinished_bytes += renewals::count_object(self, id, unfinished_bytes).await?;
+            finished_bytes += renewals::count_object(self, id, bytes).await?;
         }
         // The client may have stored several objects with one upload, or this object may have existed before. The
         // catalog keeps the pieces of only one upload for each object. So the pieces are claimed again, under a new
@@ -148,11 +152,7 @@ impl LargeObjects {
         let own = self.new_upload();
         claim_all(self, own, id, is_new).await?;
         let stored = self.add(own, StoredObject { id, bytes: length }).await?;
-        // Only a new object lowers the count of unfinished bytes. Otherwise a client could reset the count by
-        // completing a known object repeatedly.
-        if is_new {
-            self.node.transfers.unfinished.lock().finish(&self.tenant, unfinished_bytes);
-        }
+        self.node.transfers.unfinished.lock().finish(&self.tenant, finished_bytes);
         Ok(stored)
     }
 

@@ -23,6 +23,8 @@ pub(in crate::node) struct Transfers {
     /// For each tenant, when this node may ask the actors again which attachments they have.
     pub(super) reviews: Mutex<BTreeMap<Arc<str>, Instant>>,
     pub(super) unfinished: Mutex<UnfinishedUploads>,
+    /// The root pieces of the objects that have a [`Completion`].
+    completing: Mutex<BTreeSet<Piece>>,
     /// The bytes that uploads have [renewed](super::renewals).
     pub(super) renewed: Mutex<UnfinishedUploads>,
     /// Randomness for the ids of uploads.
@@ -39,6 +41,19 @@ impl Drop for Transfer {
     }
 }
 
+/// The right to subtract a new object from the unfinished bytes. Of all requests that complete the object on this node
+/// at the same time, only one has it. It is returned when this value is dropped.
+pub(super) struct Completion<'a> {
+    completing: &'a Mutex<BTreeSet<Piece>>,
+    root: Piece,
+}
+
+impl Drop for Completion<'_> {
+    fn drop(&mut self) {
+        self.completing.lock().remove(&self.root);
+    }
+}
+
 impl Transfers {
     pub(in crate::node) fn new(limits: &ObjectLimits, rng: Rng) -> Self {
         let cache = Mutex::new(PieceCache::new(limits.cache_bytes));
@@ -51,9 +66,18 @@ impl Transfers {
             repairs,
             reviews,
             unfinished: Mutex::default(),
+            completing: Mutex::default(),
             renewed: Mutex::default(),
             rng,
         }
+    }
+
+    /// Returns `None` if another request is completing the object with this root piece.
+    pub(super) fn begin_completion(&self, root: Piece) -> Option<Completion<'_>> {
+        if !self.completing.lock().insert(root.clone()) {
+            return None;
+        }
+        Some(Completion { completing: &self.completing, root })
     }
 
     pub(super) fn begin(&self, limit: usize) -> Result<Transfer, LargeObjectError> {
