@@ -175,6 +175,11 @@ impl Router {
         context.out.push(Effect::Count(Metric::Redirected));
         let Some(sent) = self.pending.remove(slot) else { return };
         let call = count_attempt(sent.call);
+        if call.envelope.header.deadline <= context.now {
+            // No node would run the call now, and sending it again would make its outcome unknown.
+            let detail = "the call was redirected after its deadline";
+            return refuse(call, FailureCode::NotDelivered, detail, context.out);
+        }
         let (options, routes) = (&context.shared.options, context.shared.routes.as_ref());
         let known = routes.map_or(Version::ZERO, |routes| routes.version(shard));
         // Whether this node cannot reach the given node directly.

@@ -1,6 +1,7 @@
 //! Tests the routing of calls.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gritmesh_runtime::{Failure, FailureCode, ShardId};
 use gritmesh_sharding::Version;
@@ -115,6 +116,18 @@ fn a_redirect_is_followed_and_reported_to_control() {
         matches!(&seen[..], [Seen::Learn(learnt, Some(THIRD)), Seen::Sent(THIRD, _)] if *learnt == version),
         "{seen:?}"
     );
+}
+
+#[test]
+fn a_redirect_at_the_deadline_ends_the_call_as_not_delivered() {
+    let mut world = led_by_other();
+    let slot = sent_slot(&world.submit(1000));
+    // The redirect arrives before the tick that would end the call.
+    world.now += Duration::from_millis(1000);
+    let seen = world.seen(0, Event::Redirect { slot, location: location(2, THIRD) });
+    assert!(matches!(seen[..], [Seen::Learn(..), Seen::Ended(Err(FailureCode::NotDelivered))]), "{seen:?}");
+    world.advance_ms(10);
+    assert_eq!(world.take(0), []);
 }
 
 #[test]

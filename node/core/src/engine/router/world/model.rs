@@ -297,6 +297,9 @@ impl Model {
         self.outcomes
             .extend([Outcome::Learned(shard, version, location.leader), Outcome::Counted("redirected")]);
         let Some(Flight { call, to, .. }) = id.and_then(|id| self.flights.remove(&id)) else { return };
+        if call.header.deadline <= self.now {
+            return self.fail(&call, FailureCode::NotDelivered);
+        }
         let is_stale = self.version(shard).is_some_and(|known| version < known);
         let may_follow = !is_stale && call.attempts < self.limits.calls.redirects;
         let is_cut_off = |node: &NodeId| self.routes.as_ref().is_some_and(|it| it.detours.contains_key(node));
