@@ -105,8 +105,9 @@ limits! {
         /// replacement of a dead leader takes a second or two, so the limit is the number of calls that a busy
         /// node gets in that time. Further calls fail with `Overloaded`.
         parked: usize = 1 << 15, small ["2", "20"];
-        /// The maximum size of the arguments of all parked calls of an engine, in bytes. Further calls fail
-        /// with `Overloaded`. A parked call stays in memory until its deadline, which may be a day away.
+        /// The maximum size of the arguments of all parked calls of an engine, in bytes. A call that does not
+        /// fit fails with `Overloaded`, unless no other call is parked. This includes a call that comes back
+        /// unsent or redirected. A parked call stays in memory until its deadline, which may be a day away.
         parked_bytes: usize = 64 << 20, small ["100"];
         /// The maximum number of calls that one engine has sent to other nodes and that have no answer yet.
         /// Each holds its arguments, so this bounds memory. Further calls fail with `Overloaded`.

@@ -125,7 +125,7 @@ impl Router {
         if context.shared.is_draining && matches!(reason, Reason::NoLeader(_) | Reason::NoCluster) {
             return refuse(call, FailureCode::NotDelivered, "the node is shutting down", context.out);
         }
-        if let Some(detail) = self.parked.why_full(&limits.calls) {
+        if let Some(detail) = self.parked.why_full(&call, &limits.calls) {
             return refuse(call, FailureCode::Overloaded, detail, context.out);
         }
         let doubled = limits.engine.retry_min.saturating_mul(1 << call.attempts.min(5));

@@ -66,12 +66,16 @@ impl Parked {
         self.waiting.len()
     }
 
-    /// The reason why no more calls can be parked. None if there is room.
-    pub(super) fn why_full(&self, limits: &CallLimits) -> Option<String> {
+    /// The reason why `call` cannot be parked. None if there is room.
+    ///
+    /// The size of the call itself counts. So the parked calls fit together, and each of them finds its room again
+    /// after a retry. A single call always fits, because otherwise a call above the limit could never wait.
+    pub(super) fn why_full(&self, call: &RoutedCall, limits: &CallLimits) -> Option<String> {
         if self.waiting.len() >= limits.parked {
             return Some(format!("{} calls already wait for their shard to be served", self.waiting.len()));
         }
-        let full = self.bytes >= limits.parked_bytes;
+        let bytes = self.bytes + call.envelope.payload.bytes();
+        let full = !self.waiting.is_empty() && bytes > limits.parked_bytes;
         full.then(|| format!("calls with {} bytes already wait for their shard to be served", self.bytes))
     }
 

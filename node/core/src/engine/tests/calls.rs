@@ -251,6 +251,33 @@ fn the_size_of_parked_calls_is_limited() {
 }
 
 #[test]
+fn later_calls_do_not_take_the_room_of_a_parked_call() {
+    let mut world = World::new(1, 1);
+    world.argument_bytes = 1;
+    assert_eq!(world.submit(1000), []);
+    // The later calls get other retry times, so the first call is retried while they are parked.
+    world.advance_ms(10);
+    world.argument_bytes = LIMITS.parked_bytes / 4;
+    let refused: Vec<Seen> = (0..4).flat_map(|_| world.submit(2000)).collect();
+    world.advance_ms(980);
+    assert_eq!(world.take(0), [], "no retry is refused");
+    assert_eq!(refused, ended(FailureCode::Overloaded), "the last call does not fit");
+    world.advance_ms(10);
+    assert_eq!(world.take(0), ended(FailureCode::NotDelivered));
+}
+
+#[test]
+fn a_call_above_the_size_limit_is_parked_alone() {
+    let mut world = World::new(1, 1);
+    world.argument_bytes = LIMITS.parked_bytes + 1;
+    assert_eq!(world.submit(1000), []);
+    world.argument_bytes = 0;
+    assert_eq!(world.submit(1000), ended(FailureCode::Overloaded));
+    world.advance_ms(1000);
+    assert_eq!(world.take(0), ended(FailureCode::NotDelivered));
+}
+
+#[test]
 fn every_call_ends_exactly_once() {
     use proptest::prelude::*;
     proptest!(|(steps in prop::collection::vec((0u8..9, 0u64..40), 1..120), own in any::<bool>())| {

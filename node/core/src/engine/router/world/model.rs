@@ -253,7 +253,8 @@ impl Model {
             return self.fail(&call, FailureCode::NotDelivered);
         }
         let bytes: usize = self.parked.iter().map(|waiting| waiting.call.arguments.bytes).sum();
-        if self.parked.len() == self.limits.calls.parked || bytes >= self.limits.calls.parked_bytes {
+        let fits = self.parked.is_empty() || bytes + call.arguments.bytes <= self.limits.calls.parked_bytes;
+        if self.parked.len() == self.limits.calls.parked || !fits {
             return self.fail(&call, FailureCode::Overloaded);
         }
         let doubled = self.limits.engine.retry_min * 2_u32.pow(call.attempts.min(5));
