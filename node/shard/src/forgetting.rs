@@ -47,6 +47,9 @@ limits! {
         portion: usize = 256, small ["1", "3"];
         /// Number of senders whose shards are asked at the same time. The questions compete with the calls of clients.
         asked_at_once: usize = 16, small ["1", "2"];
+        /// If an actor can forget none of its quiet peers, the number of rounds until the next attempt doubles, up to
+        /// this many. A higher limit would save little more, and a repaired actor would wait longer.
+        retry_rounds: u64 = 16, small ["1", "2"];
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use gritmesh_actor::{CallError, Context, actor, handlers};
+use gritmesh_actor::{CallError, Context, Registry, actor, handlers};
 use gritmesh_core::NodeOptions;
+use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::disk_tables;
 use gritmesh_runtime::ActorAddress;
 use gritmesh_shard::{FIRST_LEVEL, FORMAT_LEVEL, ForgettingLimits, PURGE_LEVEL, PurgeRecord, keys, show};
@@ -181,7 +182,7 @@ fn forgetting(format_level: u8) -> NodeOptions {
     let (mut options, quiet) =
         (NodeOptions { format_level, ..NodeOptions::default() }, Duration::from_secs(2));
     options.limits.shard.forgetting =
-        ForgettingLimits { peers: 20, steps: 0, quiet, portion: 16, asked_at_once: 4 };
+        ForgettingLimits { peers: 20, steps: 0, quiet, portion: 16, asked_at_once: 4, retry_rounds: 16 };
     options
 }
 
@@ -245,4 +246,60 @@ fn no_fences_are_written_for_an_actor_whose_type_is_paused() {
     assert!(sim.block_on(node.resume_type("office", None)).unwrap().unwrap());
     sim.advance(2 * quiet);
     assert_eq!(entries(&sim), 0);
+}
+
+/// A build that cannot read the state of an [`Office`].
+mod unfit {
+    use gritmesh_actor::{actor, handlers};
+    use serde::{Deserialize, Serialize};
+
+    #[actor(name = "office", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Office {
+        reports: Vec<String>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Office {
+        fn report(&mut self) {
+            self.reports.push(String::new());
+        }
+    }
+}
+
+fn administer(sim: &mut Sim, actor: &str, command: ActorCommand) {
+    let node = sim.node(0).unwrap().clone();
+    sim.block_on(node.administer(&address(actor), command)).unwrap().unwrap();
+}
+
+#[test]
+fn the_senders_of_an_actor_that_cannot_be_loaded_are_asked_ever_less_often() {
+    let (mut options, quiet) = (forgetting(FORMAT_LEVEL), Duration::from_secs(10));
+    options.limits.shard.forgetting.quiet = quiet;
+    options.limits.shard.forgetting.portion = 100;
+    // A purge would write fences too.
+    options.limits.cut.purges = 0;
+    let builds = [Registry::new().with::<Office>(), Registry::new().with::<unfit::Office>()];
+    let mut sim = Sim::new(9).nodes(3).node_options(options).register::<Job>().builds(builds).start();
+    (0..20).for_each(|number| give(&mut sim, &format!("j{number}")));
+    assert_eq!(reports(&mut sim), 20);
+    administer(&mut sim, "office/o", ActorCommand::Pause { reason: "an update".into() });
+    (0..3).for_each(|node| sim.roll(node, 1));
+    sim.advance(3 * quiet);
+    let before = entries(&sim);
+    administer(&mut sim, "office/o", ActorCommand::Resume);
+
+    let fences = |sim: &Sim| {
+        PurgeRecord::read(&*sim.world().disk_contents(NodeIndex(0)), address("office/o").token()).unwrap()
+    };
+    let mut attempts = 0;
+    for _ in 0..14 {
+        let earlier = fences(&sim);
+        // This command lengthens the log of a sender's shard, so the next attempt raises a fence.
+        administer(&mut sim, "job/j19", ActorCommand::Resume);
+        sim.advance(2 * quiet);
+        attempts += u32::from(fences(&sim) != earlier);
+    }
+    assert_eq!(entries(&sim), before);
+    assert!((3..=6).contains(&attempts), "{attempts} of 14 periods had an attempt");
 }

@@ -5,8 +5,12 @@
 //!   read a portion ──► ask the shard of each sender ──► Fence ──► log ──► disk ──► call the actor, which makes a step
 //! ```
 //!
-//! A node works on one actor at a time. After a failure, it goes on to the next actor, and the next round tries again.
+//! A node works on one actor at a time. After a failure, it goes on to the next actor, and a later round tries again.
+//!
+//! These rounds read the same heads as the rounds of the cuts, but have their own position. They wait while an actor's
+//! senders answer, and the cuts must not wait for that.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -17,6 +21,7 @@ use gritmesh_shard::{
     ActorKey, Command, FENCE_LEVEL, LastOfPeer, PairName, Proposer, QuietPeers, ReleasedPeers,
     ShardStateError, quiet_peers, stored_level,
 };
+use parking_lot::Mutex;
 
 use super::purges::ask_sender;
 use super::released::released_at;
@@ -35,6 +40,7 @@ pub(super) struct Forgetting {
     pauses_until: Option<Instant>,
     /// Whether a task still works on the last actors.
     is_running: Arc<AtomicBool>,
+    postponed: Arc<Mutex<PostponedActors>>,
 }
 
 impl Forgetting {
@@ -44,6 +50,9 @@ impl Forgetting {
         if self.is_running.load(Ordering::Acquire) || self.pauses_until.is_some_and(|until| now < until) {
             return;
         }
+        if self.after.is_none() {
+            self.postponed.lock().begin_round();
+        }
         let query = StoredQuery { after: self.after.take(), ..StoredQuery::default() };
         let limit = limits.cut.looked_at.max(1);
         let mut actors: Vec<_> = Heads::after(node, &query).take(limit).collect();
@@ -52,16 +61,22 @@ impl Forgetting {
         self.pauses_until = self.after.is_none().then(|| now + limits.shard.forgetting.quiet);
         // Most actors have short histories, and then need no further read.
         actors.retain(|(_, _, steps)| *steps >= limits.shard.forgetting.steps);
+        actors.retain(|(actor, _, _)| self.postponed.lock().is_due(actor));
         if actors.is_empty() {
             return;
         }
         self.is_running.store(true, Ordering::Release);
         let (is_running, weak) = (Arc::clone(&self.is_running), node.machines.weak_node());
+        let (postponed, retry_rounds) = (Arc::clone(&self.postponed), limits.shard.forgetting.retry_rounds);
         let at_once = limits.cut.looked_at_once.max(1);
         node.environment.spawn.spawn(Box::pin(async move {
             for some in actors.chunks(at_once) {
                 for (actor, address, _) in some {
-                    forget(&weak, actor, address).await;
+                    let mut attempt = Attempt::default();
+                    forget(&weak, actor, address, &mut attempt).await;
+                    if attempt.has_found && !attempt.has_forgotten {
+                        postponed.lock().postpone(actor, retry_rounds);
+                    }
                 }
                 yield_once().await;
             }
@@ -70,16 +85,62 @@ impl Forgetting {
     }
 }
 
+/// The actors whose last attempt has found quiet peers, but forgotten none. The cause often lasts: for example, no build
+/// can load the actor. Each attempt wakes the shards of the senders, so attempts become ever rarer.
+#[derive(Default)]
+struct PostponedActors {
+    /// The number of the current round.
+    round: u64,
+    /// For each actor, the round of its next attempt, and the number of rounds from the last attempt to that one.
+    actors: BTreeMap<ActorKey, (u64, u64)>,
+}
+
+impl PostponedActors {
+    /// Begins the next round. Removes the actors that were due and were not postponed again. So no entry stays for an
+    /// actor that has recovered, was deleted, or has another leader now.
+    fn begin_round(&mut self) {
+        self.round += 1;
+        self.actors.retain(|_, (due, _)| *due >= self.round);
+    }
+
+    fn is_due(&self, actor: &ActorKey) -> bool {
+        self.actors.get(actor).is_none_or(|(due, _)| *due <= self.round)
+    }
+
+    /// Doubles the number of rounds until an actor's next attempt. The first failure delays nothing, because a change of
+    /// a leader can cause it.
+    fn postpone(&mut self, actor: &ActorKey, rounds_max: u64) {
+        let rounds = self.actors.get(actor).map_or(1, |(_, rounds)| rounds * 2).min(rounds_max);
+        self.actors.insert(actor.clone(), (self.round + rounds, rounds));
+    }
+}
+
+/// The result of one pass through the mailboxes of an actor.
+#[derive(Default)]
+struct Attempt {
+    /// Whether the actor has quiet peers.
+    has_found: bool,
+    /// Whether the actor has made a step that forgets some of them.
+    has_forgotten: bool,
+}
+
 /// Goes through the mailboxes of an actor once. Returns `None` if it ends early.
-async fn forget(weak: &Weak<Node>, actor: &ActorKey, address: &ActorAddress) -> Option<()> {
+async fn forget(
+    weak: &Weak<Node>,
+    actor: &ActorKey,
+    address: &ActorAddress,
+    attempt: &mut Attempt,
+) -> Option<()> {
     let shard = weak.upgrade()?.cluster.shard_of(actor.token())?;
     let mut from = Some(Vec::new());
     while let Some(key) = from {
         let QuietPeers { senders, receivers, next } = read(&*weak.upgrade()?, shard, (actor, address), &key)?;
+        attempt.has_found |= !senders.is_empty() || !receivers.is_empty();
         let released = release(weak, shard, address, (senders, receivers)).await?;
         if released.count() > 0 {
             write_fences(weak, shard, &released).await?;
             make_step(&*weak.upgrade()?, address, released).await?;
+            attempt.has_forgotten = true;
         }
         from = next;
         yield_once().await;
@@ -168,4 +229,25 @@ async fn make_step(node: &Node, address: &ActorAddress, released: ReleasedPeers)
     }
     node.metrics.storage.forgotten_peers.inc_by(count);
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_become_rarer_up_to_the_limit_and_a_success_resets_them() {
+        let actor = ActorKey::of(&ActorAddress::new("office", "o").unwrap());
+        let (mut postponed, mut attempts) = (PostponedActors::default(), Vec::new());
+        for round in 1..=20 {
+            postponed.begin_round();
+            if postponed.is_due(&actor) {
+                attempts.push(round);
+                if round != 16 {
+                    postponed.postpone(&actor, 4);
+                }
+            }
+        }
+        assert_eq!(attempts, [1, 2, 4, 8, 12, 16, 17, 18, 20]);
+    }
 }
