@@ -268,7 +268,7 @@ impl NodeBuilder {
         self.registry.set_default_version();
         match self.registry_error {
             Some(error) => Err(error.into()),
-            None => start::start(self.settings, self.registry, start::shares(self.open_files)?).await,
+            None => start::start(self.settings, self.registry, start::shares(self.open_files)?, |_| {}).await,
         }
     }
 

@@ -39,10 +39,12 @@ use crate::node::{Node, Parts};
 use crate::secrets::{derive_keys, read_secrets, read_token, require_secret};
 use crate::start_error::StartError;
 
+/// Starts a node. With `adjust`, a test can change options that have no setting.
 pub(crate) async fn start(
     settings: Settings,
     mut registry: Registry,
     files: Files,
+    adjust: fn(&mut NodeOptions),
 ) -> Result<Node, StartError> {
     settings.check()?;
     registry.register::<Catalog>().and_then(|()| registry.register::<DeploymentActor>())?;
@@ -74,15 +76,12 @@ pub(crate) async fn start(
         incarnation: start.incarnation,
         peer_address: SocketAddr::new(advertised, listen.port()),
         http_address: web.as_ref().map(|(_, bound)| reachable(*bound, advertised)),
-        name: settings.name.clone(),
+        name: node_name(&settings, identity.node_id()),
         zone: settings.zone.clone(),
         weight: settings.weight,
         wire_version: WIRE_VERSION,
         types: TypesDigest::of(registry.names()),
     };
-    if info.name.is_empty() {
-        info.name = format!("node-{}", identity.node_id().short());
-    }
     let (types, cluster_name) = (registry.names().map(str::to_owned).collect(), settings.cluster.clone());
     let hello = Hello { cluster: start.cluster, cluster_name, types, ..Hello::new(info.clone()) };
     let secrets = derive_keys(secrets).await;
@@ -91,7 +90,9 @@ pub(crate) async fn start(
     let (peers, bound) = transport::bind(&identity, options).await?;
     info.peer_address.set_port(bound.port());
 
-    let core = make_core(&settings, &peers, Arc::clone(&disk) as _, info, start, registry, bound)?;
+    let mut options = node_options(&settings, bound, info.peer_address);
+    adjust(&mut options);
+    let core = make_core(&peers, Arc::clone(&disk) as _, info, start, registry, options)?;
     peers.run(Arc::new(EventForwarder(Arc::downgrade(&core))));
     let web = web.map(|(listener, bound)| {
         let options = http::HttpOptions {
@@ -117,14 +118,18 @@ pub(crate) fn shares(open_files: Option<u64>) -> Result<Files, StartError> {
     Files::of(limit).ok_or(StartError::Files { limit })
 }
 
+/// The name in the settings, or else one that is derived from the node's key.
+fn node_name(settings: &Settings, node: NodeId) -> String {
+    if settings.name.is_empty() { format!("node-{}", node.short()) } else { settings.name.clone() }
+}
+
 fn make_core(
-    settings: &Settings,
     peers: &Arc<Peers>,
     disk: Arc<dyn Disk>,
     info: NodeInfo,
     start: StoredRecords,
     registry: Registry,
-    bound: SocketAddr,
+    options: NodeOptions,
 ) -> Result<Arc<gritmesh_core::Node>, StartError> {
     let clock = SystemClock::start();
     let environment = Environment {
@@ -134,6 +139,10 @@ fn make_core(
         disk,
         seed: Seed::new(entropy().map_err(StartError::Entropy)?),
     };
+    Ok(gritmesh_core::Node::start(environment, info, start, registry, options)?)
+}
+
+fn node_options(settings: &Settings, bound: SocketAddr, peer_address: SocketAddr) -> NodeOptions {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let tenant_histories = settings
         .history
@@ -142,7 +151,7 @@ fn make_core(
         .map(|(tenant, limits)| (tenant.clone(), KeptHistory { steps: limits.steps, age: limits.age }));
     let mut options = NodeOptions {
         seeds: settings.seeds.clone(),
-        own_addresses: own_addresses(&settings.listen, bound, info.peer_address),
+        own_addresses: own_addresses(&settings.listen, bound, peer_address),
         engines: if settings.engines == 0 { gritmesh_core::engines_for(cores) } else { settings.engines },
         shards: settings.shards,
         call_timeout: settings.timeouts.call,
@@ -164,7 +173,7 @@ fn make_core(
     options.membership.found_after = settings.timeouts.found_after;
     options.membership.expect = settings.expect;
     options.membership.cluster_name.clone_from(&settings.cluster);
-    Ok(gritmesh_core::Node::start(environment, info, start, registry, options)?)
+    options
 }
 
 /// Forwards the transport's events to the node. The node owns the transport, so this reference is weak.

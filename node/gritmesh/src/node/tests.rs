@@ -1,5 +1,7 @@
 //! Tests of the start and the end of a node inside another program, whose runtime outlives the node.
 
+mod forgetting;
+
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
