@@ -10,7 +10,7 @@ limits! {
     /// Limits of a node's membership.
     pub struct MembershipLimits in "membership" {
         /// In a cluster with fewer other members than this, the node reports a failed probe to all of them
-        /// immediately. In a larger cluster that would be too many messages.
+        /// immediately, and exchanges whole member lists at any difference. A larger cluster would send too much.
         small_members: usize = 16, small ["0", "2"];
         /// Maximum number of members that this node notifies directly when it declares a member down or
         /// leaves. Gossip informs the others, so the cost does not grow with the cluster.

@@ -295,7 +295,7 @@ impl Membership {
         if context.cluster.is_some()
             && let Some(node) = self.members.other_active(1, context).first().copied()
         {
-            sync::send_digest(node, context);
+            self.lists.compare(node, context);
         }
     }
 

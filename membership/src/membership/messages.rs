@@ -70,7 +70,7 @@ impl Membership {
             Message::Members { members, last } => self.lists.handle_members(from, members, last, context),
             Message::Observation { members } => sync::handle_observation(members, context),
             Message::Digest(hash) => {
-                if hash != sync::list_hash(&context.swim) {
+                if self.lists.handle_digest(from, hash, context) {
                     context.send(from, &Message::Pull);
                     self.send_list(from);
                 }

@@ -1,6 +1,10 @@
 //! Exchanges whole member lists. Foca only spreads changes, and each for a short time. So a node that joins
 //! requests the whole list from a peer, and all members regularly compare their lists. The comparison also
 //! finds members that a healed partition had separated.
+//!
+//! Two lists also differ while the news of a change is still on its way. In a large cluster, an exchange of both lists
+//! would then cost more than a hundred kilobytes. But the hash of a list is the XOR of its members' fingerprints. So if
+//! two lists differ by one member, a node that knows this member can tell from the hashes, and sends only its record.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +39,9 @@ pub(super) struct ListExchange {
     comparing: bool,
     /// Whether this node is contacting all members that are down.
     contacting_all: bool,
+    /// Whether this node has answered a hash with its own since it last began a comparison. It does so only once, so
+    /// two nodes cannot answer each other forever.
+    has_answered: bool,
 }
 
 impl ListExchange {
@@ -146,6 +153,32 @@ impl ListExchange {
         self.comparing = false;
     }
 
+    /// Begins a comparison with a member.
+    pub(super) fn compare(&mut self, with: NodeId, context: &mut Context) {
+        self.has_answered = false;
+        context.send(with, &Message::Digest(list_hash(&context.swim)));
+    }
+
+    /// Compares the hash of a peer's list with that of this node. Returns whether the two must exchange their lists.
+    pub(super) fn handle_digest(&mut self, from: NodeId, hash: u64, context: &mut Context) -> bool {
+        let own = list_hash(&context.swim);
+        if own == hash || context.swim.active_others() < context.options.limits.small_members {
+            return own != hash;
+        }
+        let differs = |member: &&SwimMember| member.id().fingerprint() == own ^ hash;
+        let member = context.swim.members().find(differs).filter(|it| it.id().node_id() != from).cloned();
+        let is_explained = member.is_some();
+        if let Some(member) = member {
+            context.send(from, &Message::Members { members: vec![member], last: false });
+        }
+        if std::mem::replace(&mut self.has_answered, true) {
+            return !is_explained;
+        }
+        // The peer may know a member that this node lacks, or have a newer record of it.
+        context.send(from, &Message::Digest(own));
+        false
+    }
+
     pub(super) fn contact_all_soon(&mut self, context: &mut Context) {
         if !self.contacting_all {
             self.contacting_all = true;
@@ -195,12 +228,6 @@ pub(super) fn contact_down(mut down: Vec<Identity>, context: &mut Context) {
     let scale = (context.swim.active_others() / small).clamp(1, 16);
     let next = context.add_jitter(context.options.announce_to_down_period * scale as u32);
     context.set_alarm(next, Alarm::ContactDown);
-}
-
-/// Sends a hash of this node's list to a member, which then compares it with its own.
-pub(super) fn send_digest(to: NodeId, context: &mut Context) {
-    let hash = list_hash(&context.swim);
-    context.send(to, &Message::Digest(hash));
 }
 
 /// Sends this node's whole member list to a peer.

@@ -786,6 +786,7 @@ proptest! {
     }
 }
 
+mod comparisons;
 mod false_reports;
 mod names;
 mod old_timers;
