@@ -3,6 +3,7 @@
 mod chaos;
 mod founding;
 mod news;
+mod requests;
 mod scripted;
 mod trust;
 
@@ -44,6 +45,7 @@ const REMEMBERED: Duration = Duration::from_secs(5);
 pub fn play(seed: u64) {
     scripted::play(seed);
     trust::play(seed);
+    requests::play(seed);
     founding::play(seed);
     chaos::play(seed);
     play_single_faults(seed);
