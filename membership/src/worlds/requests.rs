@@ -4,6 +4,7 @@
 //! happens, so the node must repeat its requests until it has the answers.
 //!
 //! * The node learns a list of actor types if it reaches any member that has the list.
+//! * The node serves every connected member, whether it has connected before or after the node has joined.
 
 use std::time::Duration;
 
@@ -28,12 +29,16 @@ const PROCESSES: usize = 3;
 /// least half of the members answer. So chance alone exceeds this time in one of 2^60 runs.
 const LEARNS_TYPES: Duration = Duration::from_secs(30 * 60);
 
+/// The time in which a member must ask a peer whose cluster it does not know. It is four of its pauses.
+const ASKS_CLUSTER: Duration = Duration::from_secs(2);
+
 /// # Panics
 /// If a rule is broken.
 pub(super) fn play(seed: u64) {
     let seed = Seed::from_number(seed).child("lost requests");
     for index in 0..PROCESSES {
         learns_types(&seed.child(&format!("types {index}")));
+        learns_clusters(&seed.child(&format!("clusters {index}")));
     }
 }
 
@@ -65,6 +70,40 @@ fn learns_types(seed: &Seed) {
         for host in asked.into_iter().filter(|host| *host != cut_off) {
             process.receive(host, &Message::Types(types.clone()));
         }
+    }
+}
+
+/// Peers connect before they have a cluster. All of them then join it, but only the introduction of the first one
+/// arrives. The others repeat theirs only on request, and the first requests may be lost, too.
+fn learns_clusters(seed: &Seed) {
+    let mut process = Process::new(seed, None);
+    let peers = 2 + process.rng.below(3) as u16;
+    // In some runs, the last peer connects only after the node has joined.
+    let early = peers - u16::from(process.rng.chance(0.3));
+    for number in 1..=early {
+        process.connect(number, None);
+        process.pause();
+    }
+    process.introduce(1);
+    process.pause();
+    process.handle(Event::ClusterPersisted);
+    assert_eq!(process.machine.cluster(), Some(CLUSTER), "the node does not join the cluster of its peer");
+    if early < peers {
+        process.pause();
+        process.connect(peers, None);
+    }
+    process.pause();
+    process.effects.clear();
+    process.wait(ASKS_CLUSTER);
+    let asked = process.take_receivers(|message| matches!(message, Message::Introduce { asks: true, .. }));
+    for number in 1..=peers {
+        let peer = info(number).node_id;
+        if asked.contains(&peer) {
+            process.introduce(number);
+        }
+        process.receive(peer, &Message::TypesRequest);
+        let served = process.take_receivers(|message| matches!(message, Message::Types(_)));
+        assert!(served.contains(&peer), "the node neither serves peer {number} nor asks for its cluster");
     }
 }
 
@@ -110,6 +149,11 @@ impl Process {
             _ => None,
         };
         self.effects.drain(..).filter_map(receiver).collect()
+    }
+
+    fn pause(&mut self) {
+        let duration = millis(self.rng.below(1_000));
+        self.wait(duration);
     }
 
     fn wait(&mut self, duration: Duration) {
