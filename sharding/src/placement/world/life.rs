@@ -62,6 +62,7 @@ pub fn play(seed: u64) {
     (0..EPISODES).for_each(|_| world.episode(number));
     dead_node_without_replacement(seed);
     leader_among_liars(seed);
+    growth_with_flapping_member(seed);
 }
 
 /// One of three nodes stays away, and no other node can replace it. Every shard must keep its three voters,
@@ -76,6 +77,29 @@ fn dead_node_without_replacement(seed: u64) {
     world.advance(Duration::from_secs(60));
     let is_whole = world.shards.iter().all(|shard| shard.voters.len() == 3 && shard.leader.is_some());
     assert!(is_whole, "a shard lost a voter or its leader because of one dead node");
+}
+
+/// Two nodes join while a member without weight comes and goes, so the view never settles. The shards must still get
+/// their three voters.
+fn growth_with_flapping_member(seed: u64) {
+    let mut rng = Seed::from_number(seed).child("flapping member").rng();
+    let (mut world, flapping) = (World::new(rng.next_u64(), 4), 3);
+    world.members[flapping].weight = 0;
+    world.advance(Duration::from_secs(2));
+    (1..3).for_each(|number| world.start(number));
+    // The moves begin after five times `settle_moves`, and their step takes at most one more. A change of the view
+    // at exactly that time begins another delay, so the limit has room for two.
+    let end = world.timeline.now + 15 * world.options.settle_moves;
+    while world.shards.iter().any(|shard| shard.voters.len() < 3) {
+        assert!(world.timeline.now < end, "shards do not move while the view keeps changing");
+        if world.nodes[flapping].is_some() {
+            world.crash(flapping);
+        } else {
+            world.start(flapping);
+        }
+        // Every node sees each change, and sees the next one before `settle_moves` has passed.
+        world.advance(Duration::from_micros(30_000 + rng.below(140_000)));
+    }
 }
 
 impl World {
