@@ -27,6 +27,8 @@
 
 mod loads;
 mod receiver;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::BTreeMap;
 

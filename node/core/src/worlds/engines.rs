@@ -36,11 +36,14 @@ use faults::Fault;
 use process::Process;
 use scene::{Call, Cause, WorldEvent};
 
+use crate::engine::receivers;
+
 /// Runs the world of one seed.
 ///
 /// # Errors
 /// If an engine breaks a promise. The text says which.
 pub fn play(seed: u64) -> Result<(), String> {
+    receivers::world::play(seed)?;
     let mut world = World::new(seed);
     world.advance(Duration::from_secs(6));
     world.heal();

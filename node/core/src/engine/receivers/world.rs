@@ -1,0 +1,211 @@
+//! The part of the world of engines in which transfers of snapshots end while the disk refuses their parts.
+//!
+//! **Problem.** Between whole engines, a transfer seldom ends during the pause of a refused write. If it does, later
+//! deletions often hide the late write.
+//!
+//! **Design.** The receivers of one engine get offers, checked chunks, results of writes and ticks in any order. Each
+//! part is one row with its own key, so each write shows to which transfer it belongs.
+//!
+//! * A write begins only while its transfer runs, and a stored part is not written again.
+//! * No transfer begins while the disk has a write of an earlier transfer of the shard.
+//! * Once the disk accepts writes again, all parts of the running transfers are stored.
+//!
+//! **Deliberately absent.** The leader, the content of chunks, and rows other than objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gritmesh_runtime::{Change, DiskError, Incarnation, Instant, NodeId, Rng, Seed, ShardId, Token};
+use gritmesh_shard::{FORMAT_LEVEL, SnapshotAssembly};
+use gritmesh_sharding::{Config, ReplicaOptions, SnapshotMeta};
+use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
+
+use super::{Offer, SnapshotReceivers};
+use crate::disk_tables;
+use crate::engine::context::{Context, Shared};
+use crate::engine::{BulkTask, Effect, Effects, Options, Persist, Run};
+use crate::limits::NodeLimits;
+use crate::options::Sabotage;
+
+/// The number of events in one run.
+const EVENTS: usize = 300;
+
+/// Simulates the transfers to the replicas of two shards.
+///
+/// # Errors
+/// If a rule is broken.
+pub(crate) fn play(seed: u64) -> Checked {
+    let mut world = World::new(&Seed::from_number(seed).child("refused parts"));
+    world.run().map_err(|wrong| format!("transfers at {}: {wrong}", world.now))
+}
+
+struct World {
+    rng: Rng,
+    now: Instant,
+    shared: Shared,
+    receivers: SnapshotReceivers,
+    /// The id of the running transfer of each shard.
+    running: BTreeMap<ShardId, u64>,
+    /// The last entry that the replicas have applied.
+    applied: u64,
+    /// The checks of chunks that have not ended, each with its shard and its transfer.
+    checks: Vec<(ShardId, u64, SnapshotAssembly)>,
+    /// The shard and the transfer of each checked part that is not stored, by its key.
+    unstored: BTreeMap<Vec<u8>, (ShardId, u64)>,
+    /// The writes in flight, each with its number, its shard and the key of its part.
+    writes: Vec<(u64, ShardId, Vec<u8>)>,
+}
+
+impl World {
+    fn new(seed: &Seed) -> Self {
+        let (mut rng, mut limits) = (seed.rng(), NodeLimits::default());
+        // Each checked part gets a write of its own.
+        limits.pulls.load_bytes = 1;
+        limits.pulls.again = Duration::from_millis(200);
+        limits.pulls.load_again = Duration::from_millis(pick(&mut rng, &[10, 150, 500]));
+        let options = Options {
+            me: NodeId([1; 32]),
+            incarnation: Incarnation(1),
+            index: 0,
+            engines: 1,
+            disk: Arc::new(MemoryDisk::read_only()),
+            seed: seed.child("engine"),
+            replicas: ReplicaOptions::default(),
+            limits,
+            format_level: FORMAT_LEVEL,
+            answers_kept: Duration::from_secs(60 * 60),
+            letters_kept: None,
+            tables_pause: Duration::from_millis(100),
+            sabotage: Sabotage::None,
+        };
+        Self {
+            rng,
+            now: Instant::ZERO,
+            shared: Shared::new(options),
+            receivers: SnapshotReceivers::default(),
+            running: BTreeMap::new(),
+            applied: 0,
+            checks: Vec::new(),
+            unstored: BTreeMap::new(),
+            writes: Vec::new(),
+        }
+    }
+
+    fn run(&mut self) -> Checked {
+        for _ in 0..EVENTS {
+            let (shard, pause_ms) = (ShardId(self.rng.below(2) as u32), self.rng.below(200));
+            let refusal = if self.rng.chance(0.5) { DiskError::Full } else { DiskError::Overloaded };
+            match self.rng.below(12) {
+                0..3 => self.offer(shard)?,
+                3..6 => self.end_check()?,
+                6 => self.end_write(Ok(()))?,
+                7..9 => self.end_write(Err(refusal))?,
+                9 => self.end_transfer(shard),
+                _ => self.tick(Duration::from_millis(pause_ms))?,
+            }
+        }
+        self.tick(self.shared.options.limits.pulls.load_again)?;
+        while !self.writes.is_empty() {
+            self.end_write(Ok(()))?;
+        }
+        let is_needed = |(shard, pull): &(ShardId, u64)| self.running.get(shard) == Some(pull);
+        require(!self.unstored.values().any(is_needed), || "a refused part is never stored".to_owned())?;
+        require(self.receivers.next_load_deadline().is_none(), || "a paused write is left".to_owned())
+    }
+
+    /// The leader offers a snapshot. It may be later than the one that is being fetched.
+    fn offer(&mut self, shard: ShardId) -> Checked {
+        let index = self.applied + 1 + self.rng.below(10);
+        let meta = SnapshotMeta { index, term: 1, config: Config::default() };
+        let (tokens, from) = ((Token(0), Token(u64::MAX)), NodeId([2; 32]));
+        let offer = Offer { shard, tokens, from, meta, applied: self.applied };
+        self.feed(|receivers, context| receivers.handle_offer(offer, context))
+    }
+
+    /// The oldest check of a chunk ends with a new part.
+    fn end_check(&mut self) -> Checked {
+        if self.checks.is_empty() {
+            return Ok(());
+        }
+        let (shard, pull, assembly) = self.checks.remove(0);
+        let key = self.rng.next_u64().to_be_bytes().to_vec();
+        self.unstored.insert(key.clone(), (shard, pull));
+        let rows = vec![Change::put(disk_tables::OBJECT, key, vec![0_u8])];
+        let checked = super::Checked { assembly, rows, request: None };
+        let handled =
+            self.feed(|receivers, context| receivers.handle_checked(shard, pull, Ok(checked), context))?;
+        handled.map_err(|error| error.to_string())
+    }
+
+    /// The disk reports the result of any one write.
+    fn end_write(&mut self, result: Result<(), DiskError>) -> Checked {
+        if self.writes.is_empty() {
+            return Ok(());
+        }
+        let at = self.rng.below(self.writes.len() as u64) as usize;
+        let (number, _, key) = self.writes.remove(at);
+        if result.is_ok() {
+            self.unstored.remove(&key);
+        }
+        let handled = self.feed(|receivers, context| receivers.handle_loaded(number, result, context))?;
+        handled.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// The replica is removed, or it applies an entry.
+    fn end_transfer(&mut self, shard: ShardId) {
+        self.running.remove(&shard);
+        if self.rng.chance(0.5) {
+            self.receivers.forget(shard);
+        } else {
+            self.applied += 1;
+            let applied = self.applied;
+            self.receivers.forget_if_overtaken(shard, || applied);
+        }
+    }
+
+    fn tick(&mut self, after: Duration) -> Checked {
+        self.now += after;
+        self.feed(|receivers, context| {
+            receivers.handle_tick(context);
+            receivers.retry_loads(context);
+        })
+    }
+
+    /// Passes an event to the receivers, and checks its effects.
+    fn feed<T>(&mut self, event: impl FnOnce(&mut SnapshotReceivers, &mut Context<'_>) -> T) -> Checked<T> {
+        let mut out = Effects::new();
+        let mut context = Context { now: self.now, shared: &mut self.shared, out: &mut out };
+        let result = event(&mut self.receivers, &mut context);
+        // A timeout or an offer can end a transfer, too.
+        self.running.retain(|shard, _| self.receivers.is_receiving(*shard));
+        for effect in out.take_others() {
+            if let Effect::Run(Run::Bulk(task)) = effect
+                && let BulkTask::Check { shard, pull, assembly, .. } = *task
+            {
+                let is_new = self.running.insert(shard, pull) != Some(pull);
+                let is_writing = self.writes.iter().any(|(_, of, _)| *of == shard);
+                require(!(is_new && is_writing), || "a transfer begins during an earlier write".to_owned())?;
+                self.checks.push((shard, pull, *assembly));
+            }
+        }
+        for write in out.take_for_disk() {
+            self.begin_write(write)?;
+        }
+        Ok(result)
+    }
+
+    fn begin_write(&mut self, write: Persist) -> Checked {
+        let Persist::Load { number, rows, .. } = write else {
+            return Err("objects are written in a batch".to_owned());
+        };
+        let [Change::Put { key, .. }] = &rows[..] else { return Err("a write is not one part".to_owned()) };
+        let Some((shard, pull)) = self.unstored.get(key).copied() else {
+            return Err("a stored part is written again".to_owned());
+        };
+        self.writes.push((number, shard, key.clone()));
+        require(self.running.get(&shard) == Some(&pull), || {
+            format!("a part of shard {shard} is written after its transfer has ended")
+        })
+    }
+}
