@@ -6,7 +6,8 @@
 //! **Design.** The seed chooses each event: a call, the poll of one task, the decision about one step, an eviction, a
 //! change of leader. Handlers follow random scripts, and report what they see and do to a model. The
 //! model predicts each state and each step, and judges each answer. Then the faults end, and all work must
-//! finish and leave nothing behind. At last, the node stops in the middle of new work, and must be freed.
+//! finish and leave nothing behind. At last, the node stops in the middle of new work, and must be freed. On a
+//! second node with a shorter life, some handlers succeed with a state that the node must refuse for its size.
 //!
 //! **Deliberately absent.** Threads, large objects, and actors of several versions.
 
@@ -38,6 +39,10 @@ use self::script::{ACTORS, DURABLE, pick};
 
 const EVENTS: u32 = 1_000;
 const EVENTS_BEFORE_STOP: u32 = 80;
+const EVENTS_WITH_EXCESS: u32 = 200;
+
+/// The most handlers of one run that make their state too large. They are few, because each encodes a megabyte.
+const EXCESSES: u32 = 2;
 
 /// The number of rounds in which all work must end without faults.
 const ROUNDS: u32 = 1_000;
@@ -94,8 +99,16 @@ struct World {
 /// # Errors
 /// The first broken promise.
 pub(super) fn play(seed: u64) -> Result<(), String> {
-    let mut world = World::new(&Seed::from_number(seed));
-    world.disturb(EVENTS);
+    let seed = Seed::from_number(seed);
+    play_node(&seed, EVENTS, 0)?;
+    play_node(&seed.child("excess"), EVENTS_WITH_EXCESS, EXCESSES)
+}
+
+/// Simulates one node, on which up to `excesses` handlers make their state too large.
+fn play_node(seed: &Seed, events: u32, excesses: u32) -> Result<(), String> {
+    let mut world = World::new(seed);
+    world.host.model.lock().excesses = excesses;
+    world.disturb(events);
     world.recover();
     world.disturb(EVENTS_BEFORE_STOP);
     world.stop();

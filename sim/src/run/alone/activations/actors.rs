@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gritmesh_actor::{
     ActivationError, ActorRef, Call, CallError, Chain, Context, Durable, Handler, Host, List, Map, Message,
-    Registry, Schedule, StateError, actor, handlers,
+    Registry, STATE_BYTES_MAX, Schedule, StateError, actor, handlers,
 };
 use gritmesh_runtime::Instant;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,8 @@ pub(super) struct Journal {
     left: Map<u64, u64>,
     right: Map<u64, u64>,
     list: List<u64>,
+    /// Empty in every state that may be stored.
+    ballast: String,
 }
 
 #[handlers(crate = gritmesh_actor)]
@@ -79,6 +81,7 @@ impl Journal {
             Change::Push(value) => self.list.push(&value)?,
             Change::Pop => drop(self.list.pop()?),
             Change::Reset => *self = Self::default(),
+            Change::Inflate => self.ballast = "x".repeat(STATE_BYTES_MAX),
         }
         Ok(())
     }
@@ -88,7 +91,7 @@ impl Default for Journal {
     fn default() -> Self {
         let mut left = Map::<u64, u64>::default();
         left.insert(&0, &0).expect("numbers can be encoded");
-        Self { number: 0, left, right: Map::default(), list: List::default() }
+        Self { number: 0, left, right: Map::default(), list: List::default(), ballast: String::new() }
     }
 }
 
@@ -183,6 +186,10 @@ async fn perform(
     shared.lock().handle_end(run, ending, effects, ctx.now());
     match ending {
         Ending::Reply | Ending::Fault => return Ok(run),
+        Ending::Exceed => {
+            apply(Change::Inflate);
+            return Ok(run);
+        }
         Ending::Refuse => {}
         Ending::GiveUp => ctx.do_not_retry(),
         Ending::Panic => resume_unwind(Box::new(FAULT)),

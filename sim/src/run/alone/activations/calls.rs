@@ -246,6 +246,11 @@ impl Calls {
                 ticket.run.is_some_and(|run| self.runs[run].ending == Some(Ending::Panic))
             }
             FailureCode::Deadlock => self.is_deadlock(ticket),
+            // The failure may be the recorded answer of an earlier attempt.
+            FailureCode::TooLarge => self.runs.iter().any(|run| {
+                run.ending == Some(Ending::Exceed)
+                    && self.tickets[run.ticket].request.script == ticket.request.script
+            }),
             _ if detail.contains(FAULT) => true,
             FailureCode::Overloaded => ticket.run.is_none_or(|run| self.has_refused(run)),
             FailureCode::ActorError | FailureCode::OutOfOrder => ticket.kind == Kind::Delivery,
@@ -274,7 +279,7 @@ impl Calls {
     }
 
     fn has_refused(&self, run: usize) -> bool {
-        matches!(self.runs[run].ending, Some(Ending::Refuse | Ending::GiveUp))
+        matches!(self.runs[run].ending, Some(Ending::Refuse | Ending::GiveUp | Ending::Exceed))
     }
 
     pub(super) fn check_success(&self, number: usize) {

@@ -59,7 +59,8 @@ impl Expected {
         let (refusals, recurs) = match origin {
             InvocationSource::Call => return None,
             InvocationSource::Keyed { .. } => return Some(Self::default()),
-            _ if method == Method::Attempt => return Some(Self::default()),
+            // `attempt` accepts only the errors of its handler.
+            _ if method == Method::Attempt && ending != Ending::Exceed => return Some(Self::default()),
             InvocationSource::Outside { refusals, .. } | InvocationSource::Message { refusals, .. } => {
                 (*refusals, false)
             }
@@ -68,7 +69,8 @@ impl Expected {
             }
         };
         // `change` has three attempts, and no run reaches the default limit that `look` has.
-        let is_letter = ending == Ending::GiveUp || (method == Method::Change && refusals >= 2);
+        let is_letter =
+            matches!(ending, Ending::GiveUp | Ending::Exceed) || (method == Method::Change && refusals >= 2);
         (is_letter || recurs).then(|| Self { is_letter, recurs, ..Self::default() })
     }
 
@@ -99,6 +101,11 @@ impl Expected {
         let effects = self.effects.as_ref().unwrap_or(&no_effects);
         let writes = draft.state.is_some() || !draft.collections.is_empty();
         require(!writes || (self.effects.is_some() && !effects.deletes), "a step stores discarded changes");
+        let is_refused = self.run.is_some() && self.effects.is_none();
+        require(
+            !(is_refused && matches!(draft.answer, Some(Ok(_)))),
+            "a refused turn is stored as a success",
+        );
         require(draft.deletes == effects.deletes, "a step is wrong about the deletion");
         require(draft.dead_letter.is_some() == self.is_letter, "a step is wrong about the dead letter");
         let retries = matches!(draft.reminders[..], [ReminderChange::RetryFiring { .. }]);

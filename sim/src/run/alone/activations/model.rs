@@ -11,7 +11,7 @@ use super::calls::{Calls, Start};
 use super::expected::{Effects, Expected};
 use super::findings::Findings;
 use super::head::Head;
-use super::script::{ACTORS, Data, Ending, FAULT, pick};
+use super::script::{ACTORS, Data, Ending, FAULT, Method, pick};
 
 /// The holder of the lock must not call an activation or drop a callback, because both may need the model.
 pub(super) type SharedModel = Arc<Mutex<Model>>;
@@ -20,6 +20,8 @@ pub(super) struct Model {
     pub(super) rng: Rng,
     /// The probability that a read or a check of the shard fails. `None` if handlers do not fail either.
     pub(super) fault_rate: Option<f64>,
+    /// The number of handlers that may still make their state too large.
+    pub(super) excesses: u32,
     pub(super) leads: bool,
     pub(super) actors: [ActorModel; ACTORS],
     pub(super) calls: Calls,
@@ -86,6 +88,7 @@ impl Model {
         Self {
             rng,
             fault_rate,
+            excesses: 0,
             leads: true,
             actors,
             calls,
@@ -141,13 +144,17 @@ impl Model {
                 );
             }
         }
+        let may_exceed =
+            self.excesses > 0 && about.request.is_durable() && about.request.method != Method::Look;
         let ending = match self.rng.below(32) {
             _ if seen.is_none() => Ending::Fault,
             _ if self.fault_rate.is_none() => Ending::Reply,
             0..=5 => Ending::Refuse,
             6 => pick(&mut self.rng, &[Ending::GiveUp, Ending::Panic]),
+            7..=14 if may_exceed => Ending::Exceed,
             _ => Ending::Reply,
         };
+        self.excesses -= u32::from(ending == Ending::Exceed);
         (self.calls.handle_begin(ticket, head.version, start), ending)
     }
 

@@ -59,6 +59,8 @@ pub(super) enum Change {
     Pop,
     /// Assigns the default to the whole state.
     Reset,
+    /// Makes the plain fields too large. No script has this change: it belongs to [`Ending::Exceed`].
+    Inflate,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +72,8 @@ pub(super) enum Ending {
     Panic,
     /// A read has failed. The handler ignores this, and replies.
     Fault,
+    /// The handler replies, but the node must refuse its turn, because the state is too large.
+    Exceed,
 }
 
 /// The state of an actor in plain types.
@@ -163,6 +167,7 @@ impl Data {
             Change::Push(value) => self.list.push(value),
             Change::Pop => drop(self.list.pop()),
             Change::Reset => *self = Self::default(),
+            Change::Inflate => {}
         }
     }
 }
