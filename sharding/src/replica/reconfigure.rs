@@ -112,10 +112,13 @@ pub(super) fn possible_transferees(consensus: &Consensus) -> impl Iterator<Item 
     consensus.config().voters().filter(able)
 }
 
-/// The best voter to take over the leadership. Voters that answer are preferred, then those with the longest log.
+/// The best voter to take over the leadership: of those that answer, the one with the longest log.
+///
+/// `None` if no voter answers. A transfer discards all answers, and none count while it lasts. So after a failed
+/// transfer, the leader must wait for new answers. Otherwise it would choose the same dead voter again and again.
 pub(super) fn best_transferee(now: Instant, consensus: &Consensus, lease: &Lease) -> Option<NodeId> {
     let progress = consensus.raft().prs();
     let matched = |replica: ReplicaId| progress.get(replica.0).map_or(0, |it| it.matched);
-    let rank = |it: &&ShardMember| (lease.is_answered_by(now, it.replica), matched(it.replica), it.replica);
-    possible_transferees(consensus).max_by_key(rank).map(|it| it.node)
+    let answering = possible_transferees(consensus).filter(|it| lease.is_answered_by(now, it.replica));
+    answering.max_by_key(|it| (matched(it.replica), it.replica)).map(|it| it.node)
 }

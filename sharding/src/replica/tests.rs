@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
-use super::world::calm::simulate_calm;
+use super::world::calm::{simulate_calm, simulate_leaving_leader};
 use super::world::life::{latency_of, play, simulate};
 use super::world::outdated::simulate_outdated_voter;
 use super::world::{Plan, World};
@@ -58,6 +58,15 @@ fn a_voter_with_an_outdated_configuration_is_not_elected() {
 fn a_shard_works_while_a_majority_is_intact() {
     for seed in 0..50 {
         let world = simulate_calm(seed);
+        assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
+    }
+}
+
+/// Regression test: a leaving leader repeated its transfer to a successor that had died.
+#[test]
+fn a_leaving_leader_replaces_a_successor_that_dies() {
+    for seed in 0..20 {
+        let world = simulate_leaving_leader(seed);
         assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
     }
 }

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::Seed;
+use gritmesh_runtime::{NodeId, Seed};
 use gritmesh_testkit::{SimulatedWorld, pick, shrink_limits};
 
 use super::recovery::recover;
-use super::{Plan, World, node};
+use super::{Plan, World, node, number_of};
+use crate::replica::{Reconfigured, ReplicaId};
 
 const NODES: usize = 5;
 
@@ -41,7 +42,48 @@ pub(in crate::replica) fn simulate_calm(seed: u64) -> World {
     world
 }
 
+/// Lets a voter lead while it is being removed, and stops the successor that it chooses. A majority of the old and of
+/// the new voters is intact, so the shard must finish the change and commit again.
+pub(in crate::replica) fn simulate_leaving_leader(seed: u64) -> World {
+    let mut rng = Seed::from_number(seed).child("leaving leader").rng();
+    let plan = Plan { chaos: false, proposals: false, loss: 0.0, ..Plan::default() };
+    let mut world = World::new(rng.next_u64(), NODES, plan);
+    world.target = world.some_nodes(4);
+    world.wait_until("the shard did not settle", |it| it.is_settled() && it.all_know_members());
+    world.flush();
+    world.rebalances = false;
+    // A leader changes the voters only after they have answered its heartbeats.
+    world.advance(Duration::from_millis(300));
+    if let Some(successor) = world.let_leaving_voter_lead() {
+        world.crash(successor);
+        world.wait_until("a leaving leader finds no successor", |it| it.is_led() && it.has_target_members());
+        world.commit_some();
+    }
+    recover(&mut world);
+    world
+}
+
 impl World {
+    /// Begins to remove a follower, and transfers the leadership to it before the removal is committed. Runs until that
+    /// voter begins to pass the leadership on, and returns its successor. `None` if it does not get that far.
+    fn let_leaving_voter_lead(&mut self) -> Option<usize> {
+        let leader = self.leader()?;
+        let leaving = self.target.iter().copied().find(|at| *at != leader)?;
+        self.target.retain(|at| *at != leaving);
+        let voters: Vec<NodeId> = self.target.iter().copied().map(node).collect();
+        self.with_replica(leader, |replica, now| {
+            let is_proposed = replica.reconfigure(now, &voters) == Ok(Reconfigured::Proposed);
+            is_proposed.then(|| replica.transfer(now, node(leaving)))?.ok()
+        })?;
+        // Each step is shorter than a disk sync, so the successor has not asked for votes yet.
+        (0..500).find_map(|_| {
+            self.advance(Duration::from_micros(900));
+            let consensus = &self.replica(leaving)?.consensus;
+            let successor = ReplicaId(consensus.raft().lead_transferee?);
+            consensus.config().member(successor).map(|member| number_of(member.node))
+        })
+    }
+
     /// A random choice of at least `fewest` nodes, in random order.
     fn some_nodes(&mut self, fewest: usize) -> Vec<usize> {
         let mut nodes: Vec<usize> = (0..NODES).collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gritmesh_testkit::SimulatedWorld;
 
-use super::calm::simulate_calm;
+use super::calm::{simulate_calm, simulate_leaving_leader};
 use super::outdated::simulate_outdated_voter;
 use super::recovery::recover;
 use super::{Plan, World};
@@ -72,6 +72,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         match draw(10, 4) {
             1 => world = simulate_outdated_voter(seed),
             2 => world = simulate_calm(seed),
+            3 => world = simulate_leaving_leader(seed),
             _ => {}
         }
     }
