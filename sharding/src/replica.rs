@@ -78,7 +78,7 @@ pub use status::{
     FollowerStatus, InstallError, ProposeError, ReconfigureError, Reconfigured, ReplicaStatus, TransferError,
 };
 pub use tombstone::Tombstone;
-use transfer::TransferDeadline;
+use transfer::LastTransfer;
 
 /// One shard's replicated log on one node.
 pub struct Replica {
@@ -89,7 +89,7 @@ pub struct Replica {
     installation: Installation,
     hibernation: Hibernation,
     proposals: Proposals,
-    transfer_deadline: TransferDeadline,
+    last_transfer: LastTransfer,
     /// The leadership transfer that made this replica start its last election.
     accepted_transfer: Option<HeartbeatRound>,
     /// A leadership transfer to this replica. It waits until this replica's whole log is durable and applied.
@@ -145,7 +145,7 @@ impl Replica {
             installation: Installation::default(),
             hibernation: Hibernation::new(now),
             proposals: Proposals::default(),
-            transfer_deadline: TransferDeadline::default(),
+            last_transfer: LastTransfer::default(),
             accepted_transfer: None,
             pending_transfer: None,
             now,
@@ -181,7 +181,7 @@ impl Replica {
         self.observe_time(now);
         self.next_tick = tick_after(now, self.consensus.setup().options.tick);
         self.consensus.stay_leader_without_quarantined();
-        self.transfer_deadline.handle_tick(self.now, &mut self.consensus);
+        self.last_transfer.handle_tick(self.now, &mut self.consensus);
         let may_campaign = self.lease.may_vote(now, None) && self.is_persisted();
         if !self.consensus.would_campaign() || may_campaign {
             self.consensus.call(|raw| raw.tick());
@@ -315,7 +315,7 @@ impl Replica {
             self.wake(now);
             return false;
         }
-        self.consensus.has_caught_up(replica)
+        self.consensus.has_caught_up(replica) && self.last_transfer.is_possible_for(replica, &self.consensus)
     }
 
     /// Reports that the caller has taken the snapshot that [`Progress::snapshot_wanted`] requested for followers.

@@ -272,7 +272,7 @@ impl Replica {
         if has(MessageType::MsgTimeoutNow) {
             // From now on the target of the transfer may be elected, so this replica must not hold a lease.
             self.lease.invalidate_rounds();
-            self.transfer_deadline.start(self.now, &self.consensus);
+            self.last_transfer.restart_deadline(self.now, &self.consensus);
         }
         let consensus = &self.consensus;
         let leads = consensus.leads();
@@ -390,9 +390,9 @@ impl Replica {
         }
         let voter = possible_transferees(&self.consensus).find(|member| member.node == to);
         let replica = voter.ok_or(TransferError::NotVoter { node: to })?.replica;
-        self.observe_time(now);
         self.wake(now);
         self.flush();
+        self.last_transfer.begin(&self.consensus);
         self.lease.invalidate_rounds();
         self.consensus.call(|raw| raw.transfer_leader(replica.0));
         Ok(())

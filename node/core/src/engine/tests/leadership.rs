@@ -146,6 +146,39 @@ fn a_leader_that_must_leave_transfers_to_any_reachable_voter() {
     assert_eq!(world.leader(), Some(2));
 }
 
+/// Lets 10 ms pass, in which only the disks of the first and the third node complete writes.
+fn advance_without_second_disk(world: &mut World) {
+    world.advance_ms(10);
+    while let Some(site) = [0, 2].into_iter().find(|site| !world.sites[*site].writes.is_empty()) {
+        world.finish(site);
+    }
+}
+
+/// The voter answers heartbeats and lacks only one entry, so it looks able to lead until a transfer to it fails.
+#[test]
+fn a_transfer_to_a_voter_whose_disk_stalls_is_not_repeated() {
+    for (voters, leader) in [(vec![OTHER, THIRD], 2), (vec![ME, OTHER, THIRD], 0)] {
+        let mut world = World::three();
+        world.writes = false;
+        let mut writer = world.writer(0, "a");
+        let step = world.commit(0, &mut writer, b"1");
+        (0..20).for_each(|_| advance_without_second_disk(&mut world));
+        assert_eq!(*step.lock(), [Ok(())]);
+        let mut unserved_ms = 0;
+        for _ in 0..5 {
+            // Control repeats the target placement every second.
+            let target = ShardEvent::SetTarget { voters: voters.clone(), leader: OTHER };
+            world.feed(0, [Event::Shard(ZERO, target)]);
+            for _ in 0..100 {
+                advance_without_second_disk(&mut world);
+                unserved_ms += if world.leader().is_none() { 10 } else { 0 };
+            }
+        }
+        assert_eq!(world.leader(), Some(leader), "target {voters:?}");
+        assert!(unserved_ms <= 1_000, "{unserved_ms} ms, target {voters:?}");
+    }
+}
+
 #[test]
 fn a_shard_is_not_served_again_before_its_actors_have_left_memory() {
     let mut world = World::three();
