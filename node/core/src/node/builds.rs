@@ -41,8 +41,8 @@ struct Known {
     /// The cached answers: when the nodes were asked, and which node's build can run the work, if any. The key contains
     /// the shard, the work, and whether the request announced a transfer of the shard.
     answers: BTreeMap<(ShardId, Work, bool), (Instant, Option<NodeId>)>,
-    /// When each shard last moved to another build.
-    handed_over: BTreeMap<ShardId, Instant>,
+    /// When each shard last began to move to another build, and to which node. At most one entry for each shard.
+    handed_over: BTreeMap<ShardId, (Instant, NodeId)>,
     /// Shards that this node keeps leading because only its build can run some work. Each entry says
     /// until when, and for which work.
     kept: BTreeMap<ShardId, (Instant, Work)>,
@@ -109,11 +109,24 @@ impl Builds {
         }
     }
 
+    /// The order in which the replicas of a shard are asked whether they can run some work. The target of the last
+    /// transfer comes last, because that transfer may have failed. A replica with a full disk would fail every time.
+    pub(super) fn order_to_ask(&self, shard: ShardId, mut replicas: Vec<NodeId>) -> Vec<NodeId> {
+        let last = self.known.lock().handed_over.get(&shard).map(|(_, to)| *to);
+        let first = replicas.iter().position(|replica| Some(*replica) == last).map_or(0, |at| at + 1);
+        replicas.rotate_left(first);
+        replicas
+    }
+
     /// Whether the shard may move to another build now. If so, records the move.
-    pub(super) fn hand_over(&self, now: Instant, shard: ShardId) -> bool {
+    pub(super) fn hand_over(&self, now: Instant, shard: ShardId, to: NodeId) -> bool {
         let mut known = self.known.lock();
-        known.handed_over.retain(|_, at| now < *at + self.limits.hand_over_every);
-        !known.handed_over.contains_key(&shard) && known.handed_over.insert(shard, now).is_none()
+        let is_due =
+            known.handed_over.get(&shard).is_none_or(|(at, _)| now >= *at + self.limits.hand_over_every);
+        if is_due {
+            known.handed_over.insert(shard, (now, to));
+        }
+        is_due
     }
 
     /// Keeps a shard on this node because only this build can run the work.
@@ -162,5 +175,26 @@ impl Builds {
     /// Records that a schema must be compared again, because its node did not answer.
     pub(super) fn repeat_comparison(&self, schema: &str) {
         self.known.lock().compared.remove(schema);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A replica whose disk is full answers that it can run the work, but every transfer to it fails.
+    #[test]
+    fn repeated_transfers_try_each_replica_in_turn() {
+        let (builds, shard) = (Builds::new(BuildLimits::PRODUCTION), ShardId(0));
+        let replicas = [1, 2, 3].map(|number| NodeId([number; 32]));
+        let mut now = Instant::ZERO;
+        for expected in [0, 1, 2, 0] {
+            let to = builds.order_to_ask(shard, replicas.to_vec())[0];
+            assert_eq!(to, replicas[expected]);
+            assert!(builds.hand_over(now, shard, to));
+            assert!(!builds.hand_over(now, shard, replicas[1]), "the next transfer must wait");
+            now += builds.limits().hand_over_every;
+        }
+        assert_eq!(builds.order_to_ask(ShardId(1), replicas.to_vec()), replicas);
     }
 }

@@ -278,7 +278,7 @@ fn may_lead(node: &Node, shard: ShardId, to: NodeId) -> bool {
     let now = node.environment.clock.now();
     let is_needed = node.builds.kept_for(now, shard).is_some();
     let stays = is_needed && announced_builds::is_newer(&node.cluster.members(), node.info.node_id, to);
-    !stays && node.cluster.replicas_of(shard).contains(&to) && node.builds.hand_over(now, shard)
+    !stays && node.cluster.replicas_of(shard).contains(&to) && node.builds.hand_over(now, shard, to)
 }
 
 /// Finds another node whose build can run the work, if possible one with a replica of the shard. `takes_over`
@@ -289,7 +289,7 @@ async fn find_other(node: &Node, shard: ShardId, work: &Work, takes_over: bool, 
         return known.map_or(Other::None, Other::Runs);
     }
     let me = node.info.node_id;
-    let mut replicas = node.cluster.replicas_of(shard);
+    let mut replicas = node.builds.order_to_ask(shard, node.cluster.replicas_of(shard));
     replicas.retain(|replica| *replica != me);
     let request = NodeRequest::Runs { shard: shard.0, takes_over, work: work.clone() };
     let mut other = ask_each(node, &replicas, &request, deadline).await;
