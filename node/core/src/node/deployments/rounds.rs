@@ -10,7 +10,7 @@ use gritmesh_actor::Actor;
 use gritmesh_deployment::{
     Build, BuildState, DeployedBuild, DeploymentEvent, DeploymentRequest, DeploymentSurvey,
 };
-use gritmesh_runtime::Failure;
+use gritmesh_runtime::{Failure, NodeId};
 use gritmesh_shard::head;
 
 use super::awaited::is_behind;
@@ -30,12 +30,23 @@ pub(in crate::node) fn look(node: &Node) {
     node.hosting.builds.count_second(is_behind(node));
     let (known, view) = (node.hosting.builds.decision(), node.view());
     let ahead = members(&view).filter(|(_, member)| member.decision > known);
-    if let Some((other, _)) = ahead.max_by_key(|(_, member)| member.decision) {
-        let (following, other) = (node.machines.node(), *other);
+    let ahead = ahead.map(|(other, member)| (member.decision, *other)).collect();
+    let attempt = node.hosting.builds.seconds_behind().saturating_sub(1);
+    if let Some(other) = member_to_follow(ahead, attempt) {
+        let following = node.machines.node();
         node.environment.spawn.spawn(Box::pin(async move { follow(&following, other).await }));
     }
     load_missing(node);
     begin(node);
+}
+
+/// Chooses the member to ask for its table. `ahead` has the members with newer decisions, each with its decision.
+/// The newest decision comes first. Each further attempt asks the next member, because this node may be unable to
+/// reach a member that is alive.
+fn member_to_follow(mut ahead: Vec<(u64, NodeId)>, attempt: usize) -> Option<NodeId> {
+    ahead.sort_unstable();
+    let place = attempt.checked_rem(ahead.len())?;
+    ahead.into_iter().nth_back(place).map(|(_, member)| member)
 }
 
 /// Starts the tasks that activate and prune builds, if they are due and this node leads the deployment actor's shard.
@@ -181,5 +192,19 @@ async fn prune(node: &Arc<Node>) {
         if let Err(error) = decide(node, event).await {
             tracing::debug!(%error, "a replaced build is pruned later");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_stays_behind_asks_each_member_in_turn() {
+        let [one, two, three] = [1, 2, 3].map(|number| NodeId([number; 32]));
+        let ahead = [(5, one), (4, two), (5, three)];
+        let asked = [0, 1, 2, 3].map(|attempt| member_to_follow(ahead.to_vec(), attempt));
+        assert_eq!(asked, [three, one, two, three].map(Some));
+        assert_eq!(member_to_follow(Vec::new(), 0), None);
     }
 }
