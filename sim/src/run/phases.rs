@@ -215,10 +215,9 @@ impl<'a> Phases<'a> {
                 self.sim.restart(node);
             }
         }
-        let shards: Vec<_> = self.voters.keys().copied().collect();
         let replaced = self.history.lock().disk_is_replaced;
         let is_whole = |sim: &Sim| {
-            sim.is_ready() && (!replaced || partitions::have_no_lost_replica(sim, shards.iter().copied()))
+            sim.is_ready() && (!replaced || partitions::have_no_lost_replica(sim, partitions::shards(sim)))
         };
         self.recovers(is_whole, "after the last fault")
     }
