@@ -136,6 +136,8 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/worlds.rs", "UNNOTICED_OF_THREE"),
             ("membership/src/worlds.rs", "REMEMBERED"),
             ("membership/src/worlds/founding.rs", "NOTICED"),
+            ("membership/src/worlds/requests.rs", "LEARNS_TYPES"),
+            ("membership/src/worlds/requests.rs", "ASKS_CLUSTER"),
             ("membership/src/worlds/trust.rs", "REPORT_COUNTS"),
             ("node/shard/src/delivery/scenario.rs", "CHAOS"),
             ("node/shard/src/delivery/scenario.rs", "HEALING"),
