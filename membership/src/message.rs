@@ -35,7 +35,8 @@ pub(crate) enum Message<'a> {
     /// An observation that the sender made itself, for example that a member failed. The receiver treats it
     /// like foca's gossip.
     Observation { members: Vec<Member> },
-    /// A hash of the sender's active members. If the receiver's hash differs, the two exchange their lists.
+    /// A hash of the sender's active members. If the receiver's hash differs, the two exchange their lists. In a large
+    /// cluster, they first try to find a single member by which the lists differ.
     Digest(u64),
     /// Asks the receiver for the actor types it hosts.
     TypesRequest,

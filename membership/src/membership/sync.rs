@@ -162,7 +162,7 @@ impl ListExchange {
     /// Compares the hash of a peer's list with that of this node. Returns whether the two must exchange their lists.
     pub(super) fn handle_digest(&mut self, from: NodeId, hash: u64, context: &mut Context) -> bool {
         let own = list_hash(&context.swim);
-        if own == hash || context.swim.active_others() < context.options.limits.small_members {
+        if own == hash || context.is_cluster_small() {
             return own != hash;
         }
         let differs = |member: &&SwimMember| member.id().fingerprint() == own ^ hash;
