@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join;
 use gritmesh_actor::{CallError, Context, Registry, ReminderError, Schedule, actor, handlers};
 use gritmesh_core::{Node, ParameterName, StuckKind, StuckQuery, StuckStatus};
 use gritmesh_runtime::Failure;
@@ -136,6 +137,19 @@ fn a_paused_type_answers_no_call_and_resumes_with_all_its_methods() {
     assert_eq!(mills.resume(None), Ok(true));
     assert!(Mills::ids().all(|id| mills.grind(&id) == Ok(2)));
     assert!(mills.pause(Some("burn")).is_err(), "there is no such method");
+}
+
+#[test]
+fn a_node_that_pauses_two_methods_at_once_keeps_both_pauses() {
+    let mut mills = Mills(Sim::new(34).nodes(3).register::<Mill>().start());
+    let node = mills.node(1);
+    let pauses = join(
+        node.pause_type("mill", Some("grind"), "a fire"),
+        node.pause_type("mill", Some("order"), "a flood"),
+    );
+    assert_eq!(mills.0.block_on(pauses).unwrap(), (Ok(()), Ok(())));
+    assert_eq!(mills.paused().len(), 2);
+    assert!(Mills::ids().all(|id| is_paused(&mills.grind(&id))));
 }
 
 /// The next build renames `grind`, and gives it another parameter.

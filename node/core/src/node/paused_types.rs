@@ -13,7 +13,8 @@
 //! aliases that are stored with the pause, and a newer build finds the paused name among its own aliases.
 //!
 //! **Deliberately absent.** Support by earlier releases: their nodes ignore these pauses, and list the markers as paused
-//! actors.
+//! actors. An order for commands that different nodes run at the same time: a shard has no conditional write of a pause,
+//! so one such command may undo the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,6 +66,9 @@ pub(super) struct PausedTypes {
     /// The hosted types whose pauses have changed since this node started. The newest rows of their markers
     /// may not be on the disk yet.
     changed: Mutex<BTreeSet<String>>,
+    /// A command holds this lock from its read of the pauses to its last write. It writes all pauses of the type, so it
+    /// would undo a command that ran in between.
+    pub(super) command: futures::lock::Mutex<()>,
 }
 
 impl PausedTypes {

@@ -80,6 +80,7 @@ pub(super) async fn change(
     if reason.is_some() {
         check_exists(node, actor_type, method)?;
     }
+    let _command = node.hosting.paused_types.command.lock().await;
     let markers = markers(actor_type, shards(&node.cluster.routes()));
     let Some(first) = markers.first() else {
         return Err(Failure::new(FailureCode::NotDelivered, "this node has no shard table yet"));
