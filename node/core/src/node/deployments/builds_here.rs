@@ -105,10 +105,13 @@ impl BuildsHere {
         self.asks.store(false, Ordering::Release);
     }
 
-    /// Stops waiting for the decisions whose numbers this node has found in the steps of actors. Called if even the
-    /// deployment actor does not know these decisions, which happens if its state was restored from older data.
-    pub(super) fn ignore_met(&self) {
-        self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
+    /// Runs `learning`, which returns whether it has learned the table of the deployment actor. If so, stops waiting
+    /// for the decisions that this node has found in the steps of actors. Even the deployment actor may not know these
+    /// decisions, which happens if its state was restored from older data.
+    pub(super) async fn ignore_met_after(&self, learning: impl Future<Output = bool>) {
+        if learning.await && self.is_behind() {
+            self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
+        }
     }
 
     /// Adds one to `seconds_behind` if another member knows a newer decision. Otherwise resets the count to 0.

@@ -136,17 +136,19 @@ fn apply(node: &Node) {
 /// Learns the newest table. Asks the deployment actor and all other nodes, because some of them may not
 /// answer.
 pub(super) async fn catch_up(node: &Arc<Node>) {
+    node.hosting.builds.ignore_met_after(learn_from_all(node)).await;
+}
+
+/// Learns the tables of the deployment actor and of all other nodes. Returns whether the deployment actor has answered.
+async fn learn_from_all(node: &Arc<Node>) -> bool {
     let decider = decider_of(Arc::<Node>::clone(node));
     let (decided, (reports, _)) = join(async { decider.table().await }, ask_all(node)).await;
     for table in reports.into_iter().filter_map(|report| report.table) {
         learn(node, table);
     }
-    if let Ok(table) = decided {
-        learn(node, table);
-        if node.hosting.builds.is_behind() {
-            node.hosting.builds.ignore_met();
-        }
-    }
+    let Ok(table) = decided else { return false };
+    learn(node, table);
+    true
 }
 
 /// Learns the table of another node.
