@@ -106,11 +106,14 @@ impl BuildsHere {
     }
 
     /// Runs `learning`, which returns whether it has learned the table of the deployment actor. If so, stops waiting
-    /// for the decisions that this node has found in the steps of actors. Even the deployment actor may not know these
-    /// decisions, which happens if its state was restored from older data.
+    /// for the decisions that this node found in the steps of actors before. Even the deployment actor may not know
+    /// these decisions, which happens if its state was restored from older data.
     pub(super) async fn ignore_met_after(&self, learning: impl Future<Output = bool>) {
-        if learning.await && self.is_behind() {
-            self.ignored.store(self.met.load(Ordering::Acquire), Ordering::Release);
+        // A decision that this node meets later may be newer than the answer. If the node ignored it, an actor could
+        // return to an older build.
+        let met = self.met.load(Ordering::Acquire);
+        if learning.await {
+            self.ignored.fetch_max(met, Ordering::AcqRel);
         }
     }
 
@@ -292,6 +295,7 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use gritmesh_deployment::{DeploymentEvent, DeploymentRequest, DeploymentSurvey};
     use gritmesh_runtime::{Failure, FailureCode};
 
@@ -303,6 +307,22 @@ mod tests {
         fn load(&self, _: &[u8]) -> Result<LoadedBuild, Failure> {
             Err(Failure::new(FailureCode::BadArguments, "it loads nothing"))
         }
+    }
+
+    #[test]
+    fn a_decision_that_is_met_while_the_node_asks_is_not_ignored() {
+        let builds = BuildsHere::new(None);
+        builds.meet(1);
+        let learning = async {
+            builds.meet(2);
+            true
+        };
+        builds.ignore_met_after(learning).now_or_never().unwrap();
+        assert!(builds.is_behind(), "the deployment actor may have answered before the second decision");
+        builds.ignore_met_after(async { false }).now_or_never().unwrap();
+        assert!(builds.is_behind(), "the deployment actor has not answered");
+        builds.ignore_met_after(async { true }).now_or_never().unwrap();
+        assert!(!builds.is_behind());
     }
 
     #[test]
