@@ -85,7 +85,7 @@ impl ShardEvent {
             Self::Commit(commit) => shard.commit(commit, context),
             Self::Observe(on_commit) => shard.observe(on_commit, context),
             Self::SetTarget { voters, leader } => shard.set_target(voters, leader, context),
-            Self::HandOver { to } => shard.hand_over(to, context),
+            Self::HandOver { to } => hand_over_when_able(shard, to, context),
             Self::Evicted => shard.handle_evicted(context),
             Self::CheckLeadership => shard.wake(context),
             Self::SnapshotRequested { from, stream_id, up_to, request } => {
@@ -155,6 +155,17 @@ impl ShardEvent {
             }
             _ => {}
         }
+    }
+}
+
+/// Transfers the leadership to a node with another build, as soon as that node answers and has caught up.
+///
+/// A transfer to a node whose disk stalls would only stop the shard. The request is kept for a while, because a leader
+/// that has just woken or been elected has no answers yet, and the next request comes only after seconds.
+fn hand_over_when_able(shard: &mut Shard, to: NodeId, context: &mut Context<'_>) {
+    if shard.serving.leads() {
+        shard.rebalancer.set_successor(to, context.now + context.shared.options.limits.engine.hand_over);
+        context.shared.agenda.advance(shard.id);
     }
 }
 

@@ -26,16 +26,33 @@ pub(super) struct Rebalancer {
     learner_since: Option<Instant>,
     /// What the move last waited for, and since when. The time is `None` once the wait is logged.
     wait: Option<(&'static str, Option<Instant>)>,
+    /// The node that should lead because of its build, and when this request expires.
+    successor: Option<(NodeId, Instant)>,
 }
 
 impl Rebalancer {
     /// Creates a rebalancer without a target.
     pub(super) const fn new() -> Self {
-        Self { target: None, repeated_at: Instant::ZERO, learner_since: None, wait: None }
+        Self { target: None, repeated_at: Instant::ZERO, learner_since: None, wait: None, successor: None }
     }
 
     pub(super) fn set(&mut self, now: Instant, target: TargetPlacement) {
-        *self = Self { target: Some(target), repeated_at: now, learner_since: None, wait: self.wait };
+        (self.target, self.repeated_at, self.learner_since) = (Some(target), now, None);
+    }
+
+    /// Records that a node should lead because of its build, if it becomes able to do so before `until`.
+    pub(super) fn set_successor(&mut self, node: NodeId, until: Instant) {
+        self.successor = Some((node, until));
+    }
+
+    /// Takes the node that should lead because of its build, once `is_able` returns true for it.
+    pub(super) fn take_successor(
+        &mut self,
+        now: Instant,
+        is_able: impl FnOnce(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        self.successor.take_if(|(_, until)| now >= *until);
+        self.successor.take_if(|(node, _)| is_able(*node)).map(|(node, _)| node)
     }
 
     /// Records what the move waits for. Returns true once, when it has waited for the same thing for `patience`.
@@ -43,6 +60,11 @@ impl Rebalancer {
         self.wait.take_if(|(before, _)| *before != waits_for);
         let (_, since) = self.wait.get_or_insert((waits_for, Some(now)));
         since.take_if(|since| now.saturating_since(*since) >= patience).is_some()
+    }
+
+    /// Forgets the target placement, because the shard has reached it.
+    pub(super) fn handle_arrival(&mut self) {
+        *self = Self { successor: self.successor, ..Self::new() };
     }
 
     pub(super) fn clear(&mut self) {

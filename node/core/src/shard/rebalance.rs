@@ -34,10 +34,11 @@ pub(super) fn rebalance(shard: &mut Shard, context: &mut Context<'_>) {
     }
     let Shard { replica, config, rebalancer, .. } = shard;
     let (now, me) = (context.now, context.shared.options.me);
-    let action = match replica.has_quarantined_members() {
-        true if context.shared.options.sabotage.keeps_lost_replicas() => Action::None,
-        true => remove_lost(now, replica, config),
-        false => pursue_goal(now, me, rebalancer, replica, config),
+    let action = match rebalancer.take_successor(now, |node| replica.can_transfer_to(now, node)) {
+        Some(successor) => Action::HandOver(successor),
+        None if !replica.has_quarantined_members() => pursue_goal(now, me, rebalancer, replica, config),
+        None if context.shared.options.sabotage.keeps_lost_replicas() => Action::None,
+        None => remove_lost(now, replica, config),
     };
     // Shorter waits are normal, and are not logged.
     let patience = context.shared.options.limits.engine.hand_over;
@@ -84,7 +85,7 @@ fn pursue_goal(
         Goal::RemoveLearner => keep_voters(now, replica, config),
     };
     if action == Action::Arrived {
-        rebalancer.clear();
+        rebalancer.handle_arrival();
     }
     action
 }

@@ -180,6 +180,41 @@ fn a_transfer_to_a_voter_whose_disk_stalls_is_not_repeated() {
 }
 
 #[test]
+fn a_transfer_to_another_build_whose_disk_stalls_is_not_repeated() {
+    let mut world = World::three();
+    world.writes = false;
+    let mut writer = world.writer(0, "a");
+    world.commit(0, &mut writer, b"1");
+    (0..20).for_each(|_| advance_without_second_disk(&mut world));
+    let mut unserved_ms = 0;
+    for _ in 0..3 {
+        // The node repeats the request every five seconds, while calls need the other build.
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER })]);
+        for _ in 0..500 {
+            advance_without_second_disk(&mut world);
+            unserved_ms += if world.leader().is_none() { 10 } else { 0 };
+        }
+    }
+    assert!(unserved_ms <= 1_000, "{unserved_ms} ms");
+    world.writes = true;
+    world.advance_ms(500);
+    assert_eq!(world.leader(), Some(0), "the last request has expired");
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER })]);
+    world.advance_ms(300);
+    assert_eq!(world.leader(), Some(1));
+}
+
+/// A hibernating leader has no recent answers. If it dropped the request, calls would wait for the next one.
+#[test]
+fn a_hibernating_shard_moves_to_another_build_at_the_first_request() {
+    let mut world = World::three();
+    world.advance_ms(10_000);
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER })]);
+    world.advance_ms(300);
+    assert_eq!(world.leader(), Some(1));
+}
+
+#[test]
 fn a_shard_is_not_served_again_before_its_actors_have_left_memory() {
     let mut world = World::three();
     world.evicts = false;
