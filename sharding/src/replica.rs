@@ -182,6 +182,7 @@ impl Replica {
         self.next_tick = tick_after(now, self.consensus.setup().options.tick);
         self.consensus.stay_leader_without_quarantined();
         self.last_transfer.handle_tick(self.now, &mut self.consensus);
+        self.lease.handle_tick(self.now, self.consensus.raft().raft_log.committed);
         let may_campaign = self.lease.may_vote(now, None) && self.is_persisted();
         if !self.consensus.would_campaign() || may_campaign {
             self.consensus.call(|raw| raw.tick());

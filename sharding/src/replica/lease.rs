@@ -47,6 +47,10 @@ pub(super) struct Lease {
     rounds_max: usize,
     /// How many heartbeat answers this replica, as a leader, has received after more than half an election timeout.
     late_answers: u64,
+    /// The last sample of the commit index, and its time. A sample is taken once in each election timeout.
+    sample: (u64, Instant),
+    /// The sample before the last one. The entries up to this index were committed at least an election timeout ago.
+    overdue: u64,
 }
 
 impl Lease {
@@ -62,6 +66,8 @@ impl Lease {
             answered,
             rounds_max,
             late_answers: 0,
+            sample: (0, Instant::ZERO),
+            overdue: 0,
         }
     }
 
@@ -128,6 +134,20 @@ impl Lease {
     /// Whether a follower has answered a heartbeat that was sent during the last election timeout.
     pub(super) fn is_answered_by(&self, now: Instant, replica: ReplicaId) -> bool {
         self.answered.get(&replica).is_some_and(|sent| now - *sent < self.span)
+    }
+
+    /// Samples the commit index, if a sample is due.
+    pub(super) fn handle_tick(&mut self, now: Instant, committed: u64) {
+        let (before, sampled_at) = self.sample;
+        if now - sampled_at >= self.span {
+            (self.overdue, self.sample) = (before, (committed, now));
+        }
+    }
+
+    /// The index up to which a healthy follower has the log. Answers to heartbeats do not show that a follower is
+    /// healthy, because they do not wait for its disk.
+    pub(super) const fn overdue(&self) -> u64 {
+        self.overdue
     }
 
     /// Invalidates all heartbeat rounds sent so far. The leader gets a new lease only from later rounds.

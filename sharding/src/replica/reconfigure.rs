@@ -60,21 +60,30 @@ pub(super) fn next_step(
     Next::Step(ReconfigureStep::EnterJoint { promote, remove })
 }
 
-/// Whether a majority of the desired voters has answered this leader within an election timeout.
+/// Whether a majority of the desired voters is healthy.
 ///
 /// The old voters alone commit the joint configuration, but every later decision also needs a majority of the new
 /// ones. If that majority is dead, the shard stops and cannot undo the change. The view of the cluster does not
 /// prevent this, because placement counts a suspected node as alive.
 fn majority_answers(now: Instant, consensus: &Consensus, lease: &Lease, wanted: &BTreeSet<NodeId>) -> bool {
-    let is_active =
-        |replica: ReplicaId| consensus.raft().prs().get(replica.0).is_some_and(|it| it.recent_active);
-    let answers = |member: &&ShardMember| {
-        // A learner may catch up before it gets its first heartbeat, so its answers to append messages count too.
-        member.replica == consensus.id()
-            || lease.is_answered_by(now, member.replica)
-            || (member.role == MemberRole::Learner && is_active(member.replica))
-    };
+    let answers = |member: &&ShardMember| is_healthy(now, consensus, lease, member);
     wanted.iter().filter_map(|node| consensus.config().on(*node)).filter(answers).count() > wanted.len() / 2
+}
+
+/// Whether a member has answered this leader within an election timeout, and lacks no overdue entry.
+///
+/// A member whose disk is full or stalls still answers heartbeats, but cannot help to commit. The leader cannot detect
+/// that until the member has missed an entry.
+fn is_healthy(now: Instant, consensus: &Consensus, lease: &Lease, member: &ShardMember) -> bool {
+    if member.replica == consensus.id() {
+        return true;
+    }
+    consensus.raft().prs().get(member.replica.0).is_some_and(|progress| {
+        // A learner may catch up before it gets its first heartbeat, so its answers to append messages count too.
+        let answers = lease.is_answered_by(now, member.replica)
+            || (member.role == MemberRole::Learner && progress.recent_active);
+        answers && progress.matched >= lease.overdue()
+    })
 }
 
 /// The removal of a quarantined member. This step comes first, because the member's node can be added

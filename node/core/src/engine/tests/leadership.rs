@@ -215,6 +215,23 @@ fn a_hibernating_shard_moves_to_another_build_at_the_first_request() {
 }
 
 #[test]
+fn a_voter_stays_while_the_others_have_no_majority_whose_disks_work() {
+    let mut world = World::three();
+    world.writes = false;
+    let mut writer = world.writer(0, "a");
+    world.commit(0, &mut writer, b"1");
+    (0..200).for_each(|_| advance_without_second_disk(&mut world));
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::SetTarget { voters: vec![ME, OTHER], leader: ME })]);
+    (0..100).for_each(|_| advance_without_second_disk(&mut world));
+    let step = world.commit(0, &mut writer, b"2");
+    (0..20).for_each(|_| advance_without_second_disk(&mut world));
+    assert_eq!(*step.lock(), [Ok(())], "the shard still commits");
+    assert_eq!(world.voters(0), [ME, OTHER, THIRD]);
+    world.writes = true;
+    world.want(&[ME, OTHER], ME);
+}
+
+#[test]
 fn a_shard_is_not_served_again_before_its_actors_have_left_memory() {
     let mut world = World::three();
     world.evicts = false;
