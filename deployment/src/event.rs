@@ -71,6 +71,9 @@ pub struct DeploymentSurvey {
     pub native: Vec<String>,
     /// The number of actors whose state the build before the current one cannot read.
     pub unreadable: u64,
+    /// The ids of the builds between which these actors would move. Another request may change the table while the
+    /// nodes count, and the count then says nothing about the rollback. Nodes of earlier releases send `None`.
+    pub counted_for: Option<Vec<String>>,
     /// Why running or waiting work needs a build, by build id.
     pub needs: BTreeMap<String, Vec<String>>,
 }

@@ -131,6 +131,15 @@ impl BuildTable {
         })
     }
 
+    /// The ids of the builds that [`Self::rolled_back`] returns.
+    ///
+    /// # Errors
+    /// If there is nothing to undo.
+    pub fn rolled_back_ids(&self, name: &str) -> Result<Vec<String>, DeploymentError> {
+        let builds = self.rolled_back(name)?.into_iter().flat_map(|(earlier, newer)| [earlier, Some(newer)]);
+        Ok(builds.flatten().map(|build| build.build.build_id.clone()).collect())
+    }
+
     /// Why a build cannot be pruned, as far as the table knows. An empty result is not final: running or waiting work
     /// on the nodes may still need the build.
     pub fn why_needed(&self, build: &DeployedBuild) -> Vec<String> {

@@ -70,8 +70,10 @@ impl BuildTable {
                 at
             }
             DeploymentRequest::Rollback { name, force } => {
-                let unreadable = if force { 0 } else { survey.unreadable };
-                self.roll_back(&name, unreadable)?
+                if !force {
+                    self.check_rollback(&name, survey)?;
+                }
+                self.roll_back(&name)?
             }
             DeploymentRequest::Prune { build, dry_run } => {
                 return self.prune(build.as_deref(), dry_run, survey);
@@ -166,14 +168,24 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// Cancels the last deployment of the bundle if its build is still loading or ramping up. Otherwise returns to the
-    /// earlier build. `unreadable` is the number of actors whose state the earlier build cannot read. Returns the index
-    /// of the build that is current afterwards or, if there is none, of the cancelled build.
-    fn roll_back(&mut self, name: &str, unreadable: u64) -> Result<usize, DeploymentError> {
-        if let Some((earlier, _)) = self.rolled_back(name)?.filter(|_| unreadable > 0) {
-            let build_id = earlier.map(|earlier| earlier.build.build_id.clone());
-            return Err(DeploymentError::Unreadable { build_id, actors: unreadable });
+    /// Refuses a rollback if the earlier build cannot read some states, or if the nodes have examined other builds.
+    fn check_rollback(&self, name: &str, survey: &DeploymentSurvey) -> Result<(), DeploymentError> {
+        let Some((earlier, _)) = self.rolled_back(name)? else { return Ok(()) };
+        let id = |build: &DeployedBuild| build.build.build_id.clone();
+        let moving = self.rolled_back_ids(name)?;
+        if survey.counted_for.as_ref().is_some_and(|counted_for| *counted_for != moving) {
+            return Err(DeploymentError::NotCurrent { found: self.current(name).map(id) });
         }
+        match survey.unreadable {
+            0 => Ok(()),
+            actors => Err(DeploymentError::Unreadable { build_id: earlier.map(id), actors }),
+        }
+    }
+
+    /// Cancels the last deployment of the bundle if its build is still loading or ramping up. Otherwise returns to the
+    /// earlier build. Returns the index of the build that is current afterwards or, if there is none, of the cancelled
+    /// build.
+    fn roll_back(&mut self, name: &str) -> Result<usize, DeploymentError> {
         if let Some(at) = self.unfinished(name) {
             match self.builds[at].build.state {
                 BuildState::Ramping => {

@@ -276,6 +276,18 @@ fn a_rollback_is_refused_if_actors_would_become_unreadable() {
 }
 
 #[test]
+fn of_two_concurrent_rollbacks_the_second_does_not_return_to_an_unexamined_build() {
+    let mut deployer = Deployer::default();
+    let [_, two, _] = ["1", "2", "3"].map(|version| deployer.deploy(version));
+    let counted_for = deployer.table.rolled_back_ids("cart").ok();
+    let survey = DeploymentSurvey { counted_for, ..DeploymentSurvey::default() };
+    let event = DeploymentEvent::Requested(roll_back(), survey);
+    assert_eq!(deployer.handle(event.clone()).unwrap().version, "2");
+    assert_eq!(deployer.handle(event), Err(DeploymentError::NotCurrent { found: Some(two.build_id) }));
+    assert_eq!(deployer.version("ann"), Some("2"));
+}
+
+#[test]
 fn a_type_belongs_to_one_owner() {
     let mut deployer = Deployer::default();
     deployer.deploy("1");

@@ -146,6 +146,7 @@ impl Deployments {
             }
             DeploymentRequest::Rollback { name, force: false } => {
                 let table = self.table().await;
+                survey.counted_for = Some(table.rolled_back_ids(name)?);
                 if let Some((earlier, newer)) = table.rolled_back(name)? {
                     survey.unreadable = survey::unreadable(node, earlier, newer).await?;
                 }
