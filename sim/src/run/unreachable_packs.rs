@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use gritmesh_core::disk_tables;
-use gritmesh_runtime::{KeyValue, Reads, Table};
-use gritmesh_shard::{ActorKey, DiskObjects, HeadRow, keys};
+use gritmesh_runtime::{KeyValue, Reads, Table, Token};
+use gritmesh_shard::{ActorKey, DiskObjects, HeadRow, intact_pack, keys};
 use gritmesh_store::{ObjectId, Pack, walk};
 
 use super::{disks, partitions};
@@ -45,6 +45,8 @@ fn find_on(disk: &dyn Reads, shard: u32, range: &Range<Vec<u8>>) -> Option<Strin
         let is_pack = key.len() == PACK_KEY_BYTES && row.len() > ID_BYTES;
         let pack = (is_pack && !reachable.contains(&key)).then(|| Pack::open(row, true))?.ok()?;
         let (id, step) = (pack.step_id(), pack.step().ok()?);
+        // A damaged pack stays. A flipped bit in one of its blobs shows only in the full check.
+        intact_pack(disk, Token(u64::from_be_bytes(*key.first_chunk()?)), &id).ok()?;
         let actor = step.actor_key().escape_debug();
         (!is_in_log(id)).then(|| format!("the pack {id} of step {} of {actor}", step.number()))
     })
