@@ -132,6 +132,37 @@ fn an_activation_that_expects_another_build_changes_nothing() {
 }
 
 #[test]
+fn the_expected_build_is_checked_again_after_the_load() {
+    let mut deployer = Deployer::default();
+    let first = deployer.deploy("1");
+    let [two, three] = ["2", "3"].map(|version| {
+        let mut request = activate("cart", version);
+        if let DeploymentRequest::Activate { if_current, .. } = &mut request {
+            *if_current = Some(first.build_id.clone());
+        }
+        deployer.request(request).unwrap()
+    });
+    assert_eq!(deployer.load(&two), BuildState::Current);
+    assert_ne!(deployer.load(&three), BuildState::Current, "it is the newer request, but expects version 1");
+    assert_eq!(deployer.version("ann"), Some("2"));
+}
+
+#[test]
+fn a_promotion_ends_the_ramp_of_another_build() {
+    let mut deployer = Deployer::default();
+    deployer.deploy("1");
+    let mut request = activate("cart", "2");
+    if let DeploymentRequest::Activate { ramp, .. } = &mut request {
+        *ramp = Some(50);
+    }
+    let two = deployer.request(request).unwrap();
+    assert_eq!(deployer.load(&two), BuildState::Ramping);
+    deployer.deploy("3");
+    assert_eq!(deployer.state(&two), BuildState::Draining);
+    assert!((0..20).all(|number| deployer.version(&format!("a{number}")) == Some("3")));
+}
+
+#[test]
 fn a_ramp_only_grows_until_it_ends() {
     let mut deployer = Deployer::default();
     deployer.deploy("1");
