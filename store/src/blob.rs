@@ -67,6 +67,12 @@ impl Blob {
         archive::encode(&record, fixed + headers::size_hint(&self.headers) + size)
     }
 
+    /// Encodes a blob without headers from borrowed data.
+    pub(crate) fn encode_leaf(data: &[u8]) -> Arc<[u8]> {
+        let record = BlobRecord { headers: &[], body: BodyRecord::Data(data) };
+        archive::encode(&record, size_of::<ArchivedBlobRecord<'_>>() + data.len())
+    }
+
     /// The id of the blob.
     pub fn id(&self) -> ObjectId {
         ObjectId::of(ObjectKind::Blob, &self.encode())
@@ -92,7 +98,7 @@ impl Blob {
             return Self::decode(bytes).map(drop);
         };
         let record = BlobRecord { headers: &[], body: BodyRecord::Data(data) };
-        if archive::encode_to_vec(&record, bytes.len()).as_slice() != bytes {
+        if !archive::is_encoded_as(&record, bytes) {
             return Err(ObjectError::NotCanonical { kind: ObjectKind::Blob });
         }
         Ok(())

@@ -99,7 +99,8 @@ impl BlobWriter {
     }
 
     fn end_leaf(&mut self, ready: &mut Vec<Object>) {
-        let object = Object::new(ObjectKind::Blob, Blob::of_data(std::mem::take(&mut self.leaf)).encode());
+        let object = Object::new(ObjectKind::Blob, Blob::encode_leaf(&self.leaf));
+        self.leaf.clear();
         self.add(0, object, ready);
     }
 

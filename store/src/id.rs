@@ -3,6 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// The input that BLAKE3 hashes at once with the widest vector instructions: 16 chunks of 1 KiB.
+const PARALLEL_BYTES: usize = 16 * 1024;
+
 /// The kind of an object. The kind is hashed into the id, so the bytes of an object cannot be used as an
 /// object of another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,8 +66,11 @@ impl ObjectId {
     /// The id of an object with this canonical encoding.
     pub fn of(kind: ObjectKind, bytes: &[u8]) -> Self {
         let mut hasher = blake3::Hasher::new();
-        hasher.update(&[kind as u8]);
-        hasher.update(bytes);
+        match bytes.split_at_checked(PARALLEL_BYTES - 1) {
+            // After a single byte, the hasher would take the first chunks one by one, without vector instructions.
+            Some((start, rest)) => hasher.update(&[&[kind as u8], start].concat()).update(rest),
+            None => hasher.update(&[kind as u8]).update(bytes),
+        };
         Self(*hasher.finalize().as_bytes())
     }
 
@@ -126,6 +132,15 @@ mod tests {
     }
 
     const PINNED: &str = "00c8a7a893f8aea44aaa7bca59e188ab37b216f9fc727c8ff4906085d39f0b30";
+
+    #[test]
+    fn an_id_is_the_hash_of_the_kind_and_the_bytes_at_every_size() {
+        for size in [0, 1, PARALLEL_BYTES - 2, PARALLEL_BYTES - 1, PARALLEL_BYTES, 4 * PARALLEL_BYTES + 18] {
+            let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
+            let hash = blake3::hash(&[&[ObjectKind::Tree as u8], &bytes[..]].concat());
+            assert_eq!(ObjectId::of(ObjectKind::Tree, &bytes).as_bytes(), hash.as_bytes(), "{size} bytes");
+        }
+    }
 
     #[test]
     fn the_kind_is_part_of_the_id() {

@@ -254,10 +254,11 @@ pub(crate) fn object_rows(token: Token, step: &ObjectId, pack: &Pack, located: &
 fn are_referred_to(pack: &Pack, entries: &[(ObjectKind, ObjectId)]) -> bool {
     let mut wanted: Vec<&[u8; ID_BYTES]> = entries.iter().map(|(_, id)| id.as_bytes()).collect();
     wanted.sort_unstable();
-    // The search tries every byte offset. A bitmap of the ids' first two bytes rules out most offsets quickly.
-    let mut beginnings = [0_u64; 1024];
+    // The search tries every byte offset. A bitmap of 13 bits of each id rules out most offsets quickly.
+    let mut beginnings = [0_u64; 128];
+    let beginning_of = |id: &[u8]| usize::from(u16::from_le_bytes([id[0], id[1]]) >> 3);
     for id in &wanted {
-        let beginning = usize::from(u16::from_le_bytes([id[0], id[1]]));
+        let beginning = beginning_of(id.as_slice());
         beginnings[beginning / 64] |= 1 << (beginning % 64);
     }
     let mut found = vec![false; wanted.len()];
@@ -270,7 +271,7 @@ fn are_referred_to(pack: &Pack, entries: &[(ObjectKind, ObjectId)]) -> bool {
             break;
         }
         for place in entry.bytes.windows(ID_BYTES) {
-            let beginning = usize::from(u16::from_le_bytes([place[0], place[1]]));
+            let beginning = beginning_of(place);
             if beginnings[beginning / 64] & (1 << (beginning % 64)) != 0
                 && let Ok(at) = wanted.binary_search_by(|id| id.as_slice().cmp(place))
             {

@@ -197,7 +197,7 @@ pub(crate) fn check(kind: MapKind, bytes: &[u8]) -> Result<(), ObjectError> {
     let slots: Vec<SlotRecord> =
         node.slots.iter().map(|slot| slot_record(slot.key_end, slot.value_end, slot.form)).collect();
     let data = &node.bytes[node.data..][..slots.last().map_or(0, |slot| usize::from(slot.value_end))];
-    if *encode_record(node.level, &slots, data) != *bytes {
+    if !archive::is_encoded_as(&NodeRecord { level: node.level, slots: &slots, bytes: data }, bytes) {
         return Err(ObjectError::NotCanonical { kind: object_kind });
     }
     node.check_ends()
