@@ -57,6 +57,16 @@ impl Reads for CountingDisk {
     fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
         self.disk.scan(table, range, limit)
     }
+
+    fn scan_bytes(
+        &self,
+        table: Table,
+        range: Range<&[u8]>,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<KeyValue>, DiskError> {
+        self.disk.scan_bytes(table, range, limit, bytes)
+    }
 }
 
 impl Disk for CountingDisk {

@@ -105,6 +105,28 @@ pub trait Reads: Send + Sync {
     /// # Errors
     /// If the disk cannot be read, or detects a damaged record.
     fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError>;
+
+    /// Like [`Self::scan`], but also ends after the record with which the keys and values reach `bytes`. So a caller
+    /// needs no estimate of the records' size. The default reads `limit` records and drops the excess, which suits only
+    /// a disk in memory.
+    ///
+    /// # Errors
+    /// If the disk cannot be read, or detects a damaged record.
+    fn scan_bytes(
+        &self,
+        table: Table,
+        range: Range<&[u8]>,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<KeyValue>, DiskError> {
+        let (mut records, mut sum) = (self.scan(table, range, limit)?, 0);
+        let last = records.iter().position(|(key, value)| {
+            sum += key.len() + value.len();
+            sum >= bytes
+        });
+        records.truncate(last.map_or(limit, |last| last + 1));
+        Ok(records)
+    }
 }
 
 /// A read-only view of the disk as it was after one completed batch.

@@ -28,8 +28,8 @@ const READS_BEFORE_YIELD: usize = 8;
 const READ_BYTES_MIN: usize = 8 * 1024;
 
 /// Maximum size of the read buffer that a link keeps. The buffer grows beyond this size only for a large
-/// frame. The size equals the initial window of a yamux stream.
-const READ_BYTES_KEPT: usize = 256 * 1024;
+/// frame. It holds a chunk of a snapshot with its envelope, so a transfer does not allocate a buffer for each chunk.
+const READ_BYTES_KEPT: usize = 512 * 1024;
 
 /// The reason why a link has ended.
 #[derive(Clone, Copy, Debug)]

@@ -104,6 +104,11 @@ impl ActorKey {
         Ok(self.unchecked_address()?.with_token(self.token()))
     }
 
+    /// Whether the actor's address has this [key](ActorAddress::as_key). This is cheaper than parsing the address.
+    pub(crate) fn has_address(&self, key: &str) -> bool {
+        self.0[TOKEN_BYTES..].strip_suffix(&[0]) == Some(key.as_bytes())
+    }
+
     /// Parses the address in the key. The address does not cache the key's token, because that token may be wrong.
     fn unchecked_address(&self) -> Result<ActorAddress, ShardStateError> {
         let text = self.0.get(TOKEN_BYTES..).and_then(|text| text.strip_suffix(&[0])).ok_or(MALFORMED)?;

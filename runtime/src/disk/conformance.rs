@@ -23,6 +23,7 @@ pub const CASES: &[Case] = &[
     ("completed_writes_are_readable", reading::completed_writes_are_readable),
     ("tables_are_independent", reading::tables_are_independent),
     ("scans_respect_their_range_and_limit", reading::scans_respect_their_range_and_limit),
+    ("scans_end_at_their_bytes", reading::scans_end_at_their_bytes),
     ("values_may_be_empty_or_big", reading::values_may_be_empty_or_big),
     ("snapshots_do_not_change", reading::snapshots_do_not_change),
     ("completions_come_in_order", writing::completions_come_in_order),

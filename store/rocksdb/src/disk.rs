@@ -138,9 +138,19 @@ impl Reads for RocksDisk {
     }
 
     fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
+        self.scan_bytes(table, range, limit, usize::MAX)
+    }
+
+    fn scan_bytes(
+        &self,
+        table: Table,
+        range: Range<&[u8]>,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<KeyValue>, DiskError> {
         let database = self.database()?;
         let open = |options| database.raw_iterator_cf_opt(snapshot::family(&database, table), options);
-        snapshot::scan(database.path(), &range, limit, open)
+        snapshot::scan(database.path(), &range, (limit, bytes), open)
     }
 }
 

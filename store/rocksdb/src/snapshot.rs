@@ -33,15 +33,15 @@ pub(crate) fn get(
     found.map_err(|error| translate(&error, "reading", database.path()))
 }
 
-/// Reads a range with an iterator that the caller opens.
+/// Reads a range with an iterator that the caller opens. The limits are those of [`Reads::scan_bytes`].
 pub(crate) fn scan<'a, D: DBAccess + 'a>(
     path: &Path,
     range: &Range<&[u8]>,
-    limit: usize,
+    (limit, bytes): (usize, usize),
     open: impl FnOnce(ReadOptions) -> DBRawIteratorWithThreadMode<'a, D>,
 ) -> Result<Vec<KeyValue>, DiskError> {
     let mut found = Vec::new();
-    if range.start >= range.end {
+    if range.start >= range.end || limit == 0 {
         return Ok(found);
     }
     let mut options = ReadOptions::default();
@@ -50,10 +50,14 @@ pub(crate) fn scan<'a, D: DBAccess + 'a>(
     options.fill_cache(false);
     let mut records = open(options);
     records.seek_to_first();
-    while found.len() < limit
-        && let Some((key, value)) = records.item()
-    {
+    let mut sum = 0;
+    while let Some((key, value)) = records.item() {
         found.push((key.to_vec(), value.to_vec()));
+        sum += key.len() + value.len();
+        // A step beyond the last record would read another block, or skip any number of deleted records.
+        if found.len() >= limit || sum >= bytes {
+            break;
+        }
         records.next();
     }
     // An iterator also ends when an error occurs, so its status must be checked.
@@ -87,8 +91,18 @@ impl Reads for OwnedSnapshot {
     }
 
     fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
+        self.scan_bytes(table, range, limit, usize::MAX)
+    }
+
+    fn scan_bytes(
+        &self,
+        table: Table,
+        range: Range<&[u8]>,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Vec<KeyValue>, DiskError> {
         let database = self.borrow_owner();
         let open = |options| self.borrow_dependent().raw_iterator_cf_opt(family(database, table), options);
-        scan(database.path(), &range, limit, open)
+        scan(database.path(), &range, (limit, bytes), open)
     }
 }

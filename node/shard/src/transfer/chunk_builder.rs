@@ -19,8 +19,6 @@ use crate::rows::HeadRow;
 use crate::state::read_head;
 use crate::step_index::is_indexed;
 
-/// Minimum number of object rows in one read, so that a read gets beyond the first row.
-const OBJECTS_MIN: usize = 2;
 /// The smallest id of an object.
 const FIRST: ObjectId = ObjectId::from_bytes([0; ID_BYTES]);
 
@@ -104,20 +102,17 @@ struct ReadAhead {
     /// The key range `from..to`. All rows of the table in this range have been read.
     from: Vec<u8>,
     to: Vec<u8>,
-    /// The total number of rows that were read, and their bytes.
-    read: usize,
-    read_bytes: usize,
 }
 
 impl ReadAhead {
-    /// The first row at or after a key, if its key is before `end`. If no rows are buffered, this reads `limit`
-    /// rows.
+    /// The first row at or after a key, if its key is before `end`. If no rows are buffered, this reads further rows,
+    /// within the limits of [`Reads::scan_bytes`].
     fn next(
         &mut self,
         reads: &dyn Reads,
         table: Table,
         (from, end, last): (&[u8], &[u8], &[u8]),
-        limit: impl FnOnce(&Self) -> usize,
+        (limit, bytes): (usize, usize),
     ) -> Result<Option<KeyValue>, ShardStateError> {
         if from < self.from.as_slice() {
             self.rows.clear();
@@ -131,15 +126,13 @@ impl ReadAhead {
             if begin.as_slice() >= end {
                 return Ok(None);
             }
-            let limit = limit(self);
-            self.rows = reads.scan(table, &begin..last, limit)?.into();
+            self.rows = reads.scan_bytes(table, &begin..last, limit, bytes)?.into();
+            let read_bytes: usize = self.rows.iter().map(|(key, row)| key.len() + row.len()).sum();
             self.to = match self.rows.back() {
-                Some((key, _)) if self.rows.len() >= limit => key_after(key),
+                Some((key, _)) if self.rows.len() >= limit || read_bytes >= bytes => key_after(key),
                 _ => last.to_vec(),
             };
             self.from = from.to_vec();
-            self.read += self.rows.len();
-            self.read_bytes += self.rows.iter().map(|(key, row)| key.len() + row.len()).sum::<usize>();
         }
         let is_before = self.rows.front().is_some_and(|(key, _)| key.as_slice() < end);
         Ok(if is_before { self.rows.pop_front() } else { None })
@@ -151,9 +144,12 @@ impl ChunkBuilder<'_> {
     fn heads(&mut self, mut from: Vec<u8>) -> Result<Continue, ShardStateError> {
         let range = keys::token_range(self.request.tokens.0, self.request.tokens.1);
         let end = self.request.end.as_ref().unwrap_or(&range.end);
-        while let Some((key, row)) =
-            self.heads.next(self.reads, disk_tables::HEAD, (&from, end, end), |_| self.limits.scan_rows)?
-        {
+        while let Some((key, row)) = self.heads.next(
+            self.reads,
+            disk_tables::HEAD,
+            (&from, end, end),
+            (self.limits.scan_rows, usize::MAX),
+        )? {
             let actor = ActorKey::read(key.clone().into())?;
             let head = HeadRow::decode(row.clone())?;
             let known = self.known(&actor, &head)?;
@@ -254,7 +250,6 @@ impl ChunkBuilder<'_> {
 
     /// Adds all packs of an actor, starting at an id. Returns the first one that did not fit.
     fn scan(&mut self, actor: &ActorKey, from: ObjectId) -> Result<Option<ObjectId>, ShardStateError> {
-        let address = actor.address()?;
         let (mut from, end) = (keys::object(actor.token(), &from), keys::indexed_step(actor.token(), 0));
         loop {
             let Some((key, row)) = self.next_object(&from, &end)? else { return Ok(None) };
@@ -268,7 +263,7 @@ impl ChunkBuilder<'_> {
             let step = Pack::peek(&row).map_err(|_| damaged)?;
             // A damaged pack may name another actor, so the pack is checked before its actor is compared.
             self.verify_pack(actor, &id, &row)?;
-            let is_own = step.actor_key() == address.as_key();
+            let is_own = actor.has_address(step.actor_key());
             if is_own && !self.add(Item::Pack(row.into())) {
                 return Ok(Some(id));
             }
@@ -305,10 +300,7 @@ impl ChunkBuilder<'_> {
         // may go beyond this actor's rows.
         let last = if self.request.heads.is_empty() { end.max(&range.end) } else { end };
         let room = self.limits.chunk_bytes.saturating_sub(self.bytes);
-        let limit = |ahead: &ReadAhead| match ahead.read_bytes.checked_div(ahead.read) {
-            Some(average) => (room / average.max(1)).clamp(OBJECTS_MIN, self.limits.objects.max(OBJECTS_MIN)),
-            None => self.limits.first_objects,
-        };
+        let limit = (self.limits.objects, room.max(self.limits.read_bytes_min));
         self.objects.next(self.reads, disk_tables::OBJECT, (from, end, last), limit)
     }
 

@@ -95,7 +95,7 @@ impl IncomingActor {
         let token = self.actor.token();
         let (id, pack, located) = check_pack(token, bytes)?;
         let step = pack.step().expect("the pack was checked");
-        if step.actor_key() != self.actor.address()?.as_key() {
+        if !self.actor.has_address(step.actor_key()) {
             return Err(UNREQUESTED);
         }
         let rows = object_rows(token, &id, &pack, &located);

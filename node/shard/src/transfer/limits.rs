@@ -16,11 +16,12 @@ limits! {
         /// Maximum number of rows in one read. Even with rows of the largest size, a read returns less than
         /// 256 MiB.
         scan_rows: usize = 64, small ["1", "2"];
-        /// Number of object rows in the first read for a chunk, when the size of the rows is not known yet.
-        first_objects: usize = 4, small ["1"];
-        /// Maximum number of object rows in one read. A read requests no more rows than the chunk can hold,
-        /// estimated from the size of earlier rows. Rows that do not fit are read again for the next chunk.
-        objects: usize = 128, small ["2", "3"];
+        /// A read of object rows requests the bytes for which the chunk has room, but at least this many. Some rows are
+        /// not sent, so an almost full chunk would otherwise need a read for each of them.
+        read_bytes_min: usize = 16 * 1024, small ["1"];
+        /// Maximum number of object rows in one read. One read fills a chunk, unless its packs are tiny. Rows that do
+        /// not fit are read again for the next chunk.
+        objects: usize = 1024, small ["2", "3"];
         /// If a replica needs a whole history of at most this many steps, the leader sends the packs in key
         /// order. The replica then needs up to 30 MB to detect missing steps. The leader sends a longer
         /// history from the head backwards, which is slower but needs no such memory. Both sides must use the

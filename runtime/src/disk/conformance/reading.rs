@@ -2,7 +2,7 @@
 
 use super::subject::{Completions, END, Subject, all, get, put, scan, write};
 use super::tables;
-use crate::disk::{Batch, Change, Table};
+use crate::disk::{Batch, Change, Reads, Table};
 
 pub(super) fn a_fresh_disk_is_empty(subject: &mut dyn Subject) {
     let disk = subject.disk();
@@ -55,6 +55,19 @@ pub(super) fn scans_respect_their_range_and_limit(subject: &mut dyn Subject) {
     assert_eq!(found(b"b", b"c", 10), Vec::<Vec<u8>>::new());
     assert_eq!(found(b"a", b"a", 10), Vec::<Vec<u8>>::new());
     assert_eq!(found(b"b", b"a", 10), Vec::<Vec<u8>>::new(), "a range that ends before it begins is empty");
+}
+
+pub(super) fn scans_end_at_their_bytes(subject: &mut dyn Subject) {
+    write(subject, Batch::synced((0..5).map(|key| put(tables::BULK, &[key], &[7; 9])).collect()));
+    let disk = subject.disk();
+    let snapshot = disk.snapshot().expect("the disk is open");
+    for reads in [&*disk as &dyn Reads, &*snapshot] {
+        let found = |limit, bytes| {
+            reads.scan_bytes(tables::BULK, &[1][..]..END, limit, bytes).expect("the disk is intact").len()
+        };
+        assert_eq!([0, 10, 11, 20, 21, usize::MAX].map(|bytes| found(9, bytes)), [1, 1, 2, 2, 3, 4]);
+        assert_eq!([0, 2].map(|limit| found(limit, 30)), [0, 2]);
+    }
 }
 
 pub(super) fn values_may_be_empty_or_big(subject: &mut dyn Subject) {

@@ -248,7 +248,6 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("node/core/src/node/leaving.rs", "QUIET_TIME"),
             ("node/core/src/node/leaving.rs", "RELAYED_LIMIT"),
             ("node/core/src/node/housekeeping.rs", "PERIOD"),
-            ("node/shard/src/transfer/chunk_builder.rs", "OBJECTS_MIN"),
             ("sharding/src/placement/reports.rs", "DISPUTE_TIME"),
             ("sharding/src/placement/reports.rs", "CONTRADICTION_INTERVAL"),
             ("sharding/src/placement/moves.rs", "DEBOUNCE_FACTOR_MAX"),
