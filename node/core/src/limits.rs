@@ -270,9 +270,11 @@ limits! {
     pub struct ObjectLimits in "objects" {
         /// The maximum number of uploads and downloads that run on a node at the same time. Further ones are refused.
         transfers: usize = 32, small ["2"];
-        /// The maximum number of pieces in memory for one upload or download. They are on their way to or from other
-        /// nodes. With 32 transfers, this is 32 MiB.
+        /// The maximum number of pieces in memory for one download, check or copy. They are on their way to or from
+        /// other nodes. With 32 transfers, this is 32 MiB.
         window: usize = 16, small ["1", "3"];
+        /// The same for one upload. With fewer pieces, an upload is idle while its holders sync.
+        upload_window: usize = 32, small ["1", "3"];
         /// The maximum duration of an upload. It is half of `kept`, so that an upload ends before its first pieces
         /// expire.
         upload_time: Duration = Duration::from_secs(12 * 60 * 60), small ["10s"];

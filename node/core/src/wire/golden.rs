@@ -219,14 +219,14 @@ fn bulk() -> Vec<Bulk> {
     let piece = Piece { id: ObjectId::from_bytes([2; 32]), tenant: "t".into() };
     let claim = Claim { piece, upload: UploadId::from_bytes([3; 16]) };
     let questions = [
-        PieceQuestion::Store { claim: (&claim).into(), bytes: vec![4] },
+        PieceQuestion::Store { claim: (&claim).into(), bytes: [4].into() },
         PieceQuestion::Offer { claims: vec![(&claim).into()] },
         PieceQuestion::Read { id: [2; 32], tenant: text("t") },
     ];
     let answers = [
         PieceAnswer::Stored,
         PieceAnswer::Offered(vec![2]),
-        PieceAnswer::Found(vec![2]),
+        PieceAnswer::Found([2].into()),
         PieceAnswer::Missing,
         PieceAnswer::Full,
         PieceAnswer::Busy,

@@ -4,14 +4,27 @@ use std::sync::Arc;
 
 use gritmesh_store::exchange::{Answer, Claim, Holding, Piece, Question, UploadId};
 use gritmesh_store::{ObjectId, ObjectKind};
-use rkyv::{Archive, Deserialize, Serialize};
+use rkyv::rancor::Fallible;
+use rkyv::ser::{Allocator, Writer};
+use rkyv::vec::{ArchivedVec, VecResolver};
+use rkyv::with::{ArchiveWith, DeserializeWith, SerializeWith};
+use rkyv::{Archive, Deserialize, Place, Serialize};
 
 /// A [`Question`], as it is sent between nodes.
 #[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
 pub(crate) enum PieceQuestion {
-    Store { claim: WireClaim, bytes: Vec<u8> },
-    Offer { claims: Vec<WireClaim> },
-    Read { id: [u8; 32], tenant: String },
+    Store {
+        claim: WireClaim,
+        #[rkyv(with = AsBytes)]
+        bytes: Arc<[u8]>,
+    },
+    Offer {
+        claims: Vec<WireClaim>,
+    },
+    Read {
+        id: [u8; 32],
+        tenant: String,
+    },
 }
 
 /// A [`Claim`], as it is sent between nodes.
@@ -28,7 +41,7 @@ pub(crate) enum PieceAnswer {
     Stored,
     /// One [`Holding`] for each offered piece, encoded as its index in `HOLDINGS`.
     Offered(Vec<u8>),
-    Found(Vec<u8>),
+    Found(#[rkyv(with = AsBytes)] Arc<[u8]>),
     Missing,
     Full,
     Busy,
@@ -51,9 +64,10 @@ impl PieceQuestion {
 }
 
 impl PieceAnswer {
-    pub(super) const fn size_hint(&self) -> usize {
+    pub(super) fn size_hint(&self) -> usize {
         match self {
-            Self::Offered(bytes) | Self::Found(bytes) => bytes.len(),
+            Self::Offered(holdings) => holdings.len(),
+            Self::Found(bytes) => bytes.len(),
             Self::Stored | Self::Missing | Self::Full | Self::Busy => 0,
         }
     }
@@ -77,7 +91,7 @@ impl From<WireClaim> for Claim {
 impl From<&Question> for PieceQuestion {
     fn from(question: &Question) -> Self {
         match question {
-            Question::Store { claim, bytes } => Self::Store { claim: claim.into(), bytes: bytes.to_vec() },
+            Question::Store { claim, bytes } => Self::Store { claim: claim.into(), bytes: Arc::clone(bytes) },
             Question::Offer { claims } => {
                 Self::Offer { claims: claims.iter().map(WireClaim::from).collect() }
             }
@@ -91,7 +105,7 @@ impl From<&Question> for PieceQuestion {
 impl From<PieceQuestion> for Question {
     fn from(question: PieceQuestion) -> Self {
         match question {
-            PieceQuestion::Store { claim, bytes } => Self::Store { claim: claim.into(), bytes: bytes.into() },
+            PieceQuestion::Store { claim, bytes } => Self::Store { claim: claim.into(), bytes },
             PieceQuestion::Offer { claims } => {
                 Self::Offer { claims: claims.into_iter().map(Claim::from).collect() }
             }
@@ -112,7 +126,7 @@ impl From<&Answer> for PieceAnswer {
                 };
                 Self::Offered(holdings.iter().map(|holding| number(holding) as u8).collect())
             }
-            Answer::Found { bytes, .. } => Self::Found(bytes.to_vec()),
+            Answer::Found { bytes, .. } => Self::Found(Arc::clone(bytes)),
             Answer::Missing => Self::Missing,
             Answer::Full => Self::Full,
             Answer::Busy => Self::Busy,
@@ -132,14 +146,35 @@ impl From<PieceAnswer> for Answer {
                     |number: u8| HOLDINGS.get(usize::from(number)).copied().unwrap_or(Holding::Expects);
                 Self::Offered(numbers.into_iter().map(holding).collect())
             }
-            PieceAnswer::Found(bytes) => {
-                let bytes: Arc<[u8]> = bytes.into();
-                Self::Found { id: ObjectId::of(ObjectKind::Blob, &bytes), bytes }
-            }
+            PieceAnswer::Found(bytes) => Self::Found { id: ObjectId::of(ObjectKind::Blob, &bytes), bytes },
             PieceAnswer::Missing => Self::Missing,
             PieceAnswer::Full => Self::Full,
             PieceAnswer::Busy => Self::Busy,
         }
+    }
+}
+
+/// Encodes shared bytes like a `Vec<u8>`. So a piece is not copied into a vector and out of it on its way.
+pub(crate) struct AsBytes;
+
+impl ArchiveWith<Arc<[u8]>> for AsBytes {
+    type Archived = ArchivedVec<u8>;
+    type Resolver = VecResolver;
+
+    fn resolve_with(bytes: &Arc<[u8]>, resolver: VecResolver, out: Place<Self::Archived>) {
+        ArchivedVec::resolve_from_slice(bytes, resolver, out);
+    }
+}
+
+impl<S: Fallible + Allocator + Writer + ?Sized> SerializeWith<Arc<[u8]>, S> for AsBytes {
+    fn serialize_with(bytes: &Arc<[u8]>, serializer: &mut S) -> Result<VecResolver, S::Error> {
+        ArchivedVec::serialize_from_slice(bytes, serializer)
+    }
+}
+
+impl<D: Fallible + ?Sized> DeserializeWith<ArchivedVec<u8>, Arc<[u8]>, D> for AsBytes {
+    fn deserialize_with(bytes: &ArchivedVec<u8>, _: &mut D) -> Result<Arc<[u8]>, D::Error> {
+        Ok(bytes.as_slice().into())
     }
 }
 

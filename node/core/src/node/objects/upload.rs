@@ -135,7 +135,7 @@ impl PieceUpload {
     async fn write(&mut self, object: Object) -> Result<(), LargeObjectError> {
         self.objects.check_time(self.upload)?;
         self.count(object.bytes().len() as u64)?;
-        while self.running.len() >= self.objects.limits().window {
+        while self.running.len() >= self.objects.limits().upload_window {
             self.finish_oldest().await?;
         }
         let claim = Claim { piece: self.objects.piece(object.id()), upload: self.upload };
