@@ -170,6 +170,32 @@ fn a_collection_stays_empty_under_its_former_name() {
     assert_eq!(read::<first::Queue>(&store), Lists::default());
 }
 
+/// An earlier build, whose list begins empty.
+mod unfilled {
+    use super::*;
+
+    #[actor(name = "queue", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Queue {
+        open: List<u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Queue {
+        fn add(&mut self, element: u8) {
+            self.open.push(&element).unwrap();
+        }
+    }
+}
+
+#[test]
+fn initial_entries_of_a_later_build_do_not_replace_stored_ones() {
+    let store = MemoryStore::default();
+    call::<unfilled::Queue>(&store, "add", &(7_u8,));
+    assert!(store.committed("queue/a").state.is_none(), "only the list shows that the actor is not new");
+    assert_eq!(read::<first::Queue>(&store), (vec![7], Vec::new()));
+}
+
 /// The first version has one list.
 mod old {
     use super::*;
