@@ -214,10 +214,15 @@ fn a_step_that_is_committed_after_a_failed_transfer_sends_its_messages() {
     (world.writes, world.evicts) = (false, false);
     let mut writer = world.writer(0, "sender");
     send(&mut world, &mut writer);
-    world.feed(0, [Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER }), Event::PeerDown(OTHER)]);
+    // The transfer begins at the end of a batch, so only an event of a later batch can make it fail.
+    let seen = world.seen(0, Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER }));
+    assert!(seen.contains(&Seen::Evict(ZERO, true)), "{seen:?}");
+    world.feed(0, [Event::PeerDown(OTHER)]);
     // The step is committed while the actors leave memory. Its rows are written later.
     world.writes = true;
     world.settle();
+    assert_eq!(world.sites[0].disk.rows_of(disk_tables::OUTBOX), 0);
+    assert_eq!(sent_numbers(&mut world), [0_u64; 0], "the shard is not served yet");
     world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
     world.advance_ms(1_000);
     assert_eq!(sent_numbers(&mut world).first(), Some(&1));
