@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use gritmesh_actor::{Context, Registry, actor, handlers};
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
-use gritmesh_core::{DynamicCall, HistoryStatus, Node, NodeOptions, StepStatus, stored_records};
+use gritmesh_core::{
+    Catalog, DynamicCall, HistoryStatus, LargeObjectError, Node, NodeOptions, StepStatus, disk_tables,
+    stored_records,
+};
 use gritmesh_runtime::admission::{Hello, Refusal};
 use gritmesh_runtime::tokio::{SystemClock, TokioSpawn};
 use gritmesh_runtime::{
@@ -132,6 +135,11 @@ fn start() -> Arc<Node> {
 }
 
 fn start_on(disk: impl Disk + 'static) -> Arc<Node> {
+    start_with(disk, Registry::new())
+}
+
+/// Starts a node that hosts counters, accounts and the types in `registry`.
+fn start_with(disk: impl Disk + 'static, mut registry: Registry) -> Arc<Node> {
     let stored_records = stored_records(&disk).expect("the records are sound");
     let clock = SystemClock::start();
     let environment = Environment {
@@ -141,7 +149,6 @@ fn start_on(disk: impl Disk + 'static) -> Arc<Node> {
         disk: Arc::new(disk),
         seed: Seed::from_number(1),
     };
-    let mut registry = Registry::new();
     registry.register::<Counter>().expect("one type has one name");
     registry.register::<Account>().expect("one type has one name");
     let info = NodeInfo {
@@ -305,6 +312,37 @@ async fn durable_actors_survive_a_restart() {
     assert_eq!(node.actor::<Account>("alice").balance().await.unwrap(), 75);
     assert_eq!(node.call_dynamic(account("pay_in", "[5]", Some("once"))).await.unwrap(), [75]);
     assert_eq!(node.actor::<Account>("bob").balance().await.unwrap(), 30);
+    node.stop();
+}
+
+/// Polls until the node is ready. It then knows the holders of all pieces.
+async fn until_ready(node: &Node) {
+    let asked = async {
+        while !node.readiness().ready {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), asked).await.expect("the node founds a cluster");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_with_a_flipped_bit_is_not_served() {
+    let disk = MemoryDisk::default();
+    let node = start_with(disk.clone(), Registry::new().with::<Catalog>());
+    until_ready(&node).await;
+    let objects = node.objects("default").unwrap();
+    let mut upload = objects.upload().unwrap();
+    upload.push(b"content").await.unwrap();
+    let id = upload.finish(None).await.unwrap().id;
+    let mut download = objects.open(id).await.unwrap();
+    assert_eq!(download.read().await.unwrap(), Some(b"content".to_vec()));
+
+    // The object has one piece. The other rows of the table are claims, which are empty.
+    let mut rows = disk.rows().into_iter();
+    let piece = rows.find(|((table, _), value)| *table == disk_tables::PIECE && !value.is_empty());
+    let ((table, key), _) = piece.expect("the piece is on the disk");
+    disk.flip(table, &key);
+    assert_eq!(objects.open(id).await.unwrap_err(), LargeObjectError::Unavailable { piece: id });
     node.stop();
 }
 
