@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_runtime::{FailureCode, UnixTime};
+use gritmesh_sharding::ReplicaOptions;
 
 use super::world::{FOURTH, ME, OTHER, Seen, THIRD, World, ZERO, delivered, on_commit};
 use crate::engine::Event;
@@ -211,6 +212,45 @@ fn a_hibernating_shard_moves_to_another_build_at_the_first_request() {
     world.advance_ms(10_000);
     world.feed(0, [Event::Shard(ZERO, ShardEvent::HandOver { to: OTHER })]);
     world.advance_ms(300);
+    assert_eq!(world.leader(), Some(1));
+}
+
+fn leader_hibernates(world: &World) -> bool {
+    world.replica(0).is_some_and(|status| status.hibernating)
+}
+
+/// Lets the leader hibernate while each heartbeat takes one tick to arrive. It then sends its last heartbeat in the
+/// tick in which it begins to hibernate, so the answers still count afterwards.
+fn hibernate_with_slow_heartbeats(world: &mut World) {
+    for _ in 0..400 {
+        world.sites[0].frames.clear();
+        world.now += ReplicaOptions::default().tick;
+        world.handle(0, vec![Event::Tick]);
+        if leader_hibernates(world) {
+            return world.settle();
+        }
+        if world.sites[0].frames.is_empty() {
+            world.settle();
+        }
+    }
+    panic!("the leader does not hibernate");
+}
+
+#[test]
+fn a_leader_that_wakes_for_a_waiting_move_sends_heartbeats() {
+    let mut world = World::three();
+    world.advance_ms(1_000);
+    hibernate_with_slow_heartbeats(&mut world);
+    // The move waits, because the next leader may have restarted. It has just answered, so nothing wakes the shard.
+    world.feed(0, [Event::Lost { peer: OTHER, unsent: vec![] }, want_other()]);
+    world.advance_ms(1_000);
+    assert!(leader_hibernates(&world));
+    world.sites[0].frames.clear();
+    world.feed(0, [Event::WallClock(UnixTime(1_000))]);
+    assert!(!leader_hibernates(&world), "the move needs a newer answer");
+    world.advance_ms(100);
+    assert!(!world.sites[0].frames.is_empty(), "the leader sends heartbeats without another event");
+    world.advance_ms(1_500);
     assert_eq!(world.leader(), Some(1));
 }
 
