@@ -83,8 +83,7 @@ impl Mailbox {
         if changes.is_empty() {
             return Ok(false);
         }
-        let edited =
-            SortedMap::mailbox(pool, self.root).edit(changes).map_err(|error| pool.read_failed(error))?;
+        let edited = pool.edit_mailbox(self.root, changes)?;
         objects.extend(edited.new);
         *self = Self { root: edited.root, recent: BTreeMap::new() };
         Ok(true)

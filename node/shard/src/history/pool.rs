@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use gritmesh_runtime::{DiskError, Failure, FailureCode, Reads, Token};
-use gritmesh_store::{GritError, Object, ObjectId, Objects, ReadError};
+use gritmesh_store::{Changes, Edited, GritError, Object, ObjectId, Objects, ReadError, SortedMap};
 use parking_lot::Mutex;
 
 use super::limits::HistoryLimits;
@@ -120,6 +120,12 @@ impl ObjectPool {
         }
     }
 
+    /// Changes a mailbox. The nodes that the edit reads leave the cache, because it replaces them. Otherwise the cache of
+    /// each actor that exchanges messages would fill with nodes that nothing reads again.
+    pub(super) fn edit_mailbox(&self, root: Option<ObjectId>, changes: Changes) -> Result<Edited, Failure> {
+        SortedMap::mailbox(&Evicting(self), root).edit(changes).map_err(|error| self.read_failed(error))
+    }
+
     /// The record of the shard's purged actors. An earlier actor with this address may be one of them.
     pub(super) fn purges(&self) -> Result<Option<PurgeRecord>, Failure> {
         PurgeRecord::read(&*self.reads, self.token).map_err(|error| {
@@ -190,6 +196,20 @@ impl Objects for ObjectPool {
     }
 }
 
+/// Reads objects of a pool, and removes them from its cache.
+struct Evicting<'a>(&'a ObjectPool);
+
+impl Objects for Evicting<'_> {
+    fn read(&self, id: &ObjectId) -> Result<Arc<[u8]>, ReadError> {
+        let bytes = self.0.read(id)?;
+        let mut memory = self.0.memory.lock();
+        if let Some(cached) = memory.recent.remove(id) {
+            memory.recent_bytes -= cached.len();
+        }
+        Ok(bytes)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,5 +237,26 @@ mod tests {
     fn objects_stay_in_memory_only_until_all_their_steps_are_on_disk() {
         assert_eq!(in_memory(true), [false, false, true, true]);
         assert_eq!(in_memory(false), [true; 4]);
+    }
+
+    #[test]
+    fn a_replaced_node_of_a_mailbox_leaves_the_cache() {
+        let mut shard = Shard::new();
+        // This step sends a message.
+        shard.varied_step(0, 0);
+        let actor = ActorKey::of(&"tenant0:account/0".parse().unwrap());
+        let head = read_head(&actor, &*shard.replica.tables).unwrap().unwrap().id;
+        let pool = ObjectPool::new(shard.replica.tables, shard.node, actor, HistoryLimits::PRODUCTION);
+        let outbox = pool.disk().pack(&head).unwrap().step().unwrap().outbox();
+        let cached = || {
+            let memory = pool.memory.lock();
+            (memory.recent.len(), memory.recent_bytes)
+        };
+        let node = pool.read(&outbox.unwrap()).unwrap();
+        assert_eq!(cached(), (1, node.len()));
+        let sent = gritmesh_store::Value::Message { sequence: 1, id: head };
+        let edited = pool.edit_mailbox(outbox, Changes::from([(b"peer".to_vec(), Some(sent))])).unwrap();
+        assert_ne!(edited.root, outbox);
+        assert_eq!(cached(), (0, 0));
     }
 }

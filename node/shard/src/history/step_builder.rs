@@ -234,8 +234,7 @@ impl ActorHistory {
         changes: Changes,
         builder: &mut StepBuilder,
     ) -> Result<Option<ObjectId>, Failure> {
-        let edited = SortedMap::mailbox(&*self.pool, root).edit(changes);
-        let edited = edited.map_err(|error| self.pool.read_failed(error))?;
+        let edited = self.pool.edit_mailbox(root, changes)?;
         builder.objects.extend(edited.new);
         Ok(edited.root)
     }
