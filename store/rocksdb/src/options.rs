@@ -21,6 +21,10 @@ const WAL_BYTES_MAX: u64 = 128 << 20;
 /// sync of the write-ahead log does not wait for a whole file.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
+/// Size at which RocksDB may replace its manifest, the log of its files, with a short one. Each flush and compaction adds
+/// to it, about 13 MB a day under a light load. The default is 1 GiB. RocksDB raises the limit for a large database.
+const MANIFEST_BYTES: usize = 1 << 20;
+
 /// Limits of RocksDB's own log files, which are kept for diagnosis.
 const INFO_LOG_FILES: usize = 2;
 const INFO_LOG_BYTES: usize = 1 << 20;
@@ -87,6 +91,7 @@ pub(crate) fn database(options: &Options) -> rocksdb::Options {
     // Only one thread writes at a time, so memtables need no atomic inserts.
     database.set_allow_concurrent_memtable_write(false);
     database.set_max_open_files(options.open_files);
+    database.set_max_manifest_file_size(MANIFEST_BYTES);
     database.set_keep_log_file_num(INFO_LOG_FILES);
     database.set_max_log_file_size(INFO_LOG_BYTES);
     database.set_log_level(LogLevel::Warn);

@@ -34,3 +34,19 @@ fn each_file_has_its_table_and_its_size() {
     disk.close();
     assert_eq!(disk.sorted_files(), Err(DiskError::Closed));
 }
+
+#[test]
+fn the_log_of_files_is_replaced_when_it_has_grown() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = open(folder.path());
+    let manifest = || std::fs::read_to_string(folder.path().join("database/CURRENT")).unwrap();
+    let first = manifest();
+    // The manifest has the first and the last key of each new file, so these loads add 3 MB.
+    for number in 0..50 {
+        let (done, wait) = sync_channel(1);
+        let rows = vec![put(tables::BULK, &vec![7; 32 << 10], &[number])];
+        disk.load(rows.into(), Box::new(move |result| done.send(result).expect("the test waits")));
+        wait.recv().unwrap().unwrap();
+    }
+    assert_ne!(manifest(), first);
+}
