@@ -49,7 +49,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand};
-// On Linux, mimalloc replaces `malloc`, as in the stock binary. So the benchmarks measure the same program as users run.
+// On Linux, mimalloc replaces `malloc`, as in the stock binary. Here it keeps free memory for a second, and not for 10 ms.
 use mimalloc as _;
 
 use figures::Figures;
