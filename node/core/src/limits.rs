@@ -273,7 +273,8 @@ limits! {
         /// The maximum number of pieces in memory for one download, check or copy. They are on their way to or from
         /// other nodes. With 32 transfers, this is 32 MiB.
         window: usize = 16, small ["1", "3"];
-        /// The same for one upload. With fewer pieces, an upload is idle while its holders sync.
+        /// The maximum number of pieces in memory for one upload. With 32 uploads, this is 64 MiB. With fewer pieces,
+        /// an upload is idle while its holders sync.
         upload_window: usize = 32, small ["1", "3"];
         /// The maximum duration of an upload. It is half of `kept`, so that an upload ends before its first pieces
         /// expire.
