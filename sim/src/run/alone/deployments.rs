@@ -1,5 +1,10 @@
 //! Simulates the table of builds by itself: operators make requests in any order, while nodes load builds at any
-//! speed. No actor may change its build unless a request explains the change.
+//! speed. No actor may change its build unless a request explains the change, and every decision must follow the
+//! documented rules.
+
+mod decisions;
+mod model;
+mod operators;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,28 +21,34 @@ const EVENTS: u64 = 60;
 
 /// The facts against which the table is checked. Each build is named by the id of the large object with its bundle.
 #[derive(Default)]
-struct Model {
+struct Facts {
     /// The times of the first and of the last request for each build.
     requests: BTreeMap<String, (u64, u64)>,
     /// The builds that most nodes have loaded.
     loaded: BTreeSet<String>,
 }
 
-/// Simulates one table of builds.
+/// Simulates two tables of builds, one for each kind of check.
 ///
 /// # Errors
-/// If an actor changes its build although no request explains the change.
+/// If an actor changes its build although no request explains the change, or a decision breaks a rule.
 pub(super) fn play(seed: u64) -> Result<(), String> {
+    play_moves(seed)?;
+    decisions::play(seed)
+}
+
+/// Follows some actors of one bundle from build to build.
+fn play_moves(seed: u64) -> Result<(), String> {
     let mut rng = Seed::from_number(seed).rng();
-    let (mut table, mut model) = (BuildTable::default(), Model::default());
+    let (mut table, mut facts) = (BuildTable::default(), Facts::default());
     let mut before = builds_of_actors(&table);
     for now in 0..EVENTS {
         let event = draw(&mut rng);
         let subject = table.handle(now, event.clone()).ok().map(|build| build.object);
-        subject.iter().for_each(|subject| model.record(now, &event, subject));
+        subject.iter().for_each(|subject| facts.record(now, &event, subject));
         let after = builds_of_actors(&table);
         for (from, to) in before.iter().zip(&after).filter(|(from, to)| from != to) {
-            if let Some(why) = model.objection(&event, subject.as_ref(), (from.as_ref(), to.as_ref())) {
+            if let Some(why) = facts.objection(&event, subject.as_ref(), (from.as_ref(), to.as_ref())) {
                 return Err(format!("event {now}, {event:?}, moves an actor from {from:?} to {to:?}: {why}"));
             }
         }
@@ -79,7 +90,7 @@ fn draw(rng: &mut Rng) -> DeploymentEvent {
     DeploymentEvent::Requested(request, DeploymentSurvey::default())
 }
 
-impl Model {
+impl Facts {
     /// Records an event that the table has accepted. `subject` is the build that `BuildTable::handle` returned for it.
     fn record(&mut self, now: u64, event: &DeploymentEvent, subject: &str) {
         match event {
