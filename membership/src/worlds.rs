@@ -1,5 +1,6 @@
 //! Simulated runs of the membership alone, for the simulator. One run takes a tenth of a second.
 
+mod answers;
 mod chaos;
 mod founding;
 mod news;
@@ -46,6 +47,7 @@ pub fn play(seed: u64) {
     scripted::play(seed);
     trust::play(seed);
     requests::play(seed);
+    answers::play(seed);
     founding::play(seed);
     chaos::play(seed);
     play_single_faults(seed);

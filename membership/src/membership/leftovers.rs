@@ -8,6 +8,7 @@ use gritmesh_runtime::{Instant, NodeId};
 use super::Membership;
 use super::alarm::Alarm;
 use crate::identity::Identity;
+use crate::message::Member as SwimMember;
 use crate::swim::SwimTimer;
 
 /// The first kind of unfinished work, if there is any. All active members must be connected to the node.
@@ -21,6 +22,11 @@ pub(crate) fn leftover(machine: &mut Membership) -> Option<String> {
 /// The current identity of a node.
 pub(crate) fn identity(machine: &Membership) -> Identity {
     machine.context.swim.own().clone()
+}
+
+/// What the node believes about another member.
+pub(crate) fn record(machine: &Membership, node: NodeId) -> Option<SwimMember> {
+    machine.context.known(node)
 }
 
 /// How many suspicions the current identity of a member has refuted, as far as the node knows.
