@@ -11,6 +11,7 @@ use std::time::Duration;
 use gritmesh_testkit::SimulatedWorld;
 
 use super::world::calm::{simulate_calm, simulate_leaving_leader};
+use super::world::idle::simulate_idle;
 use super::world::life::{latency_of, play, simulate};
 use super::world::outdated::simulate_outdated_voter;
 use super::world::{Plan, World};
@@ -58,6 +59,14 @@ fn a_voter_with_an_outdated_configuration_is_not_elected() {
 fn a_shard_works_while_a_majority_is_intact() {
     for seed in 0..50 {
         let world = simulate_calm(seed);
+        assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
+    }
+}
+
+#[test]
+fn a_hibernating_shard_handles_any_single_request_or_fault() {
+    for seed in 0..50 {
+        let world = simulate_idle(seed);
         assert_eq!(world.timeline.result(), Ok(()), "seed {seed}: {}", world.describe());
     }
 }

@@ -12,6 +12,7 @@ mod checks;
 mod damage;
 mod disk;
 mod faults;
+pub(super) mod idle;
 pub(crate) mod life;
 pub(super) mod outdated;
 mod plan;

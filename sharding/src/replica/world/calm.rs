@@ -12,7 +12,7 @@ use super::recovery::recover;
 use super::{Plan, World, node, number_of};
 use crate::replica::{Reconfigured, ReplicaId};
 
-const NODES: usize = 5;
+pub(super) const NODES: usize = 5;
 
 /// The time for a move, or for an election that is repeated after split votes.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -85,7 +85,7 @@ impl World {
     }
 
     /// A random choice of at least `fewest` nodes, in random order.
-    fn some_nodes(&mut self, fewest: usize) -> Vec<usize> {
+    pub(super) fn some_nodes(&mut self, fewest: usize) -> Vec<usize> {
         let mut nodes: Vec<usize> = (0..NODES).collect();
         self.rng.shuffle(&mut nodes);
         nodes.truncate(fewest + self.rng.below((NODES - fewest + 1) as u64) as usize);
@@ -128,7 +128,7 @@ impl World {
     }
 
     /// Checks that the leader commits a few commands.
-    fn commit_some(&mut self) {
+    pub(super) fn commit_some(&mut self) {
         let Some(leader) = self.leader() else { return };
         let before = self.seen.acknowledged.len();
         let accepted = (0..=self.rng.below(4)).filter(|_| self.propose(leader)).count();
@@ -146,7 +146,7 @@ impl World {
         self.wait_until("an idle replica keeps entries or a snapshot", is_released);
     }
 
-    fn wait_until(&mut self, otherwise: &str, holds: impl Fn(&Self) -> bool) {
+    pub(super) fn wait_until(&mut self, otherwise: &str, holds: impl Fn(&Self) -> bool) {
         let has_held = self.run_until(PATIENCE, holds).is_some();
         self.timeline.demand(has_held, || otherwise.into());
     }

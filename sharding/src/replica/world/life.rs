@@ -5,6 +5,7 @@ use std::time::Duration;
 use gritmesh_testkit::SimulatedWorld;
 
 use super::calm::{simulate_calm, simulate_leaving_leader};
+use super::idle::simulate_idle;
 use super::outdated::simulate_outdated_voter;
 use super::recovery::recover;
 use super::{Plan, World};
@@ -73,7 +74,7 @@ pub fn play(seed: u64) -> Result<(), String> {
             1 => world = simulate_outdated_voter(seed),
             2 => world = simulate_calm(seed),
             3 => world = simulate_leaving_leader(seed),
-            _ => {}
+            _ => world = simulate_idle(seed),
         }
     }
     world.timeline.result().map_err(|wrong| format!("{wrong}; {}", world.describe()))
