@@ -8,6 +8,7 @@
 //!
 //! * Each message runs once and in order, also if its sender or its receiver is purged and comes back, or forgets
 //!   the other one.
+//! * An actor forgets a peer only after the disk has the fence and the sequence number that replace its entry.
 //! * When no message is in flight, a living actor can forget all its peers.
 //! * The sequence numbers of a pair only grow, and no message is sent after its row was removed.
 //! * Only a deleted actor is purged, and the log can still be read afterwards.
@@ -189,7 +190,10 @@ impl World {
             WorldEvent::Settle => self.settle()?,
             WorldEvent::Purge => self.purge(&actor)?,
             WorldEvent::Forget => self.forget(&actor)?,
-            WorldEvent::ForgetAll => self.forget_all(&actor)?,
+            WorldEvent::ForgetAll => {
+                let writes = self.rng.chance(0.7);
+                self.forget_all(&actor, writes)?;
+            }
             WorldEvent::ChangeLeader => self.change_leader(shard_of(&actor))?,
             WorldEvent::Follow => self.follower.follow(&mut self.leaders[0])?,
             WorldEvent::Transfer => self.follower.transfer(&mut self.rng, &mut self.leaders[0])?,

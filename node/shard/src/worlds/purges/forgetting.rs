@@ -1,6 +1,6 @@
 //! The events in which living actors forget their peers. Each event is one stage, so all others can come between two.
 
-use gritmesh_actor::{Draft, FORGET_PEERS, InvocationSource};
+use gritmesh_actor::{Draft, InvocationSource};
 use gritmesh_runtime::ActorAddress;
 use gritmesh_testkit::pick;
 
@@ -53,7 +53,7 @@ impl World {
                 }
             },
             Stage::Steps(next) => {
-                self.call(actor, Draft::new(FORGET_PEERS.into(), InvocationSource::Call))?;
+                self.leaders[shard_of(actor)].forget_released(self.now, actor, &self.model)?;
                 next.map(Stage::Reads)
             }
         };
@@ -61,14 +61,17 @@ impl World {
         Ok(())
     }
 
-    /// Takes all remaining stages, and writes the fences before each step. Random events alone rarely get so far.
-    pub(super) fn forget_all(&mut self, actor: &ActorAddress) -> Checked {
+    /// Takes all remaining stages. Random events alone rarely get so far. Without `writes`, each step comes too early:
+    /// its fences are committed, but not on the disk.
+    pub(super) fn forget_all(&mut self, actor: &ActorAddress, writes: bool) -> Checked {
         self.forget(actor)?;
         while let Some(stage) = self.forgetting.get(actor) {
             if matches!(stage, Stage::Steps(_)) {
                 let leader = &mut self.leaders[shard_of(actor)];
                 leader.commit(self.now, &self.model)?;
-                leader.write();
+                if writes {
+                    leader.write();
+                }
             }
             self.forget(actor)?;
         }
@@ -80,7 +83,7 @@ impl World {
         self.call(actor, Draft::new("live".into(), InvocationSource::Call))?;
         self.settle()?;
         self.forgetting.remove(actor);
-        self.forget_all(actor)?;
+        self.forget_all(actor, true)?;
         self.settle()?;
         same("the peers of a quiet actor", show(&*self.disk, actor, None)?.peers, (0, 0))
     }

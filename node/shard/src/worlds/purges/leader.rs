@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use gritmesh_actor::{KeptHistory, Persistence};
+use gritmesh_actor::{Draft, FORGET_PEERS, InvocationSource, KeptHistory, Persistence};
 use gritmesh_runtime::{ActorAddress, Change, Failure, FailureCode, Instant, ShardId, Token};
 use gritmesh_testkit::MemoryDisk;
 use parking_lot::Mutex;
@@ -14,9 +14,9 @@ use super::model::Model;
 use crate::fixtures::{Node, Replica};
 use crate::worlds::violation::{Checked, demand};
 use crate::{
-    ActorKey, Command, CutLimits, CutPlanner, Delivery, DeliveryEffect, Histories, Outcome, PURGE_LEVEL,
-    PairName, PendingMessage, Proposal, Proposer, ReleasedPeers, ShardLimits, ShardStateMachine, Unread,
-    UnreadPage, attach_packs, pending_of_pair,
+    ActorKey, Command, CutLimits, CutPlanner, Delivery, DeliveryEffect, Fence, Histories, Outcome,
+    PURGE_LEVEL, PairName, PendingMessage, Proposal, Proposer, PurgeRecord, ReleasedPeers, ShardLimits,
+    ShardStateMachine, Unread, UnreadPage, attach_packs, pending_of_pair,
 };
 
 pub(super) struct Leader {
@@ -132,6 +132,31 @@ impl Leader {
     /// Keeps the peers that an actor may forget. They outlast a change of leader, because they must stay valid.
     pub(super) fn release(&self, address: &ActorAddress, peers: ReleasedPeers) {
         self.node.released.lock().insert(address.clone(), peers);
+    }
+
+    /// Lets an actor forget its released peers. If it makes a step, the disk must already refuse all late copies of the
+    /// senders' messages, and keep the sequence numbers of the receivers from being used again.
+    pub(super) fn forget_released(
+        &mut self,
+        now: Instant,
+        address: &ActorAddress,
+        model: &Mutex<Model>,
+    ) -> Checked {
+        let node = Arc::clone(&self.node);
+        let peers = node.released.lock().get(address).cloned().unwrap_or_default();
+        let history = self.load(now, address, model)?;
+        let before = node.queue.lock().len();
+        history.commit(Some(Draft::new(FORGET_PEERS.into(), InvocationSource::Call)), Box::new(drop));
+        if node.queue.lock().len() == before {
+            return Ok(());
+        }
+        let record = PurgeRecord::read(&*self.replica.tables, address.token())?;
+        let is_safe = record.as_ref().is_some_and(|record| {
+            let is_fenced =
+                |fence: &Fence| fence.index == 0 || record.is_fenced(fence.tokens.0, fence.index - 1);
+            record.sequence() >= peers.sequence() && peers.fences().iter().all(is_fenced)
+        });
+        demand(is_safe, || format!("{address:?} forgets {peers:?}, but the disk has {record:?}"))
     }
 
     /// Proposes to cut the steps before an actor's deletion, if there are any.
