@@ -4,6 +4,7 @@ mod answers;
 mod chaos;
 mod founding;
 mod news;
+mod relays;
 mod requests;
 mod scripted;
 mod trust;
@@ -48,6 +49,7 @@ pub fn play(seed: u64) {
     trust::play(seed);
     requests::play(seed);
     answers::play(seed);
+    relays::play(seed);
     founding::play(seed);
     chaos::play(seed);
     play_single_faults(seed);
