@@ -7,6 +7,7 @@
 //! **Design.** Logs are a few entries long, shards move all the time, and faults follow the rare events. A model knows
 //! every proposed step. Each effect of an engine and each write to a disk is checked against it at once. After the last
 //! fault, the cluster must settle: every shard reaches its target, all messages run, and nothing is left behind.
+//! It must do so again after single faults in the quiet cluster.
 //!
 //! **Deliberately absent.** Membership, placement, calls between nodes, wrong clocks, and damaged bytes.
 
@@ -21,6 +22,7 @@ mod faults;
 mod host;
 mod model;
 mod process;
+mod quiet;
 mod scene;
 mod settled;
 
@@ -53,7 +55,8 @@ pub fn play(seed: u64) -> Result<(), String> {
     let Cluster { targets, disks, scene, .. } = &world.cluster;
     let mut replicas =
         targets.iter().flat_map(|(shard, nodes)| nodes.iter().map(move |node| (*shard, *node)));
-    replicas.try_for_each(|(shard, node)| disk_checks::check_histories(&disks[node].tables, shard, scene))
+    replicas.try_for_each(|(shard, node)| disk_checks::check_histories(&disks[node].tables, shard, scene))?;
+    quiet::play(&mut world)
 }
 
 struct World {
