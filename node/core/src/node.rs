@@ -21,7 +21,7 @@ mod bulk;
 mod calls;
 mod cluster_view;
 mod commands;
-mod copies;
+pub(crate) mod copies;
 mod counts;
 mod dead_letters;
 mod deferred;

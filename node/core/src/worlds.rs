@@ -5,6 +5,7 @@ mod engines;
 pub use crate::duplicate_filter::world::play as play_duplicates;
 pub use crate::engine::router::world::play as play_router;
 pub use crate::engine::write_behind::world::play as play_write_behind;
+pub use crate::node::copies::world::play as play_copies;
 pub use crate::objects::catalog::world::play as play_catalog;
 pub use crate::objects::world::play as play_holder;
 pub use crate::passivation::world::play as play_passivation;

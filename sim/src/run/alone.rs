@@ -50,6 +50,7 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     SmallWorld { name: "passivation", runs: 2, play: gritmesh_core::worlds::play_passivation },
     SmallWorld { name: "holder", runs: 2, play: gritmesh_core::worlds::play_holder },
     SmallWorld { name: "catalog", runs: 1, play: gritmesh_core::worlds::play_catalog },
+    SmallWorld { name: "copies", runs: 1, play: gritmesh_core::worlds::play_copies },
     SmallWorld { name: "engines", runs: 1, play: gritmesh_core::worlds::play_engines },
 ];
 

@@ -22,6 +22,8 @@ mod pace;
 mod replicas;
 mod round;
 pub(super) mod state;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use parking_lot::Mutex;
 
