@@ -631,3 +631,18 @@ fn a_reader_turns_to_the_next_holder_when_the_queue_of_the_first_is_full() {
     let took = cluster.0.now() - begun;
     assert!(took < read_time, "the downloads have waited for {took:?}");
 }
+
+#[test]
+fn a_piece_is_not_missing_while_its_former_holder_is_down() {
+    let (mut cluster, ids) = cluster_that_has_grown(16);
+    let (objects, unknown) = (cluster.objects(1), ObjectId::from_bytes([7; 32]));
+    let completed = cluster.0.block_on(objects.complete(objects.new_upload(), unknown)).unwrap();
+    assert_eq!(completed, Err(LargeObjectError::Missing { id: unknown.to_string() }), "all nodes are up");
+    cluster.0.crash(0);
+    let is_noticed = |sim: &Sim| sim.node(1).is_some_and(|node| node.view().active().count() == 4);
+    assert!(cluster.0.run_until(Duration::from_secs(30), is_noticed));
+    for id in ids {
+        let completed = cluster.0.block_on(objects.complete(objects.new_upload(), id)).unwrap();
+        assert_eq!(completed, Err(LargeObjectError::Unavailable { piece: id }));
+    }
+}

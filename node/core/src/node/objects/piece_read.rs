@@ -6,7 +6,7 @@ use futures::channel::oneshot;
 use futures::future::join_all;
 use gritmesh_store::exchange::{ExchangeError, Piece, PieceOperation, PieceOutcome};
 
-use super::places::{Places, other_nodes, places};
+use super::places::{can_ask_all, other_nodes, places};
 use crate::node::{Node, counts};
 use crate::objects::LargeObjectError;
 use crate::watcher::ObjectMark;
@@ -27,7 +27,7 @@ enum Reading {
 pub(super) struct NotHeld {
     node: Arc<Node>,
     piece: Piece,
-    /// Whether so many holders lack the piece that it was either never stored, or its shard has moved.
+    /// Whether all holders lack the piece, and all other nodes that may have it can be asked.
     is_missing: bool,
 }
 
@@ -66,11 +66,10 @@ impl PieceRead {
             keep(&node, piece, &bytes);
             return Ok(bytes);
         }
-        // `Missing` means only that all reachable holders lack the piece. A write needs just a majority of the holders,
-        // and the unreachable holders may be that majority. So the piece counts as missing only if they are too few.
-        let Places { holders, all, quorum } = places(&node, &piece);
+        // `Missing` means only that the reachable holders lack the piece. Even a majority of the holders proves
+        // nothing, because they may have got the shard after the piece was written.
         let is_missing =
-            outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing)) && holders.len() + quorum > all;
+            outcome == Ok(PieceOutcome::Failed(ExchangeError::Missing)) && can_ask_all(&node, &piece);
         Err(NotHeld { node, piece, is_missing })
     }
 }

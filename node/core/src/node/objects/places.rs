@@ -45,6 +45,15 @@ pub(super) fn other_nodes(node: &Node, piece: &Piece) -> Vec<NodeId> {
     others.filter(|other| !holders.contains(other) && can_hold(&view, *other)).collect()
 }
 
+/// Whether every node that may have a piece can be asked for it. Any member may have held the piece before, and may
+/// still have the only copy.
+pub(super) fn can_ask_all(node: &Node, piece: &Piece) -> bool {
+    let Places { holders, all, .. } = places(node, piece);
+    // A member whose types are known is either asked, or has a release that holds no pieces.
+    let is_known = |member: &Member| member.state.is_active() && member.types.is_some();
+    holders.len() == all && node.cluster.members().members.values().all(is_known)
+}
+
 /// Whether a member is up, and its release of Gritmesh supports large objects. Such a member hosts the type
 /// of the catalogs. A member whose types are unknown does not count, because it may have an earlier release,
 /// which cannot decode requests about pieces.
