@@ -62,6 +62,12 @@ pub(crate) const BLOB_FILE_BYTES: u64 = 8 << 20;
 /// in the blob files are no longer needed.
 const PIECE_DELETES: (usize, usize) = (1024, 512);
 
+/// Removes the blocks of a deleted file from the block cache, for as long as one in twenty is found there. The keys of
+/// pieces are hashes, so each compaction rewrites nearly all of them, and puts a new index and a new filter into the
+/// cache. Without this option the old ones stay, and an upload of 10 GB fills the cache with them. It is set as a
+/// string, because the Rust binding has no function for it.
+const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=300";
+
 /// The age at which a file is compacted even if nothing else triggers a compaction, so that deleted records
 /// do not take space forever. The time is long, because these compactions write most of a table again.
 const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
@@ -137,6 +143,8 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             options.add_compact_on_deletion_collector_factory(window, deletes, 0.5);
         }
         AccessPattern::LargeValues => {
+            options =
+                options.get_options_from_string(UNCACHE_DELETED_FILES).expect("RocksDB has this option");
             // The values never change, and are much larger than their keys. So they are kept in RocksDB's blob files,
             // and compactions of the keys do not copy them.
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
@@ -157,4 +165,33 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     options.set_arena_block_size(arena_block);
     options.set_block_based_table_factory(&blocks);
     options
+}
+
+#[cfg(test)]
+mod tests {
+    use gritmesh_runtime::disk_conformance::tables;
+    use rocksdb::DB;
+
+    use super::*;
+    use crate::snapshot::family;
+
+    #[test]
+    fn compactions_of_pieces_leave_nothing_in_the_cache() {
+        let (folder, budget) = (tempfile::tempdir().unwrap(), Options::default());
+        let cache = Cache::new_lru_cache(budget.cache_bytes);
+        let families = [(tables::LARGE.as_str(), table(tables::LARGE, &cache))];
+        let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
+        let pieces = family(&opened, tables::LARGE);
+        let mut cached_bytes = [0; 10];
+        for bytes in &mut cached_bytes {
+            for key in 0..10_000_u32 {
+                opened.put_cf(pieces, key.to_be_bytes(), b"claim").unwrap();
+            }
+            opened.flush_cf(pieces).unwrap();
+            opened.compact_range_cf(pieces, None::<&[u8]>, None::<&[u8]>);
+            *bytes = cache.get_usage();
+        }
+        // Of the 19 files, one is left. The inputs of the last compaction may not be deleted yet.
+        assert!(cached_bytes[9] < 6 * cached_bytes[0], "{cached_bytes:?}");
+    }
 }
