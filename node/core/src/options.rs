@@ -60,6 +60,9 @@ pub struct NodeOptions {
     pub scrub_bytes_per_second: Option<u64>,
     /// How fast the node sends replicas and pieces of large objects to other nodes, and how fast it fetches replicas.
     pub copy_rate: CopyRate,
+    /// Returns the part of its [adaptive](CopyRate::Adaptive) rate that a busy node may use now, from 1 to 100 percent.
+    /// The node asks once a second. Default 100.
+    pub copy_percent: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The maximum size of all large objects of one tenant together. `None`, the default: no limit.
     pub tenant_objects_bytes: Option<u64>,
     /// How long the table changes of applied log entries can wait in memory before they are written. Default 500 ms.
@@ -101,7 +104,8 @@ pub struct NodeOptions {
 /// The rate applies separately to sending and to receiving.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CopyRate {
-    /// At most 8 MiB in a second while the node serves calls. There is no limit while it is idle.
+    /// At most 8 MiB in a second while the node serves calls, or [a part](NodeOptions::copy_percent) of that. There is
+    /// no limit while it is idle.
     #[default]
     Adaptive,
     /// At most this number of bytes in a second.
@@ -223,6 +227,7 @@ impl Default for NodeOptions {
             history_dry_run: false,
             scrub_bytes_per_second: Some(1 << 20),
             copy_rate: CopyRate::default(),
+            copy_percent: Arc::new(|| 100),
             tenant_objects_bytes: None,
             tables_pause: Duration::from_millis(500),
             clock_believed_after: Duration::from_secs(10 * 60),

@@ -100,6 +100,7 @@ mod http_client;
 mod memory;
 mod node;
 pub mod prelude;
+mod processor;
 pub mod samples;
 mod secrets;
 mod start;

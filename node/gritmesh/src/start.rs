@@ -36,6 +36,7 @@ use crate::files::{self, Files};
 use crate::http::{self, Token};
 use crate::memory;
 use crate::node::{Node, Parts};
+use crate::processor;
 use crate::secrets::{derive_keys, read_secrets, read_token, require_secret};
 use crate::start_error::StartError;
 
@@ -162,6 +163,7 @@ fn node_options(settings: &Settings, bound: SocketAddr, peer_address: SocketAddr
         history_dry_run: settings.history.dry_run,
         scrub_bytes_per_second: settings.limits.scrub.map(|size| size.0),
         copy_rate: settings.limits.copy.into(),
+        copy_percent: processor::copy_percent(),
         tenant_objects_bytes: settings.limits.tenant_objects.map(|size| size.0),
         memory_limit_bytes: memory::limit_bytes(settings.limits.memory),
         memory_used: memory::used(),

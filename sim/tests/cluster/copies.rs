@@ -82,13 +82,14 @@ fn a_replica_that_was_away_is_filled_at_the_rate_of_the_setting() {
 
 #[test]
 fn a_node_reports_the_rate_that_applies_while_it_is_busy() {
-    for (busy_calls, expected) in [(100, None), (0, Some(8 << 20))] {
-        let mut options = NodeOptions::default();
+    let cases = [(100, 25, None), (0, 100, Some(8 << 20)), (0, 25, Some(2 << 20)), (0, 900, Some(8 << 20))];
+    for (busy_calls, percent, expected) in cases {
+        let mut options = NodeOptions { copy_percent: Arc::new(move || percent), ..NodeOptions::default() };
         options.limits.copies.busy_calls = busy_calls;
         let mut sim = Sim::new(32).nodes(1).node_options(options).start();
         sim.advance(Duration::from_secs(5));
         let node = Arc::clone(sim.node(0).unwrap());
         let usage = sim.block_on(async { node.disk_usage().await }).unwrap();
-        assert_eq!(usage.copies.limit_per_second, expected, "{busy_calls}");
+        assert_eq!(usage.copies.limit_per_second, expected, "{busy_calls} calls, {percent} %");
     }
 }

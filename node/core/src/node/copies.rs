@@ -5,9 +5,10 @@
 //! days.
 //!
 //! **Design.** A node waits for a time slot before it sends a copy, and after it receives a copy. While the node serves
-//! calls, it spaces the slots so that it stays within a rate limit. An idle node does not wait, and neither does an
-//! [urgent](Urgency::High) copy. An operator can set another rate, which then always applies. A busy node also tells
-//! the placement to start copies of shards at intervals, because each copy has a cost beyond its bytes.
+//! calls, it spaces the slots so that it stays within a rate limit, which is lower if the machine has no idle cores. An
+//! idle node does not wait, and neither does an [urgent](Urgency::High) copy. An operator can set another rate, which
+//! then always applies. A busy node also tells the placement to start copies of shards at intervals, because each copy
+//! has a cost beyond its bytes.
 //!
 //! ```text
 //!   shard's state   read a chunk ─► wait ─► send ······► check ─► wait ─► ask for more
@@ -76,8 +77,7 @@ async fn wait(node: &Node, pace: &Mutex<Pace>, bytes: usize, urgency: Urgency) {
 fn limit_per_second(node: &Node) -> Option<u64> {
     match node.options.copy_rate {
         CopyRate::Adaptive => {
-            let is_busy = node.transfers.copies.activity.lock().is_busy();
-            is_busy.then_some(node.options.limits.copies.busy_bytes)
+            node.transfers.copies.activity.lock().limit(node.options.limits.copies.busy_bytes)
         }
         CopyRate::Limited(bytes) => Some(bytes),
         CopyRate::Unlimited => None,
@@ -89,7 +89,9 @@ pub(super) fn measure_activity(node: &Node) {
     let metrics = &node.metrics;
     let calls = metrics.received.get() + metrics.direct_calls.get() + metrics.committed.get();
     let sent_bytes = metrics.storage.copied_bytes.get();
+    let percent = (node.options.copy_percent)();
     let mut activity = node.transfers.copies.activity.lock();
+    activity.use_only(percent);
     let was_busy = activity.is_busy();
     activity.second(calls, sent_bytes, node.options.limits.copies.busy_calls);
     let is_busy = activity.is_busy();

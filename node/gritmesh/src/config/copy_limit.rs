@@ -11,7 +11,7 @@ use super::units::{self, Size};
 /// pieces of large objects. Each direction has this limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyLimit {
-    /// 8 MiB while the node serves calls, and any amount while it is idle.
+    /// While the node serves calls, 4 MiB for each idle core, but at least 2 and at most 8 MiB. Otherwise any amount.
     Adaptive,
     /// At most this amount of data per second.
     Bytes(Size),

@@ -9,6 +9,8 @@ pub(super) struct Activity {
     calls: u64,
     sent_bytes: u64,
     is_busy: bool,
+    /// The part of the rate for copies that the machine cannot spare.
+    withheld_percent: u64,
     sent_per_second: u64,
 }
 
@@ -19,6 +21,16 @@ impl Activity {
         let sent = sent_bytes.saturating_sub(self.sent_bytes);
         self.sent_per_second = (self.sent_per_second * (AVERAGED - 1) + sent) / AVERAGED;
         (self.calls, self.sent_bytes) = (calls, sent_bytes);
+    }
+
+    /// Records which part of the rate for copies the machine can spare. Copies never stop completely.
+    pub(super) fn use_only(&mut self, percent: u64) {
+        self.withheld_percent = 100 - percent.clamp(1, 100);
+    }
+
+    /// The number of bytes that the node may copy in a second now. `None` if it is not busy.
+    pub(super) fn limit(&self, busy_bytes: u64) -> Option<u64> {
+        self.is_busy.then(|| busy_bytes.saturating_mul(100 - self.withheld_percent) / 100)
     }
 
     /// Whether the node has served many calls in the last second.
