@@ -604,35 +604,6 @@ fn an_upload_is_completed_while_its_pieces_move() {
 }
 
 #[test]
-fn a_reader_turns_to_the_next_holder_when_the_queue_of_the_first_is_full() {
-    // The simulated queue to a peer holds 127 pieces. So the answers overflow one queue, but not two.
-    const DOWNLOADS: usize = 200;
-    let mut options = NodeOptions::default();
-    options.limits.objects.transfers = DOWNLOADS;
-    let read_time = options.limits.exchange.read_time;
-    let mut cluster = Cluster::start(29, 4, options);
-    let (objects, content) = (cluster.objects(0), vec![7; LEAF_BYTES - 1]);
-    let stored = cluster.0.block_on(async {
-        let mut upload = objects.upload()?;
-        upload.push(&content).await?;
-        upload.finish(None).await
-    });
-    let id = stored.unwrap().unwrap().id;
-    cluster.settles(1);
-    let key = [&[0][..], id.as_bytes(), b"default"].concat();
-    let lacks_it = |node: &u16| {
-        let disk = cluster.0.world().disk_contents(NodeIndex(*node));
-        disk.get(disk_tables::PIECE, &key).unwrap().is_none()
-    };
-    let reader = cluster.objects((0..4).find(lacks_it).unwrap());
-    let begun = cluster.0.now();
-    let opened = cluster.0.block_on(join_all((0..DOWNLOADS).map(|_| reader.open(id)))).unwrap();
-    assert!(opened.iter().all(Result::is_ok), "{opened:?}");
-    let took = cluster.0.now() - begun;
-    assert!(took < read_time, "the downloads have waited for {took:?}");
-}
-
-#[test]
 fn a_piece_is_not_missing_while_its_former_holder_is_down() {
     let (mut cluster, ids) = cluster_that_has_grown(16);
     let (objects, unknown) = (cluster.objects(1), ObjectId::from_bytes([7; 32]));

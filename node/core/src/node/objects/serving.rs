@@ -55,12 +55,8 @@ pub(in crate::node) fn reply(node: &Node, to: NodeId, number: u64, answer: Answe
     if to == node.info.node_id {
         return node.machines.tell_objects(Event::Answered { from: to, number, answer });
     }
-    let encode = |answer: &Answer| Bulk::Tell { number, answer: Box::new(answer.into()) }.to_bytes();
-    if node.peers.try_send(TrafficClass::Bulk, to, &encode(&answer)).is_err() {
-        // A queue without room for a piece usually has room for this short answer. The reader then asks the next
-        // holder, and does not wait for its timeout.
-        node.peers.send(TrafficClass::Bulk, to, &encode(&Answer::Busy));
-    }
+    let body = Bulk::Tell { number, answer: Box::new((&answer).into()) }.to_bytes();
+    node.peers.send(TrafficClass::Bulk, to, &body);
 }
 
 /// Reads a piece from the disk of this node. A piece that is damaged, or of which only the claims are left, counts as
