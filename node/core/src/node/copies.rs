@@ -66,7 +66,11 @@ async fn wait(node: &Node, pace: &Mutex<Pace>, bytes: usize, urgency: Urgency) {
     if urgency == Urgency::High && node.options.copy_rate == CopyRate::Adaptive {
         return;
     }
-    let (now, limit) = (node.environment.clock.now(), limit_per_second(node));
+    let now = node.environment.clock.now();
+    // A chunk that waits longer than its timeout is requested again, and is urgent from then on. So a long queue gets
+    // the full rate.
+    let is_queue_long = pace.lock().free_at() > now + node.options.limits.pulls.again / 2;
+    let limit = limit_per_second(node, is_queue_long);
     let turn = pace.lock().reserve(now, bytes, limit);
     if turn > now {
         node.environment.spawn.sleep_until(turn).await;
@@ -74,10 +78,10 @@ async fn wait(node: &Node, pace: &Mutex<Pace>, bytes: usize, urgency: Urgency) {
 }
 
 /// The number of bytes that this node may copy in a second now, in each direction. `None` if there is no limit.
-fn limit_per_second(node: &Node) -> Option<u64> {
+fn limit_per_second(node: &Node, is_queue_long: bool) -> Option<u64> {
     match node.options.copy_rate {
         CopyRate::Adaptive => {
-            node.transfers.copies.activity.lock().limit(node.options.limits.copies.busy_bytes)
+            node.transfers.copies.activity.lock().limit(node.options.limits.copies.busy_bytes, is_queue_long)
         }
         CopyRate::Limited(bytes) => Some(bytes),
         CopyRate::Unlimited => None,
@@ -114,6 +118,6 @@ pub(super) fn status(node: &Node) -> CopyStatus {
         pieces,
         piece_bytes,
         bytes_per_second,
-        limit_per_second: limit_per_second(node),
+        limit_per_second: limit_per_second(node, false),
     }
 }

@@ -29,8 +29,9 @@ impl Activity {
     }
 
     /// The number of bytes that the node may copy in a second now. `None` if it is not busy.
-    pub(super) fn limit(&self, busy_bytes: u64) -> Option<u64> {
-        self.is_busy.then(|| busy_bytes.saturating_mul(100 - self.withheld_percent) / 100)
+    pub(super) fn limit(&self, busy_bytes: u64, is_queue_long: bool) -> Option<u64> {
+        let percent = if is_queue_long { 100 } else { 100 - self.withheld_percent };
+        self.is_busy.then(|| busy_bytes.saturating_mul(percent) / 100)
     }
 
     /// Whether the node has served many calls in the last second.
@@ -56,6 +57,17 @@ mod tests {
             activity.is_busy()
         });
         assert_eq!(busy, [false, false, true, false]);
+    }
+
+    #[test]
+    fn a_part_of_the_rate_is_withheld_only_from_a_short_queue() {
+        let mut activity = Activity::default();
+        activity.use_only(25);
+        assert_eq!(activity.limit(800, false), None);
+        activity.second(1, 0, 1);
+        assert_eq!([false, true].map(|is_long| activity.limit(800, is_long)), [Some(200), Some(800)]);
+        activity.use_only(0);
+        assert_eq!(activity.limit(800, false), Some(8));
     }
 
     #[test]

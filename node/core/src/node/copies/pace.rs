@@ -21,6 +21,11 @@ impl Pace {
         self.free_at = begins_at + Duration::from_nanos(nanos);
         begins_at
     }
+
+    /// The end of the last reserved slot.
+    pub(super) const fn free_at(&self) -> Instant {
+        self.free_at
+    }
 }
 
 #[cfg(test)]
