@@ -1,7 +1,7 @@
 //! How much of the rate for copies the processor of this machine can spare while the node serves calls.
 //!
 //! **Problem.** Copies of 8 MiB in a second take a quarter of a core. A machine with idle cores does not notice that. On
-//! a machine without them, calls wait four times as long (decision 0030).
+//! a machine without them, the slowest calls wait several times as long (decision 0030).
 //!
 //! **Design.** The rate follows the number of cores that were idle since the last measurement. It never falls to zero,
 //! because missing copies must come back under any load.
