@@ -70,6 +70,9 @@ mod request;
 mod store;
 mod time;
 mod untyped;
+#[cfg(any(test, feature = "worlds"))]
+#[doc(hidden)]
+pub mod worlds;
 
 use std::any::Any;
 use std::fmt;

@@ -27,7 +27,7 @@ const MACHINES: [&str; 8] = [
 ];
 
 /// The features that the simulator needs. If the tests use them too, cargo builds each package only once.
-const FEATURES: &str = "gritmesh-core/worlds,gritmesh-membership/worlds,gritmesh-sharding/worlds,gritmesh-shard/worlds,gritmesh-store/worlds";
+const FEATURES: &str = "gritmesh-actor/worlds,gritmesh-core/worlds,gritmesh-membership/worlds,gritmesh-sharding/worlds,gritmesh-shard/worlds,gritmesh-store/worlds";
 
 /// An executable that contains the unit tests of a package.
 #[derive(Clone, Debug)]

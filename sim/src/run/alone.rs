@@ -40,6 +40,7 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     SmallWorld { name: "exchange", runs: 2, play: gritmesh_store::worlds::play_exchange },
     SmallWorld { name: "deployments", runs: 4, play: deployments::play },
     SmallWorld { name: "activations", runs: 3, play: activations::play },
+    SmallWorld { name: "attachments", runs: 1, play: gritmesh_actor::testing::worlds::play_attachments },
     SmallWorld { name: "delivery", runs: 1, play: gritmesh_shard::worlds::play_delivery },
     SmallWorld { name: "reminders", runs: 2, play: gritmesh_shard::worlds::play_reminders },
     SmallWorld { name: "histories", runs: 1, play: gritmesh_shard::worlds::play_histories },

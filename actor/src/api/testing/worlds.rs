@@ -1,0 +1,195 @@
+//! Simulates one durable actor whose handlers change its large objects at random.
+//!
+//! **Problem.** An object that is released too early, or never, shows only a day later. And the actors of a simulated
+//! cluster seldom move an object within their state, or have it twice.
+//!
+//! **Design.** Each turn creates, copies, moves, replaces and removes a few objects: under names, in a plain field, in
+//! two maps and in a list. Some turns fail, and some delete the actor. A model says which objects the state has after
+//! each turn. The turn must release all objects that the state has lost, and none that it still has. The actor must
+//! name exactly these remaining objects when a node asks for them.
+//!
+//! **Deliberately absent.** The catalog, which has its own world. Late commits, migrations, and the limit of objects.
+
+mod album;
+mod model;
+mod node;
+
+use std::collections::BTreeSet;
+
+use gritmesh_runtime::{Rng, Seed};
+
+use self::album::{Change, ENTRIES, Ending, Seen};
+use self::model::Model;
+use self::node::LoneNode;
+use crate::activation::host::objects::ATTACHMENTS;
+use crate::call::codec;
+use crate::durable::migration::DELETE;
+
+const TURNS: u32 = 60;
+
+/// The key of a blob of another actor. The node numbers its attachments from 1.
+const ALIEN_KEY: u64 = 0;
+
+struct World {
+    rng: Rng,
+    node: LoneNode,
+    model: Model,
+    /// The key of the newest attachment.
+    last_key: u64,
+    /// The keys of all blobs so far, including those that the actor has released or has never had.
+    all_blobs: Vec<u64>,
+}
+
+/// The changes of one turn.
+struct Script {
+    changes: Vec<Change>,
+    /// The blobs that the turn may put into the state: those of the state before, and those that the turn creates.
+    own_blobs: Vec<u64>,
+}
+
+/// Simulates the large objects of one actor.
+///
+/// # Errors
+/// The first broken promise.
+pub fn play_attachments(seed: u64) -> Result<(), String> {
+    let (rng, node) = (Seed::from_number(seed).rng(), LoneNode::new());
+    let mut world = World { rng, node, model: Model::default(), last_key: 0, all_blobs: vec![ALIEN_KEY] };
+    (0..TURNS).try_for_each(|turn| world.play_turn().map_err(|wrong| format!("turn {turn}: {wrong}")))
+}
+
+impl World {
+    fn play_turn(&mut self) -> Result<(), String> {
+        let before = self.model.keys();
+        if self.rng.chance(0.2) {
+            self.node.unload();
+        }
+        if self.rng.chance(0.03) {
+            self.node.ask::<()>(DELETE)?;
+            self.model = Model::default();
+        } else {
+            self.edit()?;
+        }
+        self.check_releases(&before)?;
+        self.check_state()
+    }
+
+    /// Runs a handler with a random script. The model changes only if the handler must succeed.
+    fn edit(&mut self) -> Result<(), String> {
+        let mut script = Script { changes: Vec::new(), own_blobs: self.model.blobs().collect() };
+        for _ in 0..=self.rng.below(4) {
+            let change = self.draw_change(&mut script);
+            script.changes.push(change);
+        }
+        let Script { changes, own_blobs } = script;
+        let ending = match self.rng.below(16) {
+            0 => Ending::Panic,
+            1 | 2 => Ending::Refuse,
+            _ => Ending::Reply,
+        };
+        let arguments = codec::encode(&(&changes, ending)).expect("a script can be encoded");
+        self.node.outbox().is_full = self.rng.chance(0.1);
+        let answer = self.node.call("edit", arguments);
+        let mut outbox = self.node.outbox();
+        if std::mem::take(&mut outbox.is_full) && !outbox.released.is_empty() {
+            return Err(format!("{changes:?} sends a message although the outbox is full"));
+        }
+        let has_refused = std::mem::take(&mut outbox.has_refused);
+        drop(outbox);
+        let after = self.model.after(&changes);
+        let is_valid = after.blobs().all(|key| own_blobs.contains(&key));
+        let succeeds = ending == Ending::Reply && is_valid && !has_refused;
+        if answer.is_ok() != succeeds {
+            return Err(format!(
+                "{changes:?} with {ending:?} on {:?} is answered with {answer:?}",
+                self.model
+            ));
+        }
+        if succeeds {
+            self.model = after;
+        }
+        Ok(())
+    }
+
+    /// Draws a change. The changes that create its blobs are added to the script.
+    fn draw_change(&mut self, script: &mut Script) -> Change {
+        let (map, entry) = (self.rng.below(2) as usize, self.rng.below(ENTRIES as u64));
+        let name = format!("picture {}", self.rng.below(2));
+        match self.rng.below(40) {
+            0..6 => {
+                self.last_key += 1;
+                Change::Attach(name, self.last_key, self.rng.chance(0.5))
+            }
+            6..9 => Change::Detach(name),
+            9..13 => Change::SetField(self.draw_blobs(script)),
+            13..22 => Change::Insert(map, entry, self.draw_blobs(script)),
+            22..26 => Change::Remove(map, entry),
+            26 => Change::Clear(map),
+            27 => Change::Replace(map),
+            28..31 => Change::Swap,
+            31..34 => Change::Push(self.draw_blobs(script)),
+            34..37 => Change::Pop,
+            37 => Change::ClearList,
+            38 => Change::Reset,
+            _ => Change::Delete,
+        }
+    }
+
+    /// Draws the blobs of one value: new ones, copies of the actor's own, and rarely one that it may not have.
+    fn draw_blobs(&mut self, script: &mut Script) -> Vec<u64> {
+        let mut keys = Vec::new();
+        for _ in 0..self.rng.below(3) {
+            if script.own_blobs.is_empty() || self.rng.chance(0.4) {
+                self.last_key += 1;
+                script.changes.push(Change::Create(self.last_key, self.rng.chance(0.5)));
+                script.own_blobs.push(self.last_key);
+                self.all_blobs.push(self.last_key);
+                keys.push(self.last_key);
+            } else {
+                let known = if self.rng.chance(0.1) { &self.all_blobs } else { &script.own_blobs };
+                keys.push(known[self.rng.below(known.len() as u64) as usize]);
+            }
+        }
+        keys
+    }
+
+    /// Checks the messages of the last turn. An object that no step has contained need not be released: the catalog
+    /// asks the actor about it later.
+    fn check_releases(&self, before: &BTreeSet<String>) -> Result<(), String> {
+        let released = std::mem::take(&mut self.node.outbox().released);
+        let (model, kept) = (&self.model, self.model.keys());
+        if let Some(key) = released.intersection(&kept).next() {
+            return Err(format!("the attachment {key} is released, but the state has it: {model:?}"));
+        }
+        match before.difference(&kept).find(|key| !released.contains(*key)) {
+            Some(key) => {
+                Err(format!("the attachment {key} is not released, but the state has lost it: {model:?}"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks what a handler sees, and which attachments the actor names when a node asks.
+    fn check_state(&mut self) -> Result<(), String> {
+        let seen: Seen = self.node.ask("look")?;
+        if seen != self.model.seen() {
+            return Err(format!("a handler sees {seen:?} instead of {:?}", self.model));
+        }
+        let listed: BTreeSet<String> = self.node.ask(ATTACHMENTS)?;
+        if listed != self.model.keys() {
+            return Err(format!("the actor lists the attachments {listed:?} for the state {:?}", self.model));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_actor_releases_exactly_the_objects_that_its_state_loses() {
+        for seed in 0..50 {
+            assert_eq!(play_attachments(seed), Ok(()), "seed {seed}");
+        }
+    }
+}
