@@ -9,6 +9,7 @@
 //! * Each message runs once and in order, also if its sender or its receiver is purged and comes back, or forgets
 //!   the other one.
 //! * An actor forgets a peer only after the disk has the fence and the sequence number that replace its entry.
+//! * That fence is the highest one that the shard of the forgotten senders has named for any of them.
 //! * When no message is in flight, a living actor can forget all its peers.
 //! * The sequence numbers of a pair only grow, and no message is sent after its row was removed.
 //! * Only a deleted actor is purged, and the log can still be read afterwards.
@@ -334,10 +335,11 @@ impl World {
 
     /// Delivers all messages, deletes and purges all actors, and checks what is left.
     fn finish(&mut self) -> Checked {
-        self.settle()?;
-        self.model.lock().check_all_run()?;
         let mut actors = self.actors.clone();
         let survivor = actors.pop().expect("the world has actors");
+        self.send_from_all(&survivor)?;
+        self.settle()?;
+        self.model.lock().check_all_run()?;
         for actor in &actors {
             self.purge(actor)?;
         }
