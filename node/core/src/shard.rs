@@ -30,7 +30,7 @@ pub(crate) mod expiry;
 mod expiry_scan;
 pub(crate) mod key_ranges;
 mod outcome;
-mod outputs;
+pub(crate) mod outputs;
 mod placement;
 #[cfg(any(test, feature = "worlds"))]
 pub(crate) mod published;
@@ -38,7 +38,7 @@ mod rebalance;
 mod serving;
 mod snapshots;
 mod tables;
-mod time;
+pub(crate) mod time;
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! A message or reminder enters this module only after its step is committed, so it cannot be sent earlier.
 
-mod cuts;
+pub(crate) mod cuts;
 
 use gritmesh_runtime::{ActorAddress, Failure, Instant, ShardId};
 use gritmesh_shard::{

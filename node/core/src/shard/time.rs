@@ -31,6 +31,9 @@
 //!
 //! **Deliberately absent.** The shards have no common clock, and no log entry contains only the time.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::time::Duration;
 
 use bytes::Bytes;

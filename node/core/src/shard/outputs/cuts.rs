@@ -11,6 +11,9 @@
 //! The command compares only step numbers, which restart after a purge. So a purge discards its actor's plan. Each
 //! plan has a number, so that the result of a discarded plan is not mistaken for the result of a later plan.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use gritmesh_actor::OnCommit;
