@@ -208,6 +208,8 @@ pub(super) struct World {
     pub(super) rebalances: bool,
     pub(super) seen: Observations,
     next_command: u64,
+    /// Whether a fault has erased a stored commit index, which no crash can do.
+    has_lost_commit_index: bool,
 }
 
 impl World {
@@ -246,6 +248,7 @@ impl World {
             rebalances: true,
             seen: Observations::default(),
             next_command: 1,
+            has_lost_commit_index: false,
         };
         let (setup, now) = (world.setup(0), world.now(0));
         world.nodes[0].replica = Some(Replica::bootstrap(setup, now));

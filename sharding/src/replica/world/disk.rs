@@ -18,8 +18,7 @@ impl World {
         if !node.up || node.quarantined.is_some() || self.plan.lying_disk {
             return;
         }
-        let disk = node.durable.copy();
-        node.written.iter().for_each(|written| disk.apply(&written.changes));
+        let disk = self.disk_after_writes(at);
         let rows = disk.rows_of(disk_tables::LOG);
         let wrong = match (Stored::read(&disk, SHARD, &WholeCommands), &node.replica) {
             (Ok(None), None) => (rows > 0).then(|| "the log of a removed replica".to_owned()),
@@ -47,6 +46,37 @@ impl World {
             (stored, _) => Some(format!("{:?}", stored.map(|it| it.map(|it| it.replica)))),
         };
         self.timeline.violations.extend(wrong.map(|wrong| format!("the disk of node {at} has {wrong}")));
+    }
+
+    /// Checks that a restart would leave a follower at most one configuration behind its log: the disk must show all
+    /// changes but the last as committed. Majorities of configurations that are further apart need not overlap.
+    ///
+    /// A follower always knows that much, because a leader proposes a change only after it has applied the one before.
+    pub(super) fn check_stored_changes(&mut self, at: usize) {
+        let Some(consensus) = self.replica(at).map(|replica| &replica.consensus) else { return };
+        if consensus.leads() || self.plan.lying_disk || self.has_lost_commit_index {
+            return;
+        }
+        let (log, applied) = (consensus.log(), consensus.applied().0);
+        // A copy of the disk takes long, so it is made only if the applied index does not settle the question.
+        let unapplied = log.entries(applied + 1, log.last() + 1, None, GetEntriesContext::empty(false));
+        if changes_after(&unapplied.unwrap_or_default(), applied) < 2 {
+            return;
+        }
+        let Ok(Some(stored)) = Stored::read(&self.disk_after_writes(at), SHARD, &WholeCommands) else {
+            return;
+        };
+        let behind = changes_after(&stored.entries, stored.hard.commit);
+        self.timeline.demand(behind < 2, || {
+            format!("the disk of node {at} has {behind} configuration changes after its commit index")
+        });
+    }
+
+    /// The content that a node's disk will have when all of its writes are complete.
+    fn disk_after_writes(&self, at: usize) -> MemoryDisk {
+        let disk = self.nodes[at].durable.copy();
+        self.nodes[at].written.iter().for_each(|written| disk.apply(&written.changes));
+        disk
     }
 
     /// Checks that a vote or an acknowledgement is durable before it leaves.
@@ -82,6 +112,11 @@ fn has_entry(disk: &MemoryDisk, index: u64) -> bool {
     };
     disk.scan(table, &from..&to, 1).is_ok_and(|rows| !rows.is_empty())
         || SnapshotMeta::read(disk, SHARD).ok().flatten().is_some_and(|meta| meta.index >= index)
+}
+
+/// The number of configuration changes after an index.
+fn changes_after(entries: &[Entry], index: u64) -> usize {
+    entries.iter().filter(|entry| entry.index > index && LogEntry::content(entry).0).count()
 }
 
 fn content(entry: &Entry) -> (u64, u64, (bool, &[u8])) {

@@ -220,6 +220,7 @@ impl World {
     /// state on the disk `since`. The node does not know which later entries are committed.
     pub(in crate::replica) fn lose_state(&mut self, at: usize, since: &MemoryDisk) {
         self.crash(at);
+        self.has_lost_commit_index = true;
         damage::restore_state(&self.nodes[at].durable, since);
         self.restart(at);
     }

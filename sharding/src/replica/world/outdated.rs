@@ -26,10 +26,20 @@ pub(in crate::replica) fn simulate_outdated_voter(seed: u64) -> World {
 
     // With only two voters, the voter is not isolated, because a configuration change needs both acknowledgements.
     world.isolate(outdated, voters > 2);
+    // The isolated voter later gets all that it has missed in one batch. Commands may begin and end that batch.
+    let mut rng = world.seed.child("missed commands").rng();
+    let mut propose_some = |world: &mut World| {
+        let commands = if voters > 2 { rng.below(3) } else { 0 };
+        for _ in 0..commands {
+            world.propose(first);
+        }
+    };
+    propose_some(&mut world);
     world.target = vec![first, outdated, added];
     wait_for(&mut world, "the voters did not change", World::has_target_members);
     // The removed voters do not learn that their removal is committed.
     (2..voters).for_each(|removed| world.isolate(removed, true));
+    propose_some(&mut world);
     world.isolate(outdated, false);
     wait_for(&mut world, "a voter did not catch up", |world| has_log_of(world, outdated, first));
     if !world.timeline.violations.is_empty() {

@@ -223,6 +223,9 @@ impl World {
             // The next entries would overwrite anything that the disk has wrongly kept.
             self.check_disk(at);
         }
+        if last(self) != last_before {
+            self.check_stored_changes(at);
+        }
         self.schedule_tick(at);
     }
 
