@@ -9,6 +9,7 @@ pub use crate::node::copies::world::play as play_copies;
 pub use crate::objects::catalog::world::play as play_catalog;
 pub use crate::objects::world::play as play_holder;
 pub use crate::passivation::world::play as play_passivation;
+pub use crate::shard::audit::commits_world::play as play_commits;
 pub use crate::shard::outputs::cuts::world::play as play_cuts;
 pub use crate::shard::time::world::play as play_shard_time;
 pub use engines::play as play_engines;

@@ -47,6 +47,7 @@ pub(crate) const WORLDS: &[SmallWorld] = &[
     SmallWorld { name: "purges", runs: 1, play: gritmesh_shard::worlds::play_purges },
     SmallWorld { name: "cuts", runs: 1, play: gritmesh_core::worlds::play_cuts },
     SmallWorld { name: "shard-time", runs: 1, play: gritmesh_core::worlds::play_shard_time },
+    SmallWorld { name: "commits", runs: 1, play: gritmesh_core::worlds::play_commits },
     SmallWorld { name: "write-behind", runs: 1, play: gritmesh_core::worlds::play_write_behind },
     SmallWorld { name: "duplicates", runs: 1, play: gritmesh_core::worlds::play_duplicates },
     SmallWorld { name: "router", runs: 2, play: gritmesh_core::worlds::play_router },
