@@ -165,6 +165,17 @@ mod tests {
     }
 
     #[test]
+    fn a_bug_inside_another_one_is_in_its_old_text() {
+        let bugs = [("«a» &&", "!a"), ("«a && b»", "b"), ("«a && b»", "a"), ("«c»", "d")];
+        let planted = plant_in("f(a && b, c)", &bugs).unwrap().replace("gritmesh_runtime::planted", "on");
+        let inner = "(if on(3) { a } else { (if on(1) { !a } else { a }) && b })";
+        assert_eq!(
+            planted,
+            format!("f((if on(2) {{ b }} else {{ {inner} }}), (if on(4) {{ d }} else {{ c }}))")
+        );
+    }
+
+    #[test]
     fn a_bug_that_does_not_fit_is_refused() {
         let refused = |bugs: &[(&str, &str)], why: &str| {
             let error = plant_in("a(); a(); b();", bugs).unwrap_err().to_string();
@@ -174,6 +185,6 @@ mod tests {
         refused(&[("«c();»", "")], "occurs 0 times");
         refused(&[("b();", "")], "one part between");
         refused(&[("«b();»", "b();")], "is the old one");
-        refused(&[("«b();»", ""), ("a(); «b();»", "c();")], "changes the same place");
+        refused(&[("«a(); a();»", ""), ("«a(); b();»", "c();")], "overlaps the end");
     }
 }
