@@ -14,6 +14,8 @@
 //! | `detours` | the members that this node reaches only through others |
 
 mod alarm;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod cases;
 mod cluster;
 mod context;
 mod detours;

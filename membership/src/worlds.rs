@@ -16,6 +16,7 @@ use gritmesh_runtime::{Instant, NodeId, Rng, Seed};
 use gritmesh_testkit::SimulatedWorld;
 
 use crate::identity::Identity;
+pub use crate::membership::cases::play_cases;
 use crate::message::{Member, Message};
 use crate::testing::world::{World, millis};
 use crate::{ClusterEvent, Event, MemberState};
@@ -29,8 +30,7 @@ const AGREES: Duration = Duration::from_secs(8);
 /// Time after which all nodes must know of a crashed one.
 const DETECTED: Duration = Duration::from_secs(4);
 
-/// How long a node can be isolated before it may declare others down. The time is short, because a member's silence
-/// counts from its last message, which may be a whole round of probes older than the isolation.
+/// How long a node can be isolated before it may declare others down. A silence may begin a round of probes earlier.
 const UNNOTICED: Duration = Duration::from_millis(600);
 
 /// Like `UNNOTICED`, but for a cluster of three nodes, which hear from each other more often.

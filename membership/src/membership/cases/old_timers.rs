@@ -1,6 +1,23 @@
-//! Tests in which a timer or a record outlives the suspicion, the claim or the report for which it was made.
+//! Cases in which a timer or a record outlives the suspicion, the claim or the report for which it was made.
 
-use super::*;
+use gritmesh_runtime::admission::Hello;
+use gritmesh_runtime::{LossReason, NodeInfo, Seed};
+
+use super::bench::{Bench, CLUSTER, hello, introduce, observation, sent};
+use crate::identity::Identity;
+use crate::message::{Member as SwimMember, Message};
+use crate::testing::info;
+use crate::testing::world::millis;
+use crate::{ClusterEvent, Effect, Event, MemberState, MembershipLimits, swim};
+
+cases! {
+    a_member_that_has_refuted_a_suspicion_gets_no_report_of_its_death,
+    a_failed_probe_does_not_count_against_a_member_that_has_returned_since,
+    an_earlier_suspicion_does_not_count_against_a_member_that_has_returned_since,
+    each_report_of_a_death_leaves_a_connected_member_the_full_time_to_answer,
+    an_answered_report_of_a_death_does_not_count_when_the_connection_ends,
+    a_member_is_verified_if_it_connects_as_a_later_incarnation_than_the_reported_one,
+}
 
 fn restarted(number: u16, starts: u64) -> NodeInfo {
     let mut info = info(number);
@@ -17,8 +34,8 @@ fn is_unverified(bench: &Bench, number: u16) -> bool {
 }
 
 /// Lets node 2 be the only other member, and waits until a probe of it has failed.
-fn with_suspect() -> Bench {
-    let mut bench = Bench::member(1);
+fn with_suspect(seed: &Seed) -> Bench {
+    let mut bench = Bench::member(seed, 1);
     while bench.state(2) == Some(MemberState::Alive) {
         bench.advance(millis(10));
     }
@@ -33,12 +50,13 @@ fn answer_probes(bench: &mut Bench, src_incarnation: u16) -> Vec<foca::Message<I
     for _ in 0..300 {
         for (_, message) in sent(&bench.advance(millis(10))) {
             let Message::Swim(packet) = message else { continue };
-            match foca::Codec::decode_header(&mut codec, packet).unwrap().message {
+            match foca::Codec::decode_header(&mut codec, packet).expect("the header is valid").message {
                 foca::Message::Ping(number) => {
                     let (src, dst, message) = (src.clone(), bench.identity(), foca::Message::Ack(number));
                     let (header, mut answer) =
                         (foca::Header { src, src_incarnation, dst, message }, Vec::new());
-                    foca::Codec::encode_header(&mut codec, &header, &mut answer).unwrap();
+                    foca::Codec::encode_header(&mut codec, &header, &mut answer)
+                        .expect("the header is valid");
                     bench.receive(2, &Message::Swim(&answer));
                 }
                 other => others.push(other),
@@ -48,16 +66,14 @@ fn answer_probes(bench: &mut Bench, src_incarnation: u16) -> Vec<foca::Message<I
     others
 }
 
-#[test]
-fn a_member_that_has_refuted_a_suspicion_gets_no_report_of_its_death() {
-    let mut bench = with_suspect();
+fn a_member_that_has_refuted_a_suspicion_gets_no_report_of_its_death(seed: &Seed) {
+    let mut bench = with_suspect(seed);
     assert!(!answer_probes(&mut bench, 1).contains(&foca::Message::TurnUndead));
     assert_eq!(bench.state(2), Some(MemberState::Alive));
 }
 
-#[test]
-fn a_failed_probe_does_not_count_against_a_member_that_has_returned_since() {
-    let mut bench = with_suspect();
+fn a_failed_probe_does_not_count_against_a_member_that_has_returned_since(seed: &Seed) {
+    let mut bench = with_suspect(seed);
     // Another member keeps foca's timers valid while node 2 is gone.
     bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
     bench.receive(3, &introduce(info(3)));
@@ -69,10 +85,9 @@ fn a_failed_probe_does_not_count_against_a_member_that_has_returned_since() {
     assert!(!effects.contains(&Effect::Notify(ClusterEvent::NodeDown(info(2)))));
 }
 
-#[test]
-fn an_earlier_suspicion_does_not_count_against_a_member_that_has_returned_since() {
+fn an_earlier_suspicion_does_not_count_against_a_member_that_has_returned_since(seed: &Seed) {
     for is_suspected_again in [false, true] {
-        let mut bench = Bench::without_probes(2);
+        let mut bench = Bench::without_probes(seed, 2);
         let list = Message::Members { members: vec![death(3)], last: true };
         bench.receive(2, &list);
         bench.advance(millis(1_000));
@@ -87,9 +102,8 @@ fn an_earlier_suspicion_does_not_count_against_a_member_that_has_returned_since(
     }
 }
 
-#[test]
-fn each_report_of_a_death_leaves_a_connected_member_the_full_time_to_answer() {
-    let mut bench = Bench::without_probes(2);
+fn each_report_of_a_death_leaves_a_connected_member_the_full_time_to_answer(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 2);
     for _ in 0..2 {
         bench.receive(2, &observation(death(3)));
         bench.advance(millis(100));
@@ -99,9 +113,8 @@ fn each_report_of_a_death_leaves_a_connected_member_the_full_time_to_answer() {
     assert_eq!(bench.state(3), Some(MemberState::Alive));
 }
 
-#[test]
-fn an_answered_report_of_a_death_does_not_count_when_the_connection_ends() {
-    let mut bench = Bench::without_probes(2);
+fn an_answered_report_of_a_death_does_not_count_when_the_connection_ends(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 2);
     bench.receive(2, &observation(death(3)));
     bench.advance(millis(100));
     bench.receive(3, &introduce(info(3)));
@@ -109,9 +122,8 @@ fn an_answered_report_of_a_death_does_not_count_when_the_connection_ends() {
     assert_eq!(bench.state(3), Some(MemberState::Alive));
 }
 
-#[test]
-fn a_member_is_verified_if_it_connects_as_a_later_incarnation_than_the_reported_one() {
-    let mut bench = Bench::without_probes(1);
+fn a_member_is_verified_if_it_connects_as_a_later_incarnation_than_the_reported_one(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 1);
     bench.receive(2, &observation(SwimMember::alive(Identity::new(info(3)))));
     assert!(is_unverified(&bench, 3));
     bench.handle(Event::Connected(&Hello { cluster: Some(CLUSTER), ..Hello::new(restarted(3, 1)) }));

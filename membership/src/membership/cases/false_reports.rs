@@ -1,6 +1,39 @@
-//! Tests in which one peer sends false reports about members.
+//! Cases in which one peer sends false reports about members.
 
-use super::*;
+use std::time::Duration;
+
+use foca::State;
+use gritmesh_runtime::{LossReason, NodeId, NodeInfo, Seed};
+
+use super::bench::{Bench, CLUSTER, dialled, hello, introduce, observation, sent};
+use crate::identity::Identity;
+use crate::message::{Member as SwimMember, Message};
+use crate::testing::info;
+use crate::testing::world::{address, millis};
+use crate::{Effect, Event, MemberState, swim};
+
+cases! {
+    a_later_incarnation_of_a_connected_member_is_rejected,
+    a_later_incarnation_of_a_connected_suspect_is_rejected,
+    a_connection_overrides_reports_about_the_member,
+    a_packet_of_the_member_overrides_reports_about_it_immediately,
+    a_report_of_a_dead_later_incarnation_does_not_change_the_stored_address,
+    invented_members_are_dialled_suspected_and_forgotten,
+    an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected,
+    an_unknown_suspect_is_added_only_after_its_refutation,
+    unknown_dead_members_are_ignored,
+    a_connected_member_is_declared_down_only_if_it_does_not_answer,
+    a_node_renews_its_identity_beyond_false_reports,
+    the_only_connected_peer_cannot_stop_a_node_whose_only_member_is_another_one,
+    a_report_with_very_many_renewals_is_rejected,
+    a_member_may_raise_its_renewals_only_up_to_the_limit,
+    a_member_overrides_a_report_with_very_many_renewals,
+    a_member_is_told_what_others_report_about_it,
+    a_broadcast_with_the_highest_version_suppresses_others_only_for_a_while,
+    a_peer_can_correct_false_reports_about_itself,
+    a_verified_identity_is_not_replaced_by_an_earlier_suspicion,
+    a_member_with_forwarded_answers_is_not_down,
+}
 
 fn alive(info: NodeInfo) -> SwimMember {
     SwimMember::alive(Identity::new(info))
@@ -9,7 +42,7 @@ fn alive(info: NodeInfo) -> SwimMember {
 fn later(number: u16) -> NodeInfo {
     let mut info = info(number);
     info.incarnation.0 += 1000;
-    info.peer_address = "10.7.7.7:7".parse().unwrap();
+    info.peer_address = "10.7.7.7:7".parse().expect("the address is valid");
     info
 }
 
@@ -20,19 +53,17 @@ fn in_both_messages(member: &SwimMember) -> [Message<'static>; 2] {
     ]
 }
 
-#[test]
-fn a_later_incarnation_of_a_connected_member_is_rejected() {
+fn a_later_incarnation_of_a_connected_member_is_rejected(seed: &Seed) {
     for message in in_both_messages(&alive(later(3))) {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.receive(2, &message);
         assert_eq!(bench.machine.view().members[&info(3).node_id].info, info(3));
     }
 }
 
-#[test]
-fn a_later_incarnation_of_a_connected_suspect_is_rejected() {
+fn a_later_incarnation_of_a_connected_suspect_is_rejected(seed: &Seed) {
     for message in in_both_messages(&alive(later(3))) {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         let suspect = SwimMember::new(Identity::new(info(3)), u16::MAX, State::Suspect);
         bench.receive(2, &Message::Observation { members: vec![suspect] });
         assert_eq!(bench.state(3), Some(MemberState::Unreachable));
@@ -41,10 +72,9 @@ fn a_later_incarnation_of_a_connected_suspect_is_rejected() {
     }
 }
 
-#[test]
-fn a_connection_overrides_reports_about_the_member() {
+fn a_connection_overrides_reports_about_the_member(seed: &Seed) {
     for message in in_both_messages(&alive(later(3))) {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
         let effects = bench.receive(2, &message);
         assert_eq!(dialled(&effects), ["10.7.7.7:7"], "the member may have restarted");
@@ -57,9 +87,8 @@ fn a_connection_overrides_reports_about_the_member() {
     }
 }
 
-#[test]
-fn a_packet_of_the_member_overrides_reports_about_it_immediately() {
-    let mut bench = Bench::member(3);
+fn a_packet_of_the_member_overrides_reports_about_it_immediately(seed: &Seed) {
+    let mut bench = Bench::member(seed, 3);
     bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
     bench.receive(2, &observation(alive(later(3))));
     bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
@@ -70,9 +99,8 @@ fn a_packet_of_the_member_overrides_reports_about_it_immediately() {
 
 /// The report of a later incarnation may be false. Then the member still runs at its known address, where
 /// this node must contact it again.
-#[test]
-fn a_report_of_a_dead_later_incarnation_does_not_change_the_stored_address() {
-    let mut bench = Bench::member(3);
+fn a_report_of_a_dead_later_incarnation_does_not_change_the_stored_address(seed: &Seed) {
+    let mut bench = Bench::member(seed, 3);
     bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
     let dead = SwimMember::down(Identity::new(later(3)));
     let effects = bench.receive(2, &Message::Observation { members: vec![dead] });
@@ -80,9 +108,8 @@ fn a_report_of_a_dead_later_incarnation_does_not_change_the_stored_address() {
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::AddPeer(_))), "{effects:?}");
 }
 
-#[test]
-fn invented_members_are_dialled_suspected_and_forgotten() {
-    let mut bench = Bench::member(3);
+fn invented_members_are_dialled_suspected_and_forgotten(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 3);
     let members: Vec<SwimMember> = (100..343).map(|number| alive(info(number))).collect();
     let mut effects = bench.receive(2, &Message::Members { members, last: true });
     for _ in 0..20 {
@@ -103,10 +130,9 @@ fn invented_members_are_dialled_suspected_and_forgotten() {
     );
 }
 
-#[test]
-fn an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected() {
+fn an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected(seed: &Seed) {
     for (peers, state) in [(3, MemberState::Down), (31, MemberState::Unreachable)] {
-        let mut bench = Bench::without_probes(peers);
+        let mut bench = Bench::without_probes(seed, peers);
         bench.receive(2, &observation(alive(info(100))));
         // The member has three seconds to connect. Then the suspicion begins.
         bench.advance(Duration::from_secs(5));
@@ -116,11 +142,10 @@ fn an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected() {
     }
 }
 
-#[test]
-fn an_unknown_suspect_is_added_only_after_its_refutation() {
+fn an_unknown_suspect_is_added_only_after_its_refutation(seed: &Seed) {
     let stranger = |incarnation, state| SwimMember::new(Identity::new(info(9)), incarnation, state);
     for message in in_both_messages(&stranger(0, State::Suspect)) {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.receive(2, &message);
         assert_eq!(bench.state(9), None);
         bench.receive(2, &observation(stranger(1, State::Alive)));
@@ -128,21 +153,19 @@ fn an_unknown_suspect_is_added_only_after_its_refutation() {
     }
 }
 
-#[test]
-fn unknown_dead_members_are_ignored() {
-    let mut bench = Bench::member(2);
+fn unknown_dead_members_are_ignored(seed: &Seed) {
+    let mut bench = Bench::member(seed, 2);
     for message in in_both_messages(&SwimMember::down(Identity::new(info(50)))) {
         bench.receive(2, &message);
     }
     assert_eq!(bench.machine.context.swim.members().count(), 2);
 }
 
-#[test]
-fn a_connected_member_is_declared_down_only_if_it_does_not_answer() {
+fn a_connected_member_is_declared_down_only_if_it_does_not_answer(seed: &Seed) {
     let left = Identity::new(info(3)).leaving();
     for claim in [SwimMember::down(Identity::new(info(3))), SwimMember::down(left)] {
         for answers in [true, false] {
-            let mut bench = Bench::member(3);
+            let mut bench = Bench::without_probes(seed, 3);
             bench.advance(millis(100));
             bench.receive(3, &Message::Digest(bench.list_hash()));
             let effects = bench.receive(2, &Message::Observation { members: vec![claim.clone()] });
@@ -158,21 +181,20 @@ fn a_connected_member_is_declared_down_only_if_it_does_not_answer() {
             bench.advance(millis(201));
             assert_eq!(bench.state(3) == Some(MemberState::Alive), answers, "{claim:?}");
         }
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.receive(2, &Message::Observation { members: vec![claim] });
         bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Closed });
         assert_ne!(bench.state(3), Some(MemberState::Alive), "the connection was lost too");
     }
 }
 
-#[test]
-fn a_node_renews_its_identity_beyond_false_reports() {
+fn a_node_renews_its_identity_beyond_false_reports(seed: &Seed) {
     let mut drained = info(1);
     drained.weight = 0;
-    let claimed = Identity::new(info(1)).changed(drained).unwrap();
+    let claimed = Identity::new(info(1)).changed(drained).expect("the renewals do not overflow");
     for claim in [SwimMember::alive(claimed.clone()), SwimMember::down(claimed.leaving())] {
         for message in in_both_messages(&claim) {
-            let mut bench = Bench::member(3);
+            let mut bench = Bench::member(seed, 3);
             bench.receive(2, &message);
             let own = bench.machine.context.swim.own();
             assert!(foca::Identity::win_addr_conflict(own, claim.id()), "{own:?} {claim:?}");
@@ -181,9 +203,8 @@ fn a_node_renews_its_identity_beyond_false_reports() {
     }
 }
 
-#[test]
-fn the_only_connected_peer_cannot_stop_a_node_whose_only_member_is_another_one() {
-    let mut bench = Bench::without_probes(1);
+fn the_only_connected_peer_cannot_stop_a_node_whose_only_member_is_another_one(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 1);
     bench.handle(Event::Lost { peer: info(2).node_id, reason: LossReason::Unreachable });
     bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
     assert!(bench.state(2).is_some_and(MemberState::is_active) && bench.state(3).is_none());
@@ -192,35 +213,34 @@ fn the_only_connected_peer_cannot_stop_a_node_whose_only_member_is_another_one()
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Fatal(_))), "{effects:?}");
 }
 
-#[test]
-fn a_report_with_very_many_renewals_is_rejected() {
-    let mut bench = Bench::member(3);
+fn a_report_with_very_many_renewals_is_rejected(seed: &Seed) {
+    let mut bench = Bench::member(seed, 3);
     let mut far = info(3);
     far.weight = 0;
-    let far = Identity::new(far).exceeding(u32::MAX - 1).unwrap();
+    let far = Identity::new(far).exceeding(u32::MAX - 1).expect("the renewals do not overflow");
     for message in in_both_messages(&SwimMember::alive(far)) {
         bench.receive(2, &message);
     }
     assert_eq!(bench.machine.view().members[&info(3).node_id].info.weight, 1);
 }
 
-#[test]
-fn a_member_may_raise_its_renewals_only_up_to_the_limit() {
+fn a_member_may_raise_its_renewals_only_up_to_the_limit(seed: &Seed) {
     for (renewals, weight) in [(swim::RENEWALS_JUMP_MAX, 0), (swim::RENEWALS_JUMP_MAX + 1, 1)] {
-        let mut bench = Bench::member(1);
-        let drained = Identity::new(NodeInfo { weight: 0, ..info(2) }).exceeding(renewals - 1).unwrap();
+        let mut bench = Bench::member(seed, 1);
+        let drained = Identity::new(NodeInfo { weight: 0, ..info(2) })
+            .exceeding(renewals - 1)
+            .expect("the renewals do not overflow");
         bench.receive(2, &observation(SwimMember::alive(drained)));
         assert_eq!(bench.machine.view().members[&info(2).node_id].info.weight, weight);
     }
 }
 
-#[test]
-fn a_member_overrides_a_report_with_very_many_renewals() {
+fn a_member_overrides_a_report_with_very_many_renewals(seed: &Seed) {
     let mut far = info(5);
     far.weight = 0;
-    let far = Identity::new(far).exceeding(u32::MAX / 2).unwrap();
+    let far = Identity::new(far).exceeding(u32::MAX / 2).expect("the renewals do not overflow");
     for message in in_both_messages(&SwimMember::alive(far)) {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.receive(2, &message);
         assert_eq!(
             bench.machine.view().members[&info(5).node_id].info.weight,
@@ -234,12 +254,11 @@ fn a_member_overrides_a_report_with_very_many_renewals() {
     }
 }
 
-#[test]
-fn a_member_is_told_what_others_report_about_it() {
-    let mut bench = Bench::member(3);
+fn a_member_is_told_what_others_report_about_it(seed: &Seed) {
+    let mut bench = Bench::member(seed, 3);
     let mut drained = info(3);
     drained.weight = 0;
-    let drained = Identity::new(info(3)).changed(drained).unwrap();
+    let drained = Identity::new(info(3)).changed(drained).expect("the renewals do not overflow");
     bench.receive(2, &Message::Observation { members: vec![SwimMember::alive(drained.clone())] });
     bench.now += millis(500);
     let effects = bench.receive(3, &introduce(info(3)));
@@ -247,9 +266,8 @@ fn a_member_is_told_what_others_report_about_it() {
     assert!(sent(&effects).contains(&(info(3).node_id, told)), "{effects:?}");
 }
 
-#[test]
-fn a_broadcast_with_the_highest_version_suppresses_others_only_for_a_while() {
-    let mut bench = Bench::member(2);
+fn a_broadcast_with_the_highest_version_suppresses_others_only_for_a_while(seed: &Seed) {
+    let mut bench = Bench::member(seed, 2);
     let broadcast = |version| {
         let mut packet = Vec::new();
         packet.extend_from_slice(&swim::encode_broadcast(7, version, b"x"));
@@ -260,7 +278,7 @@ fn a_broadcast_with_the_highest_version_suppresses_others_only_for_a_while() {
         bench.machine.context.swim.shared().lock().now = bench.now;
         let from = Identity::new(info(2));
         foca::BroadcastHandler::receive_item(&mut handler, &broadcast(version), Some(&from))
-            .unwrap()
+            .expect("the broadcast is valid")
             .is_some()
     };
     assert!(take(&mut bench, u64::MAX));
@@ -269,14 +287,13 @@ fn a_broadcast_with_the_highest_version_suppresses_others_only_for_a_while() {
     assert!(take(&mut bench, 5));
 }
 
-#[test]
-fn a_peer_can_correct_false_reports_about_itself() {
+fn a_peer_can_correct_false_reports_about_itself(seed: &Seed) {
     let mut far = info(3);
     far.weight = 0;
     for claim in
         [later(3), info(3)].map(Identity::new).into_iter().chain(Identity::new(far).exceeding(1 << 30))
     {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         let before = bench.machine.view().members[&info(3).node_id].info.clone();
         for message in in_both_messages(&SwimMember::alive(claim.clone())) {
             bench.receive(3, &message);
@@ -289,10 +306,9 @@ fn a_peer_can_correct_false_reports_about_itself() {
     }
 }
 
-#[test]
-fn a_verified_identity_is_not_replaced_by_an_earlier_suspicion() {
+fn a_verified_identity_is_not_replaced_by_an_earlier_suspicion(seed: &Seed) {
     for silent in [200, 600, 1_000, 1_400] {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
         bench.receive(2, &Message::Observation { members: vec![alive(later(3))] });
         bench.advance(millis(silent));
@@ -310,10 +326,9 @@ fn a_verified_identity_is_not_replaced_by_an_earlier_suspicion() {
     }
 }
 
-#[test]
-fn a_member_with_forwarded_answers_is_not_down() {
+fn a_member_with_forwarded_answers_is_not_down(seed: &Seed) {
     for forwarded in [true, false] {
-        let mut bench = Bench::member(3);
+        let mut bench = Bench::member(seed, 3);
         bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Unreachable });
         for _ in 0..20 {
             if forwarded {

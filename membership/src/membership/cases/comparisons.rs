@@ -1,6 +1,17 @@
-//! Tests the comparison of member lists in clusters that are not small.
+//! Cases of the comparison of member lists in clusters that are not small.
 
-use super::*;
+use gritmesh_runtime::{NodeId, Seed};
+
+use super::bench::{Bench, sent};
+use crate::MembershipLimits;
+use crate::identity::Identity;
+use crate::message::{Member as SwimMember, Message};
+use crate::testing::info;
+
+cases! {
+    a_peer_that_lacks_one_member_gets_only_that_member,
+    another_difference_gets_one_hash_in_answer_and_then_the_whole_list,
+}
 
 /// The smallest number of other members at which a cluster is not small.
 const OTHERS: u16 = MembershipLimits::PRODUCTION.small_members as u16;
@@ -16,9 +27,8 @@ fn answer(bench: &mut Bench, hash: u64) -> Vec<String> {
     sent(&effects).into_iter().map(word).collect()
 }
 
-#[test]
-fn a_peer_that_lacks_one_member_gets_only_that_member() {
-    let (mut bench, behind) = (Bench::without_probes(OTHERS + 1), Bench::without_probes(OTHERS));
+fn a_peer_that_lacks_one_member_gets_only_that_member(seed: &Seed) {
+    let (mut bench, behind) = (Bench::without_probes(seed, OTHERS + 1), Bench::without_probes(seed, OTHERS));
     let effects = bench.receive(2, &Message::Digest(behind.list_hash()));
     let members = vec![SwimMember::alive(Identity::new(info(OTHERS + 2)))];
     let expected = [Message::Members { members, last: false }, Message::Digest(bench.list_hash())];
@@ -26,9 +36,8 @@ fn a_peer_that_lacks_one_member_gets_only_that_member() {
     assert_eq!(answer(&mut bench, behind.list_hash()), ["1 members"]);
 }
 
-#[test]
-fn another_difference_gets_one_hash_in_answer_and_then_the_whole_list() {
-    let (mut bench, ahead) = (Bench::without_probes(OTHERS), Bench::without_probes(OTHERS + 1));
+fn another_difference_gets_one_hash_in_answer_and_then_the_whole_list(seed: &Seed) {
+    let (mut bench, ahead) = (Bench::without_probes(seed, OTHERS), Bench::without_probes(seed, OTHERS + 1));
     let own = bench.list_hash();
     assert!(answer(&mut bench, own).is_empty());
     for _ in 0..2 {

@@ -1,11 +1,22 @@
-//! Tests of which members become the relays of a detour.
+//! Cases of which members become the relays of a detour.
 
-use super::*;
+use foca::State;
+use gritmesh_runtime::{LossReason, Seed};
+
+use super::bench::{Bench, CLUSTER, hello};
+use crate::identity::Identity;
+use crate::message::{Member as SwimMember, Message};
+use crate::testing::info;
+use crate::testing::world::millis;
+use crate::{Event, MemberState};
+
+cases! {
+    a_member_that_is_down_does_not_become_a_relay,
+}
 
 /// A member that was declared down may still run, and forward an answer before it learns of its death.
-#[test]
-fn a_member_that_is_down_does_not_become_a_relay() {
-    let mut bench = Bench::member(3);
+fn a_member_that_is_down_does_not_become_a_relay(seed: &Seed) {
+    let mut bench = Bench::member(seed, 3);
     bench.handle(Event::Lost { peer: info(2).node_id, reason: LossReason::Unreachable });
     let dead = SwimMember::new(Identity::new(info(2)), 0, State::Down);
     bench.receive(4, &Message::Observation { members: vec![dead] });

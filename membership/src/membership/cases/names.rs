@@ -1,11 +1,28 @@
-//! Tests in which the only seed is a name that resolves to all nodes.
+//! Cases in which the only seed is a name that resolves to all nodes.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use super::*;
+use gritmesh_runtime::{ClusterId, NodeId, Seed};
+
+use super::bench::{Bench, CLUSTER, dialled, hello, sent};
+use crate::identity::Identity;
+use crate::message::{Member as SwimMember, Message};
+use crate::testing::info;
+use crate::testing::world::{address, millis};
+use crate::{Effect, Event, Options, Start};
+
+cases! {
+    all_addresses_are_dialled_and_must_answer_before_a_cluster_is_founded,
+    only_the_node_with_the_lowest_address_founds,
+    a_name_does_not_belong_to_a_node_that_finds_itself_behind_it,
+    the_founder_waits_until_the_addresses_are_stable,
+    the_name_must_have_the_expected_number_of_addresses,
+    nodes_must_answer_again_once_the_addresses_are_stable,
+}
 
 /// Node `number`, whose only seed is a name.
-fn named(number: u16, expect: usize) -> Bench {
+fn named(seed: &Seed, number: u16, expect: usize) -> Bench {
     let options = Options { expect, ..Options::default() };
     let start = Start {
         info: info(number),
@@ -14,8 +31,7 @@ fn named(number: u16, expect: usize) -> Bench {
         seeds: vec!["gm:7946".into()],
         own_addresses: vec![address(number)],
     };
-    let machine = Membership::new(Instant::ZERO, Seed::from_number(1).rng(), options, start).unwrap();
-    Bench { machine, now: Instant::ZERO }
+    Bench::started(seed, options, start)
 }
 
 fn founds(effects: &[Effect]) -> bool {
@@ -44,9 +60,8 @@ fn answer(bench: &mut Bench, number: u16, cluster: Option<ClusterId>) -> Vec<Eff
     bench.receive(number, &Message::Introduce { cluster, asks: false, member })
 }
 
-#[test]
-fn all_addresses_are_dialled_and_must_answer_before_a_cluster_is_founded() {
-    let mut bench = named(1, 0);
+fn all_addresses_are_dialled_and_must_answer_before_a_cluster_is_founded(seed: &Seed) {
+    let mut bench = named(seed, 1, 0);
     let effects = run(&mut bench, Duration::from_secs(5), &[2, 1, 3]);
     assert!(
         dialled(&effects).contains(&address(2).as_str()) && dialled(&effects).contains(&address(3).as_str())
@@ -60,9 +75,8 @@ fn all_addresses_are_dialled_and_must_answer_before_a_cluster_is_founded() {
     assert!(founds(&run(&mut bench, Duration::from_secs(1), &[2, 1, 3])));
 }
 
-#[test]
-fn only_the_node_with_the_lowest_address_founds() {
-    let mut bench = named(2, 0);
+fn only_the_node_with_the_lowest_address_founds(seed: &Seed) {
+    let mut bench = named(seed, 2, 0);
     bench.handle(Event::Connected(&hello(1, None)));
     bench.handle(Event::Connected(&hello(3, None)));
     assert!(!founds(&run(&mut bench, Duration::from_secs(60), &[3, 2, 1])));
@@ -70,9 +84,8 @@ fn only_the_node_with_the_lowest_address_founds() {
     assert!(effects.contains(&Effect::PersistCluster { cluster: CLUSTER, founded: false }));
 }
 
-#[test]
-fn a_name_does_not_belong_to_a_node_that_finds_itself_behind_it() {
-    let mut bench = named(1, 0);
+fn a_name_does_not_belong_to_a_node_that_finds_itself_behind_it(seed: &Seed) {
+    let mut bench = named(seed, 1, 0);
     run(&mut bench, Duration::from_secs(1), &[1, 2]);
     for own in ["gm:7946", &address(1)] {
         assert!(!founds(&bench.handle(Event::OwnAddress { address: own })));
@@ -80,9 +93,8 @@ fn a_name_does_not_belong_to_a_node_that_finds_itself_behind_it() {
     assert!(!founds(&run(&mut bench, Duration::from_secs(60), &[1, 2])));
 }
 
-#[test]
-fn the_founder_waits_until_the_addresses_are_stable() {
-    let mut bench = named(1, 0);
+fn the_founder_waits_until_the_addresses_are_stable(seed: &Seed) {
+    let mut bench = named(seed, 1, 0);
     for _ in 0..20 {
         assert!(!founds(&bench.advance(millis(500))));
         bench.handle(Event::DialFailed { address: "gm:7946" });
@@ -92,9 +104,8 @@ fn the_founder_waits_until_the_addresses_are_stable() {
     assert!(founds(&run(&mut bench, Duration::from_secs(9), &[1])), "the address has disappeared");
 }
 
-#[test]
-fn the_name_must_have_the_expected_number_of_addresses() {
-    let mut bench = named(1, 2);
+fn the_name_must_have_the_expected_number_of_addresses(seed: &Seed) {
+    let mut bench = named(seed, 1, 2);
     assert!(!founds(&run(&mut bench, Duration::from_secs(60), &[1])));
     bench.handle(Event::Connected(&hello(2, None)));
     let mut effects = run(&mut bench, Duration::from_secs(3), &[1, 2]);
@@ -104,9 +115,8 @@ fn the_name_must_have_the_expected_number_of_addresses() {
     assert!(founds(&effects));
 }
 
-#[test]
-fn nodes_must_answer_again_once_the_addresses_are_stable() {
-    let mut bench = named(1, 0);
+fn nodes_must_answer_again_once_the_addresses_are_stable(seed: &Seed) {
+    let mut bench = named(seed, 1, 0);
     bench.handle(Event::Connected(&hello(2, None)));
     bench.now += millis(10);
     let effects = run(&mut bench, Duration::from_secs(10), &[1, 2]);
