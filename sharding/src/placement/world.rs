@@ -6,6 +6,7 @@ mod lies;
 mod life;
 mod observer;
 mod quorum;
+pub(crate) mod scripts;
 #[cfg(test)]
 mod tests;
 

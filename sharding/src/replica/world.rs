@@ -18,6 +18,7 @@ pub(super) mod outdated;
 mod plan;
 mod process;
 mod recovery;
+pub(crate) mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,0 +1,104 @@
+//! Scripts for the choice of moves: which ones are urgent, which ones are outdated, and which ones a build requires.
+
+use std::time::Duration;
+
+use gritmesh_runtime::{NodeId, Rng, ShardId};
+use gritmesh_testkit::pick;
+
+use super::subject::{ME, Subject, VOTERS, candidate, node, report};
+use crate::placement::{Candidate, Effect, Event, Missing, Options};
+use crate::table::Descriptor;
+
+/// The shards and voters that the machine has requested since the last call.
+fn requested(it: &mut Subject) -> Vec<(ShardId, Vec<NodeId>)> {
+    let target = |effect| match effect {
+        Effect::SetTarget { shard, voters, .. } => Some((shard, voters)),
+        _ => None,
+    };
+    it.take().into_iter().filter_map(target).collect()
+}
+
+/// The shard with the fewest living replicas moves first. A drain waits neither for the view nor for a busy node.
+pub(super) fn urgent_moves(mut rng: Rng) {
+    let mut options = Options::default();
+    let is_repair = rng.chance(0.5);
+    options.limits.moves_at_once = if is_repair { 1 } else { 4 };
+    let mut it = Subject::new(&mut rng, &options, 4, 5);
+    it.handle(Event::Busy(true));
+    if is_repair {
+        let weakest = ShardId(pick(&mut rng, &[1, 2, 3]));
+        it.handle(Event::OwnReport(Descriptor { replicas: vec![ME, node(1)], ..report(weakest, 6, ME) }));
+        it.wait(options.settle_moves);
+        let first = requested(&mut it).first().map(|(shard, _)| *shard);
+        assert_eq!(first, Some(weakest), "the first shard that moves");
+        assert!(!it.machine.is_settled(|_| false), "a node is settled although a shard lacks a voter");
+        return assert!(it.machine.is_settled(|_| true), "a node waits for impossible moves");
+    }
+    let draining = pick(&mut rng, &[0, 1]);
+    it.view.insert(draining, Candidate { weight: 0, ..candidate(draining) });
+    it.show_view();
+    if node(draining) == ME {
+        it.handle(Event::Drain);
+    } else {
+        it.wait(options.settle_moves);
+    }
+    let moves = requested(&mut it);
+    let replaces = |voters: &[NodeId]| voters.len() == 3 && !voters.contains(&node(draining));
+    assert!(moves.len() == 4 && moves.iter().all(|(_, to)| replaces(to)), "a drain begins with {moves:?}");
+}
+
+/// A move to a node that has left is called off.
+pub(super) fn changed_target(mut rng: Rng) {
+    let options = Options::default();
+    let mut it = Subject::new(&mut rng, &options, 8, 4);
+    it.wait(options.settle_moves + Duration::from_millis(rng.below(700)));
+    let mut outdated = requested(&mut it);
+    outdated.retain(|(_, voters)| voters.contains(&node(3)));
+    let lacking = it.machine.awaited().filter(|it| it.missing == Missing::Voters).map(|it| it.shard);
+    assert!(lacking.eq(outdated.iter().map(|(shard, _)| *shard)), "the node does not await {outdated:?}");
+    it.view.remove(&3);
+    it.show_view();
+    it.wait(options.settle_moves);
+    let renewed = requested(&mut it);
+    for (shard, _) in outdated {
+        assert!(renewed.contains(&(shard, VOTERS.to_vec())), "the move of {shard} is not called off");
+    }
+    // Only transfers to other nodes are left.
+    assert!(it.machine.is_settled(|_| false), "a node with all its voters is not settled");
+    let shard = ShardId(pick(&mut rng, &[0, 3, 7]));
+    it.handle(Event::LostLeadership(shard));
+    let lacks_leader = it.machine.awaited().any(|it| it.shard == shard && it.missing == Missing::Leader);
+    assert!(lacks_leader, "a deposed leader still counts");
+}
+
+/// A shard has an additional voter while the need lasts, the limit has room, and the node takes shards.
+pub(super) fn needs(mut rng: Rng) {
+    let mut options = Options { replication: 1, ..Options::default() };
+    (options.limits.needed, options.limits.needed_for) = (1, Duration::from_secs(2));
+    let mut it = Subject::new(&mut rng, &options, 1, 5);
+    let shard = ShardId(0);
+    let target = |it: &Subject| it.machine.moves().next().expect("the shard has too many voters").to;
+    let proposed = target(&it);
+    let others: Vec<u8> = (1..5).filter(|number| !proposed.contains(&node(*number))).collect();
+    let (first, second) = (node(others[0]), node(others[1]));
+    for _ in 0..=rng.below(3) {
+        it.handle(Event::Needed { shard, node: first });
+        it.handle(Event::Needed { shard, node: second });
+        it.wait(Duration::from_millis(1_500));
+        let voters = target(&it);
+        assert!(voters.contains(&first) && voters.len() == 2, "{voters:?} for a need of {first:?}");
+    }
+    if rng.chance(0.5) {
+        it.wait(Duration::from_millis(600));
+    } else {
+        // The node may return with another build.
+        let restarting = Candidate { stops: true, ..candidate(others[0]) };
+        for state in [restarting, candidate(others[0])] {
+            it.view.insert(others[0], state);
+            it.show_view();
+        }
+    }
+    assert_eq!(target(&it), proposed, "a need does not end");
+    it.handle(Event::Needed { shard, node: second });
+    assert!(target(&it).contains(&second), "a need that has ended still takes room");
+}

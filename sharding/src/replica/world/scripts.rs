@@ -1,0 +1,50 @@
+//! One replica among scripted peers.
+//!
+//! Some rules matter only if a message is very late, a disk stalls while its node still answers, or several events
+//! share one batch. A whole shard under random faults almost never gets there. Here a script plays all other replicas,
+//! so it can create each such situation directly, with random numbers, and demand the exact outcome.
+
+mod following;
+mod leading;
+mod leaving;
+mod moving;
+mod peers;
+mod records;
+mod subject;
+
+use gritmesh_runtime::{Rng, Seed};
+
+const SCRIPTS: [fn(Rng); 21] = [
+    following::promises,
+    following::transfer_to_slow_disk,
+    following::short_log,
+    following::snapshot,
+    following::hibernation,
+    leaving::removal_reports,
+    leaving::removal_queries,
+    leaving::quarantine,
+    leading::lease,
+    leading::failed_transfer,
+    leading::change_with_sick_voters,
+    leading::deposed_with_proposals,
+    leading::full_log,
+    leading::slow_snapshot,
+    leading::hibernation,
+    moving::slow_learner,
+    moving::quorum,
+    moving::lease_requests,
+    records::restart,
+    records::lost_id,
+    records::damaged_sole_voter,
+];
+
+/// Plays each script once.
+///
+/// # Panics
+/// If the replica breaks a rule.
+pub fn play(seed: u64) {
+    let mut seeds = Seed::from_number(seed).child("scripts").rng();
+    for script in SCRIPTS {
+        script(Seed::from_number(seeds.next_u64()).rng());
+    }
+}
