@@ -14,11 +14,13 @@
 //! * Every kept step has all its objects, and every history passes its verification.
 //! * A disk has no other rows, apart from packs that no history names. The scrubber removes exactly these packs.
 //! * Both replicas have equal rows after the same entry, whether they got there by the log or by a transfer.
+//! * Damage to any row of an object is found, and the copy of a peer repairs it.
 //!
-//! **Deliberately absent.** Damaged disks, messages from outside, and actors that share a token. Unit tests cover them.
+//! **Deliberately absent.** Messages from outside, which have a world of their own, and actors that share a token.
 
 mod activation;
 mod cuts;
+mod damage;
 mod disk_checks;
 mod follower;
 mod leader;
@@ -37,6 +39,7 @@ use gritmesh_testkit::{pick, weighted_events};
 
 use activation::Activation;
 use cuts::Cuts;
+use damage::check_repairs;
 use disk_checks::{check_disk, check_equal};
 use follower::Follower;
 use leader::Leader;
@@ -229,6 +232,7 @@ impl World {
         check_disk(&self.leader.store, self.leader.written())?;
         self.follower.catch_up(&mut self.rng, &self.leader)?;
         check_equal(&self.leader.store, &self.follower.store)?;
+        check_repairs(&mut self.rng, &self.leader.store.replica.tables)?;
         // The follower may stop between two commands of a cut, and catch up with the rest by a transfer.
         (0..ACTORS).try_for_each(|actor| self.cuts.cut_once(actor, &mut self.leader).map(drop))?;
         self.follower.follow(pick(&mut self.rng, &[0, ACTORS, ACTORS]), &self.leader)?;
@@ -236,6 +240,7 @@ impl World {
         check_disk(&self.leader.store, self.leader.written())?;
         self.follower.catch_up(&mut self.rng, &self.leader)?;
         check_equal(&self.leader.store, &self.follower.store)?;
+        check_repairs(&mut self.rng, &self.leader.store.replica.tables)?;
         scrub_all(&mut self.rng, &mut self.leader.store)?;
         scrub_all(&mut self.rng, &mut self.follower.store)
     }

@@ -1,12 +1,15 @@
 //! A snapshot transfer to a follower, which may be restarted or abandoned after any chunk.
 
-use gritmesh_runtime::{Rng, Token};
+use gritmesh_runtime::{Reads, Rng, Token};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::draws::small_limits;
-use super::violation::Checked;
+use super::violation::{Checked, same};
 use crate::fixtures::Replica;
-use crate::{Chunk, Cursor, SnapshotAssembly, TransferLimits, TransferRequest, next_chunk};
+use crate::{
+    Chunk, Cursor, IdempotencyRow, SnapshotAssembly, TransferLimits, TransferRequest, disk_tables, keys,
+    next_chunk,
+};
 
 /// A copy of the leader's disk.
 pub(super) struct LeaderSnapshot {
@@ -16,6 +19,20 @@ pub(super) struct LeaderSnapshot {
     pub(super) index: u64,
     /// No actor has more packs outside its history than this.
     pub(super) most_strays: u64,
+}
+
+impl LeaderSnapshot {
+    /// The time of the newest recorded answer. The clock of the shard must not be behind it.
+    fn newest_answer_ms(&self) -> Checked<Option<u64>> {
+        let range = keys::token_range(self.tokens.0, self.tokens.1);
+        let mut newest = None;
+        for (_, row) in
+            self.disk.scan(disk_tables::IDEMPOTENCY_RECORD, &range.start..&range.end, usize::MAX)?
+        {
+            newest = newest.max(Some(IdempotencyRow::decode(row)?.time_unix_ms));
+        }
+        Ok(newest)
+    }
 }
 
 /// A transfer that has begun.
@@ -51,6 +68,11 @@ impl RunningTransfer {
         for _ in 0..chunks {
             self.send_chunk(rng, &to.tables)?;
             if self.assembly.is_complete() {
+                same(
+                    "the newest answer",
+                    self.assembly.newest_answer_ms(),
+                    self.snapshot.newest_answer_ms()?,
+                )?;
                 to.tables.apply(&self.assembly.finish());
                 to.state.reload(self.snapshot.index);
                 return Ok(None);

@@ -59,6 +59,7 @@ impl Leader {
                 delivery.handle_acknowledged(now, pair, sequence, &mut out);
             }
             Input::Answer(sequence, Err(failure)) => {
+                let bodies = delivery.bodies_held();
                 delivery.handle_refused(now, pair, sequence, failure.clone(), &mut out);
                 let reported = out.iter().find_map(|effect| match effect {
                     DeliveryEffect::Failing { attempts, .. } => Some(*attempts),
@@ -71,6 +72,12 @@ impl Leader {
                     demand(is_in_time, || format!("the wait after {failure} is too long"))?;
                     let is_listed = delivery.refused_messages().any(|it| it.pair == *pair);
                     demand(is_listed, || format!("the message that failed with {failure} is not listed"))?;
+                    let others = pairs.iter().filter(|(other, _)| *other != pair);
+                    let (left, of_others) =
+                        (delivery.bodies_held(), others.map(|(_, it)| it.count()).sum::<u64>());
+                    demand(left < bodies && left as u64 <= of_others, || {
+                        format!("after {failure}, the pair waits with its bodies in memory")
+                    })?;
                 }
             }
             Input::Pruned(up_to) => {
@@ -166,6 +173,17 @@ impl Leader {
         let loads = pairs.values().filter(|model| model.loading.is_some()).count();
         demand(loads <= limits.delivery.loads_per_shard, || format!("{loads} reads are running"))?;
         delivery.outbox.audit()?;
+        let oldest = delivery.oldest();
+        same("whether a message is the oldest", oldest.is_some(), pending > 0)?;
+        same(
+            "the oldest age",
+            delivery.oldest_age(now),
+            oldest.as_ref().map(|it| now - it.since).unwrap_or_default(),
+        )?;
+        for waiting in delivery.refused_messages().chain(oldest) {
+            let expected = pairs.get(&waiting.pair).map(|model| (model.pending.start, model.count()));
+            same("a message that operators see", Some((waiting.sequence, waiting.behind + 1)), expected)?;
+        }
         let is_stalled = pending > 0 && loads == 0 && delivery.next_deadline().is_none();
         demand(!is_stalled, || "messages are pending, but no timer and no read is running".into())?;
         Ok(effects)

@@ -34,6 +34,8 @@ struct Attempts {
     failures: u32,
     /// The least and the greatest number of refusals by the handler that the leader may have counted.
     refusals: (u32, u32),
+    /// The time of the first refusal that the leader may have counted, and of the first that it must have counted.
+    refused_at: (Option<Instant>, Option<Instant>),
     /// The last reported number of panics, and whether a pause may have reset it.
     panics: (u32, bool),
 }
@@ -116,6 +118,8 @@ impl PairModel {
             FailureCode::Paused => attempts.panics = (if counts { 0 } else { panics }, true),
             FailureCode::ActorError if is_first => {
                 attempts.refusals = (attempts.refusals.0 + u32::from(counts), attempts.refusals.1 + 1);
+                let (possible, certain) = attempts.refused_at;
+                attempts.refused_at = (possible.or(Some(now)), certain.or_else(|| counts.then_some(now)));
             }
             _ => attempts.panics = reported.map_or(attempts.panics, |count| (count, false)),
         }
@@ -153,6 +157,11 @@ impl PairModel {
                 same("the first message that is held", *held_from, first)?;
                 let (least, most) = if sequence == first { attempts.refusals } else { (0, 0) };
                 demand((least..=most).contains(&refusals.count), || "the refusals are miscounted".into())?;
+                let (possible, certain) = attempts.refused_at;
+                let age =
+                    |since: Option<Instant>| since.filter(|_| sequence == first).map(|since| now - since);
+                let ages = age(certain).unwrap_or_default()..=age(possible).unwrap_or_default();
+                demand(ages.contains(&refusals.age(now)), || "the age of the refusals is wrong".into())?;
                 if sequence == first {
                     attempts.is_owed = false;
                     attempts.in_flight_until = Some(now + limits.resend_min.min(limits.resend_max));

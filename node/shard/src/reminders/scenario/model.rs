@@ -6,6 +6,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Failure, FailureCode, Instant};
 use gritmesh_testkit::Audit;
 
+use crate::backoff::Refusals;
 use crate::limits::ShardLimits;
 use crate::reminders::{PendingReminder, ReminderEffect, ReminderName, Reminders};
 use crate::worlds::violation::{Checked, demand, same};
@@ -23,6 +24,7 @@ struct Known {
     phase: Phase,
     failures: u32,
     refusals: u32,
+    first_refusal: Option<Instant>,
     panics: u32,
     /// Whether the clock was set back before the due time after an attempt. The next attempt may then be no retry.
     was_early: bool,
@@ -49,6 +51,7 @@ impl Model {
                 phase: Phase::Waiting,
                 failures: 0,
                 refusals: 0,
+                first_refusal: None,
                 panics: 0,
                 was_early: false,
             };
@@ -68,7 +71,10 @@ impl Model {
         known.back_off(now, failure, &self.limits);
         match failure.map(|failure| failure.code) {
             Some(FailureCode::Paused) => known.panics = 0,
-            Some(FailureCode::ActorError) => known.refusals += 1,
+            Some(FailureCode::ActorError) => {
+                known.refusals += 1;
+                known.first_refusal = known.first_refusal.or(Some(now));
+            }
             Some(FailureCode::Panicked) => {
                 known.panics += 1;
                 self.report = Some((name.clone(), known.panics));
@@ -94,9 +100,7 @@ impl Model {
         let mut report = None;
         for effect in effects {
             match effect {
-                ReminderEffect::Fire { reminder, refusals, .. } => {
-                    self.fire(now, reminder, refusals.count)?
-                }
+                ReminderEffect::Fire { reminder, refusals, .. } => self.fire(now, reminder, *refusals)?,
                 ReminderEffect::Failing { reminder, attempts, .. } => {
                     report = Some((reminder.clone(), *attempts))
                 }
@@ -111,10 +115,22 @@ impl Model {
             (self.known.len(), self.count(Known::is_firing), letters),
         )?;
         machine.index.audit()?;
+        if !effects.is_empty() {
+            self.check_refused(machine)?;
+        }
         self.check_deadline((now, unix_ms), machine.next_deadline())
     }
 
-    fn fire(&mut self, now: Instant, reminder: &PendingReminder, refusals: u32) -> Checked {
+    /// Checks that operators see each reminder that its handler keeps refusing, and none that has never failed.
+    fn check_refused(&self, machine: &Reminders) -> Checked {
+        let listed: Vec<ReminderName> = machine.refused_reminders().map(|it| it.reminder.key()).collect();
+        self.known.iter().try_for_each(|(name, known)| {
+            let is_right = if listed.contains(name) { known.failures > 0 } else { known.refusals == 0 };
+            demand(is_right, || format!("{known:?} is wrong in the list of refused reminders"))
+        })
+    }
+
+    fn fire(&mut self, now: Instant, reminder: &PendingReminder, refusals: Refusals) -> Checked {
         let (limits, of_actor) = (self.limits.reminders, self.firings_of(reminder));
         let retries = self.count(|known| known.is_firing() && known.failures > 0 && !known.was_early);
         let has_room = self.count(Known::is_firing) < limits.firings_per_shard;
@@ -128,7 +144,11 @@ impl Model {
         };
         demand(has_room && may_fire, || format!("a firing ignores a limit or a backoff: {known:?}"))?;
         known.phase = Phase::Firing { until: now + limits.silence };
-        same("the refusals of a firing", refusals, known.refusals)
+        same(
+            "the refusals of a firing",
+            (refusals.count, refusals.since),
+            (known.refusals, known.first_refusal),
+        )
     }
 
     /// Checks that the machine has done all due work, and wakes up in time for the rest.

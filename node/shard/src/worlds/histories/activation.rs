@@ -15,7 +15,7 @@ use super::model::{ActorData, Fill, ModelStep, Place, address, entry_key, key};
 use crate::disk_tables;
 use crate::fixtures::on_commit;
 use crate::worlds::violation::{Checked, demand, same};
-use crate::{Command, Histories, HistoryLimits, ReminderRow, StepCommand, keys};
+use crate::{ActorKey, Command, Histories, HistoryLimits, ReminderRow, StepCommand, keys};
 
 /// Collections have keys below this number.
 pub(super) const KEYS: u64 = 20;
@@ -29,6 +29,8 @@ pub(super) struct Activation {
     pub(super) newest: Option<ObjectId>,
     pub(super) number: usize,
     pub(super) data: ActorData,
+    /// Whether the newest step has values. During a turn, `data` already has the changes of the next step.
+    has_values: bool,
     /// The rows that this activation has written or deleted, each with the number of its step.
     pub(super) rows: BTreeMap<Place, (usize, Option<Bytes>)>,
     /// The number of dead letters at load time plus those that this activation has made, and the limit of letters.
@@ -48,6 +50,7 @@ impl Activation {
             newest: steps.last().map(|step| step.id),
             number: steps.len(),
             data: steps.last().map(|step| step.data.clone()).unwrap_or_default(),
+            has_values: steps.last().is_some_and(|step| step.data.has_values()),
             rows: BTreeMap::new(),
             letters: (leader.written().letters(actor).len(), limits.letters),
             is_broken: Rc::default(),
@@ -72,12 +75,21 @@ impl Activation {
         rows: impl FnOnce(ObjectId, &mut ActorData) -> Vec<(Place, Option<Bytes>)>,
     ) -> Checked<Box<StepCommand>> {
         let (deletes, (on_commit, result)) = (draft.deletes, on_commit());
+        let volatile = draft.sends.iter().filter(|sent| !sent.durable).count();
+        let caused_by = match &draft.origin {
+            InvocationSource::Message { from, .. } if !draft.sends.is_empty() => Some(ActorKey::of(from)),
+            _ => None,
+        };
         self.history.commit(Some(draft), on_commit);
         same("the result of a step before its commit", result.lock().clone(), None)?;
         let proposal = leader.node.queue.lock().pop().ok_or("a step is not proposed")?;
         let Command::Step(step) = proposal.command.clone() else {
             return Err("a proposal is no step".into());
         };
+        same("whether a full disk accepts the step", proposal.frees_space, deletes && self.has_values)?;
+        same("the cause of the messages", &proposal.caused_by, &caused_by)?;
+        same("the messages to volatile actors", proposal.volatile.len(), volatile)?;
+        self.has_values = self.data.has_values();
         let rows = rows(step.head, &mut self.data);
         self.number += 1;
         self.rows.extend(rows.iter().map(|(place, row)| (place.clone(), (self.number, row.clone()))));

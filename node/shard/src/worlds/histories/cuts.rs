@@ -103,6 +103,23 @@ fn excess(history: &ModelHistory, kept: &KeptHistory, now_unix_ms: u64) -> usize
     (0..steps.len().saturating_sub(1)).take_while(may_go).count()
 }
 
+/// Checks the time at which the next cut is due. A cut must have work by then, and may wait only until the history
+/// exceeds a limit by half.
+fn check_due(history: &ModelHistory, kept: &KeptHistory, due: Option<u64>, now_unix_ms: u64) -> Checked {
+    let late = KeptHistory {
+        steps: kept.steps.map(|steps| steps + steps / 2),
+        age: kept.age.map(|age| age + age / 2),
+    };
+    let has_work =
+        |kept: &KeptHistory, time: u64| history.remainder.is_some() || excess(history, kept, time) > 0;
+    for time in [now_unix_ms, now_unix_ms + 5_000, now_unix_ms + 60_000] {
+        let is_right =
+            if due.is_some_and(|due| due <= time) { has_work(kept, time) } else { !has_work(&late, time) };
+        demand(is_right, || format!("at {time}, the next cut down to {kept:?} is due at {due:?}"))?;
+    }
+    Ok(())
+}
+
 /// Plans a cut and checks the plan. The disk does not change meanwhile, so it serves as the snapshot.
 fn plan(
     actor: usize,
@@ -116,9 +133,7 @@ fn plan(
     let has_work = excess > 0 || history.remainder.is_some();
     if let Some(head) = crate::state::read_head(&key, reads)? {
         same("the excess steps", excess_history(reads, &key, &head, kept, now)?.0, excess as u64)?;
-        let is_due = cut_due_unix_ms(reads, &key, &head, kept)?.is_some_and(|due| due <= now);
-        let is_urgent = history.remainder.is_some() || history.kept()[1..].iter().any(|step| step.deletes);
-        demand(if is_due { has_work } else { !is_urgent }, || format!("whether a cut is due: {is_due}"))?;
+        check_due(history, kept, cut_due_unix_ms(reads, &key, &head, kept)?, now)?;
     }
     let planner = CutPlanner::begin(reads, &key, kept, now, limits)?;
     same("whether a cut is planned", planner.is_some(), has_work)?;

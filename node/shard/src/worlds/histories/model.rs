@@ -47,6 +47,11 @@ pub(super) struct ActorData {
 }
 
 impl ActorData {
+    /// Whether a deletion would remove anything.
+    pub(super) fn has_values(&self) -> bool {
+        self.state.is_some() || self.collections.iter().any(|entries| !entries.is_empty())
+    }
+
     /// The entries of a collection, from a key on.
     pub(super) fn entries(&self, field: usize, from: u8) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.collections[field].range(from..).map(move |(at, value)| (entry_key(field, *at), value.bytes()))

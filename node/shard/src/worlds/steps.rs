@@ -1,0 +1,40 @@
+//! A simulated world from one seed: the rules for the steps of an actor that the other worlds do not reach.
+//!
+//! **Problem.** The worlds of `histories` and `purges` vary the order of ordinary steps. They never reach the limits of
+//! a step, and they ignore most of what operators read.
+//!
+//! **Design.** Each episode has a fresh shard that commits at once, and one topic: the room for dead letters, steps
+//! that are refused, purges, the forgetting of peers, or the queries of operators.
+
+mod inspection;
+mod outside_room;
+mod peers;
+mod purging;
+mod refused;
+mod room;
+
+use gritmesh_runtime::{Rng, Seed};
+
+use super::violation::Checked;
+
+type Episode = fn(&mut Rng) -> Checked;
+
+const EPISODES: [(&str, Episode); 8] = [
+    ("room for letters", room::play),
+    ("limits of a step", refused::play_limits),
+    ("unreadable rows", refused::play_unreadable),
+    ("refused firings", room::play_firings),
+    ("room for letters from outside", outside_room::play),
+    ("purges", purging::play),
+    ("forgetting", peers::play),
+    ("queries of operators", inspection::play),
+];
+
+/// Simulates steps at their limits, and the queries of operators.
+///
+/// # Errors
+/// If a limit is ignored, a refused step has an effect, or a query differs from the model.
+pub fn play(seed: u64) -> Result<(), String> {
+    let mut rng = Seed::from_number(seed).rng();
+    EPISODES.iter().try_for_each(|(name, play)| play(&mut rng).map_err(|wrong| format!("{name}: {wrong}")))
+}
