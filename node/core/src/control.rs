@@ -18,6 +18,8 @@ mod event;
 mod format_levels;
 mod founding;
 mod translation;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

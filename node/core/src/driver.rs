@@ -25,6 +25,8 @@
 //! performed after its release. Only the serialization of an application's messages and answers runs under the lock.
 
 mod holder;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::sync::Arc;
 

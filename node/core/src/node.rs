@@ -16,7 +16,7 @@ mod announced_builds;
 mod answers;
 mod any_node;
 mod applications;
-mod builds;
+pub(crate) mod builds;
 mod bulk;
 mod calls;
 mod cluster_view;

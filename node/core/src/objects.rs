@@ -25,6 +25,8 @@
 mod cache;
 pub(crate) mod catalog;
 mod claim_pages;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod client_world;
 mod error;
 mod holder;
 mod rows;

@@ -14,6 +14,8 @@
 //! Queries about one actor: [`crate::admin`] sends them to the leader of the actor's shard.
 
 mod error;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::BTreeMap;
 

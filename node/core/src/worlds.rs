@@ -2,14 +2,21 @@
 
 mod engines;
 
+pub use crate::control::world::play as play_control;
+pub use crate::driver::world::play as play_drivers;
 pub use crate::duplicate_filter::world::play as play_duplicates;
 pub use crate::engine::router::world::play as play_router;
 pub use crate::engine::write_behind::world::play as play_write_behind;
+pub use crate::node::builds::world::play as play_other_builds;
 pub use crate::node::copies::world::play as play_copies;
+pub use crate::node::deployments::world::play as play_deployed_builds;
 pub use crate::objects::catalog::world::play as play_catalog;
+pub use crate::objects::client_world::play as play_piece_client;
 pub use crate::objects::world::play as play_holder;
 pub use crate::passivation::world::play as play_passivation;
+pub use crate::requests::world::play as play_requests;
 pub use crate::shard::audit::commits_world::play as play_commits;
 pub use crate::shard::outputs::cuts::world::play as play_cuts;
 pub use crate::shard::time::world::play as play_shard_time;
+pub use engines::episodes::play as play_episodes;
 pub use engines::play as play_engines;

@@ -21,6 +21,9 @@
 //! **Deliberately absent.** A search for a build in the schemas of all nodes. A leader asks only when its build
 //! cannot run a call. That costs one round trip in a rare case.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use gritmesh_runtime::{Instant, NodeId, ShardId};

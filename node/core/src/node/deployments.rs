@@ -14,6 +14,8 @@ mod report;
 mod rounds;
 mod stored_work;
 mod survey;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::fmt;
 use std::sync::Arc;

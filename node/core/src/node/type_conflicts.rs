@@ -60,7 +60,7 @@ async fn compare(node: &Node, member: NodeId) -> Result<(), NodeRequestError> {
 
 /// The breaking differences between types that have the same name in two schemas. Omits a type if either of its
 /// definitions can replace the other.
-fn conflicts(own: &Schema, other: &Schema) -> Vec<Finding> {
+pub(super) fn conflicts(own: &Schema, other: &Schema) -> Vec<Finding> {
     let mut conflicts = Vec::new();
     for (name, own) in &own.types {
         let Some(other) = other.types.get(name).filter(|other| *other != own) else { continue };

@@ -18,6 +18,7 @@ mod conditions;
 mod disk;
 mod disk_checks;
 mod draft;
+pub(super) mod episodes;
 mod faults;
 mod host;
 mod model;

@@ -211,7 +211,7 @@ impl Scene {
     }
 }
 
-fn routes(table: ShardTable) -> Arc<Routes> {
+pub(super) fn routes(table: ShardTable) -> Arc<Routes> {
     let types = Some(Arc::from(["t".to_owned()]));
     let host = |node| RoutingMember { node: node_id(node), weight: 1, alive: true, types: types.clone() };
     let routing = Routing::new(&table, Arc::new(Hosting::new((0..NODES).map(host))));

@@ -1,0 +1,72 @@
+//! Episodes: a few engines are led into one rare situation, and must then do what is promised for it.
+//!
+//! **Problem.** Under random faults, only those rules can be checked that hold at all times. Many rules of an engine
+//! say that something happens at once, or not before something else, and only in one situation: while two disks are
+//! full, or before the first routes arrive.
+//!
+//! **Design.** In an episode no work takes time, but any kind of work can be held back on any node. So the outcome of
+//! each situation is certain. The seed draws the episode, its nodes and sizes, and the order of all work. In the end,
+//! the shard must reach its target with equal replicas, and leave nothing behind.
+//!
+//! **Deliberately absent.** Lost and repeated packets, and batches that are lost after their result was reported. The
+//! [world of engines](super) has them.
+
+mod bench;
+mod cuts;
+mod damage;
+mod disks;
+mod ending;
+mod hand_overs;
+mod leaders;
+mod removals;
+mod site;
+mod steps;
+mod transfers;
+
+use gritmesh_runtime::Seed;
+use gritmesh_testkit::pick;
+
+use bench::Bench;
+
+const EPISODES: &[fn(&mut Bench)] = &[
+    disks::full_replicas,
+    disks::refused_batch,
+    disks::failed_batch,
+    transfers::disturbed,
+    transfers::disturbed,
+    transfers::disturbed,
+    transfers::scrubbed,
+    transfers::onto_full_disk,
+    transfers::abandoned,
+    transfers::over_slow_link,
+    transfers::onto_slow_disk,
+    removals::before_routes,
+    removals::during_load,
+    removals::of_forgotten_learner,
+    removals::older_release,
+    damage::at_start,
+    damage::at_start,
+    damage::while_running,
+    damage::of_tombstone,
+    damage::of_all_replicas,
+    hand_overs::with_running_handlers,
+    hand_overs::failing,
+    hand_overs::to_unable_node,
+    leaders::run_outside_message,
+    leaders::pause_actor,
+    leaders::expire_answers,
+    leaders::stop,
+    cuts::by_age,
+    cuts::with_late_plan,
+    cuts::across_purge,
+];
+
+/// Runs the episode of one seed.
+///
+/// # Panics
+/// If an engine breaks a promise. The text says which.
+pub fn play(seed: u64) {
+    let mut rng = Seed::from_number(seed).rng();
+    let episode = pick(&mut rng, EPISODES);
+    episode(&mut Bench::new(rng));
+}

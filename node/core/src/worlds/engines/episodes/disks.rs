@@ -1,0 +1,97 @@
+//! Episodes with disks that are full, overloaded or broken.
+
+use gritmesh_runtime::{DiskError, DiskSpace, FailureCode};
+use gritmesh_shard::{ActorKey, Command};
+use gritmesh_testkit::pick;
+
+use super::bench::{Bench, ms};
+use super::ending::finish;
+use super::site::Queue;
+use super::steps::{Outcome, fill, new_address, observe, propose, try_step};
+use crate::engine::{Effect, Event};
+use crate::shard::ShardEvent;
+
+/// A leader refuses steps at once exactly if its own disk is full, or if no majority of the voters has room.
+pub(super) fn full_replicas(bench: &mut Bench) {
+    let voters = pick(&mut bench.rng, &[2, 3, 3, 3, 4]);
+    bench.found(voters);
+    for _ in 0..8 {
+        let is_full = |node| bench.rng.chance(if node == 0 { 0.2 } else { 0.6 });
+        let full: Vec<bool> = (0..voters).map(is_full).collect();
+        full.iter().enumerate().for_each(|(node, is_full)| bench.disk(node).set_full(*is_full));
+        let free_bytes = if full[0] { pick(&mut bench.rng, &[0, 499, 500, 799]) } else { 10_000 };
+        *bench.sites[0].disk.space.lock() = Some(DiskSpace { free_bytes, reserve_bytes: 800 });
+        // The followers report their disks with their answers.
+        bench.tell_shard(0, ShardEvent::CheckLeadership);
+        bench.advance(ms(300));
+        let has_room = !full[0] && 2 * full.iter().filter(|is_full| !**is_full).count() > voters;
+        let expected = |is_taken: bool| Some(if is_taken { Ok(()) } else { Err(FailureCode::DiskFull) });
+        assert_eq!(try_step(bench, 0).get(), expected(has_room), "a step with the full disks {full:?}");
+        assert_eq!(observe(bench, 0).get(), Some(Ok(())), "a read with the full disks {full:?}");
+        let command = Command::Resume { actor: ActorKey::of(&new_address(bench, true)) };
+        let freeing = propose(bench, 0, command, true).get();
+        assert_eq!(
+            freeing,
+            expected(free_bytes >= 500),
+            "a deletion with {free_bytes} of 800 reserved bytes"
+        );
+    }
+    // A hibernating shard sends nothing that would withdraw the reports, so they must expire.
+    bench.set_target(&[]);
+    bench.advance(ms(4_000));
+    (0..voters).for_each(|node| bench.disk(node).set_full(false));
+    bench.advance(bench.limits.engine.full_heard_for + ms(500));
+    fill(bench, 0, 1);
+    finish(bench, &[0, 1, 2]);
+}
+
+/// Makes one step whose batch is in flight, and one that waits behind it. The batch then fails.
+fn fail_batch(bench: &mut Bench, error: DiskError) -> (Outcome, Outcome) {
+    bench.found(1);
+    bench.hold(0, Queue::Batch);
+    let steps = (try_step(bench, 0), try_step(bench, 0));
+    bench.sites[0].write_error = Some(error);
+    bench.release(0, Queue::Batch);
+    steps
+}
+
+/// A refused batch is retried until it is written. Only a full disk makes the leader refuse other steps.
+pub(super) fn refused_batch(bench: &mut Bench) {
+    let is_full = bench.rng.chance(0.6);
+    let (proposed, queued) = fail_batch(bench, if is_full { DiskError::Full } else { DiskError::Overloaded });
+    let expected = is_full.then_some(Err(FailureCode::DiskFull));
+    assert_eq!(queued.get(), expected, "a step that waits behind a refused batch");
+    let pause = ms(bench.rng.below(2_000));
+    bench.advance(pause);
+    let later = try_step(bench, 0);
+    assert_eq!(later.get(), expected, "a step while the disk refuses a batch");
+    if is_full {
+        let command = Command::Resume { actor: ActorKey::of(&new_address(bench, true)) };
+        assert_eq!(propose(bench, 0, command, true).get(), expected, "a deletion while no batch fits");
+    }
+    assert_eq!(proposed.get(), None, "a step is decided although its entry is not on the disk");
+    bench.sites[0].write_error = None;
+    let is_done = |_: &Bench| proposed.is_ok() && (is_full || (queued.is_ok() && later.is_ok()));
+    bench.wait("the steps of a refused batch are committed", 1_000, is_done);
+    finish(bench, &[0]);
+}
+
+/// After a failure of the disk, an engine halts: it ends all commits, and writes nothing more.
+pub(super) fn failed_batch(bench: &mut Bench) {
+    let (proposed, queued) = fail_batch(bench, DiskError::Corrupt { detail: "a fault".to_owned() });
+    let is_fatal = bench.sites[0].effects.iter().any(|effect| matches!(effect, Effect::Fatal(_)));
+    assert!(is_fatal, "a node continues after a failure of its disk");
+    assert_eq!(proposed.get(), Some(Err(FailureCode::Unknown)), "a step whose batch has failed");
+    assert_eq!(queued.get(), Some(Err(FailureCode::NotDelivered)), "a step behind a failed batch");
+    bench.hold(0, Queue::Batch);
+    if bench.rng.chance(0.5) {
+        bench.tell(0, Event::Stop);
+    }
+    for outcome in [try_step(bench, 0), observe(bench, 0)] {
+        assert_eq!(outcome.get(), Some(Err(FailureCode::NotDelivered)), "a request to a halted engine");
+    }
+    bench.advance(ms(1_500));
+    assert_eq!(bench.sites[0].waiting(Queue::Batch), 0, "a halted engine writes");
+    bench.crash(0);
+    finish(bench, &[0]);
+}
