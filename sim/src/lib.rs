@@ -53,7 +53,7 @@ pub use options::{DiskFaults, NetworkFaults, SchedulingFaults, TraceOptions, Wor
 pub use options_file::{OptionsFileError, Overrides, read};
 pub use run::{
     ChosenLimit, LimitChoice, LimitError, Marks, Report, RunOptions, Verdict, limits_with, parse_seed, plan,
-    run, run_and_inspect,
+    run, run_and_inspect, run_cluster,
 };
 pub use shrink::{OnProgress, ShrinkProgress, shrink};
 pub use space_time::SpaceTime;

@@ -213,7 +213,7 @@ fn clock_believed_after(seed: &Seed) -> Duration {
     Duration::from_secs(SECONDS[drawn as usize])
 }
 
-/// Runs a cluster through all phases and checks every invariant.
+/// Runs a cluster through all phases and checks every invariant. Then runs the small worlds and drills of the seed.
 ///
 /// # Panics
 /// If [`limits_with`] rejects the chosen [limits](RunOptions::limits).
@@ -221,18 +221,26 @@ pub fn run(options: RunOptions) -> Report {
     run_and_inspect(options, |_| ())
 }
 
+/// Like [`run`], but without the small worlds and drills, which do not affect the cluster.
+///
+/// # Panics
+/// In the same cases as [`run`].
+pub fn run_cluster(options: RunOptions) -> Report {
+    run_with_worlds(options, [], |_| ())
+}
+
 /// Runs a cluster like [`run`], and then passes the history of clients and actors to `inspect`.
 ///
 /// # Panics
 /// In the same cases as [`run`].
 pub fn run_and_inspect(options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
-    run_with_worlds(options, alone::WORLDS, inspect)
+    run_with_worlds(options, alone::all(), inspect)
 }
 
 /// Runs a cluster, and then only the given small worlds.
-pub(crate) fn run_with_worlds(
+fn run_with_worlds(
     mut options: RunOptions,
-    worlds: &[alone::SmallWorld],
+    worlds: impl IntoIterator<Item = &'static alone::SmallWorld>,
     inspect: impl FnOnce(&History),
 ) -> Report {
     let plan = plan(&options);
@@ -312,15 +320,6 @@ fn finish_trace(sim: &mut Sim) {
     }
 }
 
-/// Makes the scrubbers of the nodes so fast that they find rotten data within a run.
-fn scrub_often(limits: &mut NodeLimits) {
-    let scrub = &mut limits.scrub;
-    (scrub.round_every, scrub.look_every) = (Duration::from_secs(5), Duration::from_secs(1));
-    (scrub.page_pause, scrub.repair_time) = (Duration::from_millis(1), Duration::from_secs(1));
-    // The removal of packs then races with the newest steps, and spares no history.
-    (scrub.recent, scrub.searched_steps, scrub.searched_bytes) = (Duration::ZERO, u64::MAX, u64::MAX);
-}
-
 /// The options of all nodes of a run.
 fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> NodeOptions {
     let seed = parse_seed(&options.seed);
@@ -344,7 +343,7 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
         (limits.builds.answer, limits.pulls.asks) = (production.builds.answer, production.pulls.asks);
     }
     if plan.classes.rotting_disks {
-        scrub_often(&mut limits);
+        limits::scrub_often(&mut limits);
     }
     let replace_after = replace_after(&seed, plan.classes);
     let prune_every = if plan.classes.deployments { PRUNE_EVERY } else { NodeOptions::default().prune_every };

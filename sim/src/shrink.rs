@@ -22,7 +22,7 @@ use std::num::NonZero;
 use std::thread;
 
 use crate::options::TraceOptions;
-use crate::run::{Report, RunOptions, run};
+use crate::run::{Report, RunOptions, alone, run, run_cluster};
 
 /// Number of seeds with which a smaller run is tried, including the seed that the run already has.
 const SEEDS_TRIED: u64 = 3;
@@ -79,6 +79,7 @@ pub(crate) fn smallest_failing(
 
 /// Performs several runs in parallel. Returns the index of the first whose earliest violation has the kind `code`.
 fn first_with(code: &str, smaller: &[RunOptions]) -> Option<usize> {
+    let run = if code == alone::CODE { run } else { run_cluster };
     let codes: Vec<Option<&str>> = thread::scope(|scope| {
         let begin = |options: RunOptions| scope.spawn(move || first_code(&run(options)));
         let running: Vec<_> = smaller.iter().map(quiet).map(begin).collect();

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use gritmesh_sim::{Aim, ChosenLimit, Classes, LimitChoice, Plan, RunOptions, Verdict, plan, run};
+use gritmesh_sim::{
+    Aim, ChosenLimit, Classes, LimitChoice, Plan, RunOptions, Verdict, plan, run, run_cluster,
+};
 use serde::Deserialize;
 
 /// A file of the folder `regressions`: a run that once found a bug.
@@ -120,7 +122,7 @@ fn stay_fixed(first: usize) {
             ..RunOptions::of_seed(regression.seed.clone())
         };
         options.plan = Some(regression.plan(plan(&options)));
-        let report = run(options);
+        let report = if regression.found == "machines_alone" { run(options) } else { run_cluster(options) };
         if report.verdict() != Verdict::Clean {
             failed.push(format!("{name} is back:\n{}\n{report}", report.plan));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gritmesh_core::{Mark, Sabotage};
 use gritmesh_sim::{
     ChosenLimit, Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions,
-    Verdict, parse_seed, run,
+    Verdict, parse_seed, run, run_cluster,
 };
 
 /// Seeds that have found the bugs which take longest to find. They are tried first, which only saves time: if such a
@@ -17,8 +17,8 @@ const LIKELY_SEEDS: [(Sabotage, &str, u64); 3] = [
     (Sabotage::RunRepeated, "not_delivered_not_run", 20),
 ];
 
-/// Checks that the runs of these seeds have no findings. Every test run covers 100 seeds, in two parts so
-/// that two cores share them. `./run verify` covers a thousand.
+/// Checks that the runs of these seeds have no findings. Every test run covers 100 seeds, in four parts so
+/// that none counts as hung. `./run verify` covers a thousand.
 fn are_clean(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let report = run(RunOptions::drawn(seed.to_string()));
@@ -27,13 +27,23 @@ fn are_clean(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn seeds_1_to_50_are_clean() {
-    are_clean(1..51);
+fn seeds_1_to_25_are_clean() {
+    are_clean(1..26);
 }
 
 #[test]
-fn seeds_51_to_100_are_clean() {
-    are_clean(51..101);
+fn seeds_26_to_50_are_clean() {
+    are_clean(26..51);
+}
+
+#[test]
+fn seeds_51_to_75_are_clean() {
+    are_clean(51..76);
+}
+
+#[test]
+fn seeds_76_to_100_are_clean() {
+    are_clean(76..101);
 }
 
 /// `gritmesh sim sweep` fails if a thousand seeds do not reach every mark. This test needs fewer seeds.
@@ -41,7 +51,7 @@ fn seeds_51_to_100_are_clean() {
 fn late_answers_split_writes_and_takeovers_occur() {
     let mut missing = BTreeSet::from([Mark::GetsLateAnswer, Mark::SplitsWrite, Mark::FiresAfterTakeover]);
     for seed in 1..=100 {
-        let reached = run(RunOptions::drawn(seed.to_string())).marks.in_nodes;
+        let reached = run_cluster(RunOptions::drawn(seed.to_string())).marks.in_nodes;
         missing.retain(|mark| !reached.contains_key(mark));
         if missing.is_empty() {
             return;
@@ -52,7 +62,7 @@ fn late_answers_split_writes_and_takeovers_occur() {
 
 #[test]
 fn actors_forget_peers_in_some_run() {
-    let marks = |seed: u64| run(RunOptions::drawn(seed.to_string())).marks.in_nodes;
+    let marks = |seed: u64| run_cluster(RunOptions::drawn(seed.to_string())).marks.in_nodes;
     assert!((1..=100).any(|seed| marks(seed).contains_key(&Mark::ForgetsPeers)));
 }
 
@@ -68,7 +78,7 @@ fn caught_in(sabotage: Sabotage, code: &str, prepare: fn(RunOptions) -> RunOptio
         // With one engine, the numbers of calls are small and reused soon. Then an old answer more often
         // reaches a newer call with the same number.
         let options = RunOptions { sabotage, engines: 1, ..RunOptions::of_seed(seed.to_string()) };
-        run(prepare(options)).findings.iter().any(|finding| finding.code == code)
+        run_cluster(prepare(options)).findings.iter().any(|finding| finding.code == code)
     };
     let likely = LIKELY_SEEDS.iter().filter(|likely| (likely.0, likely.1) == (sabotage, code));
     let seed = likely.map(|likely| likely.2).chain(1..=LIMIT).find(finds);

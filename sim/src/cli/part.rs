@@ -9,8 +9,8 @@ use clap::Args;
 
 use super::context::{CliContext, refused};
 use crate::options::TraceOptions;
-use crate::run::alone::{self, WORLDS};
-use crate::run::{RunOptions, Verdict, parse_seed, run_with_worlds};
+use crate::run::alone;
+use crate::run::{RunOptions, Verdict, parse_seed, run_cluster};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -23,20 +23,20 @@ pub(super) struct Arguments {
 
 pub(super) fn run_part(arguments: &Arguments, context: &mut CliContext<'_>) -> io::Result<u8> {
     let Some(name) = arguments.name.as_deref() else {
-        WORLDS.iter().try_for_each(|world| writeln!(context.out, "world {}", world.name))?;
+        alone::all().try_for_each(|world| writeln!(context.out, "world {}", world.name))?;
         return Ok(Verdict::Clean.exit_code());
     };
     if name == "cluster" {
         let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
         let options = RunOptions { trace, ..RunOptions::drawn(arguments.seed.clone()) };
-        let report = run_with_worlds(options, &[], |_| ());
+        let report = run_cluster(options);
         write!(context.out, "{report}")?;
         return Ok(report.verdict().exit_code());
     }
-    let Some(world) = WORLDS.iter().find(|world| world.name == name) else {
+    let Some(world) = alone::all().find(|world| world.name == name) else {
         return refused(format!("a seed has no part with the name {name}"), context);
     };
-    let violations = alone::play(std::slice::from_ref(world), &parse_seed(&arguments.seed));
+    let violations = alone::play([world], &parse_seed(&arguments.seed));
     for violation in &violations {
         writeln!(context.out, "finding    {}: {violation}", alone::CODE)?;
     }

@@ -8,16 +8,16 @@ use gritmesh_runtime::Seed;
 
 use super::context::CliContext;
 use crate::run::Verdict;
-use crate::run::alone::{SmallWorld, WORLDS};
+use crate::run::alone::{self, SmallWorld};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The worlds to run; by default all
-    #[arg(value_name = "WORLD", value_parser = PossibleValuesParser::new(WORLDS.iter().map(|world| world.name)))]
+    /// The worlds and drills to run; by default all
+    #[arg(value_name = "WORLD", value_parser = PossibleValuesParser::new(alone::all().map(|world| world.name)))]
     names: Vec<String>,
-    /// Number of seeds for each world
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
-    seeds: u32,
+    /// Number of seeds for each world; by default 100, and 10 for a drill
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    seeds: Option<u32>,
     /// The first seed; the other seeds are drawn from it
     #[arg(long, default_value_t = 1)]
     from: u64,
@@ -31,7 +31,7 @@ pub(super) fn play(arguments: &Arguments, context: &mut CliContext<'_>) -> io::R
         arguments.names.is_empty() || arguments.names.iter().any(|name| name == world.name)
     };
     let mut failed = 0;
-    for world in WORLDS.iter().filter(is_chosen) {
+    for world in alone::all().filter(is_chosen) {
         failed += play_one(world, arguments, context)?;
     }
     Ok(if failed == 0 { Verdict::Clean } else { Verdict::Safety }.exit_code())
@@ -44,7 +44,8 @@ fn play_one(world: &SmallWorld, arguments: &Arguments, context: &mut CliContext<
     // first seed is used as it is, so that `--from` can repeat a violation.
     let (mut seed, mut rng) = (arguments.from, Seed::from_number(arguments.from).child(world.name).rng());
     let (mut run, mut failed) = (0_u32, 0);
-    while run < arguments.seeds && failed < arguments.failures {
+    let seeds = arguments.seeds.unwrap_or_else(|| world.runs_per_hundred.min(100));
+    while run < seeds && failed < arguments.failures {
         if let Err(violation) = world.run(seed) {
             writeln!(context.out, "finding      {violation}")?;
             failed += 1;
@@ -67,7 +68,7 @@ mod tests {
     /// The first finding in a world that fails only if the highest bit of its seed is set.
     fn first_finding(from: u64, seeds: u32) -> Option<String> {
         let world = SmallWorld::toy(|seed| if seed >> 63 == 0 { Ok(()) } else { Err(seed.to_string()) });
-        let arguments = Arguments { names: Vec::new(), seeds, from, failures: 1 };
+        let arguments = Arguments { names: Vec::new(), seeds: Some(seeds), from, failures: 1 };
         let (mut input, mut out, mut log) = ("".as_bytes(), Vec::new(), Vec::new());
         let elapsed = || Duration::ZERO;
         let mut context = CliContext { input: &mut input, out: &mut out, log: &mut log, elapsed: &elapsed };

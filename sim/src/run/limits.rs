@@ -203,6 +203,15 @@ pub fn limits_with(chosen: &[ChosenLimit]) -> Result<NodeLimits, LimitError> {
     Ok(limits)
 }
 
+/// Makes the scrubbers of the nodes so fast that they find rotten data within a run.
+pub(super) fn scrub_often(limits: &mut NodeLimits) {
+    let scrub = &mut limits.scrub;
+    (scrub.round_every, scrub.look_every) = (Duration::from_secs(5), Duration::from_secs(1));
+    (scrub.page_pause, scrub.repair_time) = (Duration::from_millis(1), Duration::from_secs(1));
+    // The removal of packs then races with the newest steps, and spares no history.
+    (scrub.recent, scrub.searched_steps, scrub.searched_bytes) = (Duration::ZERO, u64::MAX, u64::MAX);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

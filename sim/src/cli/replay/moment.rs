@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::cli::context::{CliContext, refused};
 use crate::diagram::Diagram;
 use crate::options::TraceOptions;
-use crate::run::{RunOptions, Verdict, run};
+use crate::run::{RunOptions, Verdict, run, run_cluster};
 use crate::world::NodeIndex;
 
 /// Maximum number of rows in the diagram of the events before the moment.
@@ -90,7 +90,7 @@ impl Moments {
         };
         let last = moments.iter().copied().max().unwrap_or(Instant::ZERO);
         let trace = TraceOptions { keep_until: last, ..TraceOptions::default() };
-        let report = run(RunOptions { capture_at: moments.clone(), ..options.again(trace) });
+        let report = run_cluster(RunOptions { capture_at: moments.clone(), ..options.again(trace) });
         if report.captured_states.len() < moments.len() {
             let took = report.virtual_time.as_secs_f64();
             return refused(format!("the run ends at {took} s, before the requested time"), context);

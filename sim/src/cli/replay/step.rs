@@ -14,7 +14,7 @@ use super::moment::{FINDING, Moments};
 use crate::cli::context::{CliContext, refused};
 use crate::cluster::ClusterState;
 use crate::options::TraceOptions;
-use crate::run::{RunOptions, Verdict, run};
+use crate::run::{RunOptions, Verdict, run, run_cluster};
 use crate::space_time::LINES_MAX;
 use crate::trace::{Kind, Line};
 use crate::world::NodeIndex;
@@ -185,7 +185,7 @@ impl<'a> Steps<'a> {
         }
         let at = self.lines[self.at].record.at;
         let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
-        let report = run(RunOptions { capture_at: vec![at], ..self.options.again(trace) });
+        let report = run_cluster(RunOptions { capture_at: vec![at], ..self.options.again(trace) });
         let state = report.captured_states.first().ok_or("the run ends before its nodes can be described")?;
         Ok(with_text(state, text).text(node))
     }

@@ -1,0 +1,83 @@
+//! Drills: short scenarios on a fresh cluster of whole nodes, each about one feature.
+//!
+//! **Problem.** The code between the machines runs uploads, deployments, scrubbers and the requests of operators. Its
+//! rules matter only in one situation each, for example while a holder is down. Random faults seldom meet that
+//! situation, and the invariants of a whole run say too little about the outcome.
+//!
+//! **Design.** A drill creates such situations on purpose, and demands what the documents promise for each. Its seed
+//! draws the nodes, the actors, the order and the delays. A drill takes much longer than a small world, so only some
+//! seeds run it. The modules `*_cluster` start and drive the clusters of related drills.
+
+mod bounds;
+mod build_actors;
+mod build_cluster;
+mod build_following;
+mod build_loading;
+mod build_pruning;
+mod build_rolling;
+mod call_rules;
+mod copy_rates;
+mod departures;
+mod kept_letters;
+mod letter_cluster;
+mod listings;
+mod object_attachments;
+mod object_cluster;
+mod object_downloads;
+mod object_lifetimes;
+mod object_quotas;
+mod object_uploads;
+mod pausing;
+mod piece_moves;
+mod piece_repairs;
+mod piece_rounds;
+mod release_upgrade;
+mod removals;
+mod repair_cluster;
+mod replays;
+mod retention;
+mod scrub_restarts;
+mod scrubs;
+mod skips;
+mod turn_rules;
+mod worker;
+mod worker_cluster;
+
+use super::SmallWorld;
+
+/// A default sweep of 200 seeds runs each drill about twenty times.
+const RUNS_PER_HUNDRED: u32 = 10;
+
+/// All drills.
+pub(super) const DRILLS: &[SmallWorld] = &[
+    drill("build-following", build_following::play),
+    drill("build-loading", build_loading::play),
+    drill("build-pruning", build_pruning::play),
+    drill("build-rolling", build_rolling::play),
+    drill("call-rules", call_rules::play),
+    drill("copy-rates", copy_rates::play),
+    drill("departures", departures::play),
+    drill("kept-letters", kept_letters::play),
+    drill("listings", listings::play),
+    drill("object-attachments", object_attachments::play),
+    drill("object-downloads", object_downloads::play),
+    drill("object-lifetimes", object_lifetimes::play),
+    drill("object-quotas", object_quotas::play),
+    drill("object-uploads", object_uploads::play),
+    drill("pausing", pausing::play),
+    drill("piece-moves", piece_moves::play),
+    drill("piece-repairs", piece_repairs::play),
+    drill("piece-rounds", piece_rounds::play),
+    drill("release-upgrade", release_upgrade::play),
+    drill("removals", removals::play),
+    drill("replays", replays::play),
+    drill("retention", retention::play),
+    drill("scrub-restarts", scrub_restarts::play),
+    drill("scrubs", scrubs::play),
+    drill("skips", skips::play),
+    drill("turn-rules", turn_rules::play),
+];
+
+const fn drill(name: &'static str, play: fn(u64) -> Result<(), String>) -> SmallWorld {
+    SmallWorld { name, runs_per_hundred: RUNS_PER_HUNDRED, play }
+}

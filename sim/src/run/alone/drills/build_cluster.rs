@@ -1,0 +1,211 @@
+//! A cluster to which drills deploy builds of carts, and calls to actors whose type only some builds have.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use gritmesh_actor::{Registry, codec};
+use gritmesh_core::{
+    Build, BuildLoader, BuildState, DeploymentRequest, DynamicCall, LoadedBuild, Node, NodeOptions,
+};
+use gritmesh_runtime::{Failure, FailureCode};
+use parking_lot::Mutex;
+
+use super::build_actors::{HOLDING, carts};
+use crate::cluster::Sim;
+use crate::world::{NodeIndex, TraceWriter};
+
+/// The time that a drill gives to anything that needs a few seconds.
+pub(super) const SOON: Duration = Duration::from_secs(40);
+
+/// A call without arguments.
+pub(super) fn call_of(address: &str, method: &str) -> DynamicCall {
+    let (address, method) = (address.parse().expect("the address is valid"), method.to_owned());
+    let arguments = codec::encode_no_arguments();
+    DynamicCall { address, method, arguments, timeout: None, key: None, principal: None }
+}
+
+/// Waits for the outcome of a request to a running node.
+pub(super) fn ask<F: Future>(sim: &mut Sim, node: u16, request: impl FnOnce(Arc<Node>) -> F) -> F::Output {
+    let node = Arc::clone(sim.node(node).expect("the asked node runs"));
+    sim.block_on(request(node)).expect("a request has an outcome within a minute")
+}
+
+pub(super) fn call(sim: &mut Sim, node: u16, call: DynamicCall) -> Result<Vec<u8>, Failure> {
+    ask(sim, node, |node| async move { node.call_dynamic(call).await })
+}
+
+/// Repeats a call until it succeeds.
+pub(super) fn insist(sim: &mut Sim, node: u16, repeated: &DynamicCall) -> Vec<u8> {
+    let until = sim.now() + SOON;
+    loop {
+        match call(sim, node, repeated.clone()) {
+            Ok(answer) => return answer,
+            Err(failure) => assert!(sim.now() < until, "{} is not served: {failure}", repeated.address),
+        }
+        sim.advance(Duration::from_millis(100));
+    }
+}
+
+/// The leader of the first shard, as this node sees it.
+pub(super) fn leader(sim: &Sim, node: u16) -> Option<u16> {
+    let name = sim.node(node)?.shard_statuses().first()?.leader.clone()?;
+    name.get(1..)?.parse().ok()
+}
+
+/// Keeps a stalled node from being declared down.
+pub(super) fn tolerate_stalls(options: &mut NodeOptions) {
+    (options.membership.suspicion, options.membership.detection) = (SOON, SOON);
+}
+
+/// How a node fails to load a build.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Defect {
+    Fails(FailureCode),
+    GivesOtherTypes,
+}
+
+/// What the loaders of all nodes share.
+#[derive(Default)]
+pub(super) struct Loads {
+    /// By node and build.
+    pub(super) defects: BTreeMap<(u16, u64), Defect>,
+    /// For each build, the nodes that have tried to load it, in order.
+    pub(super) attempts: BTreeMap<u64, Vec<u16>>,
+}
+
+/// Loads bundles that contain the number of a build.
+struct Loader {
+    node: u16,
+    loads: Arc<Mutex<Loads>>,
+}
+
+impl BuildLoader for Loader {
+    fn load(&self, bundle: &[u8]) -> Result<LoadedBuild, Failure> {
+        let (build, mut loads) = (String::from_utf8_lossy(bundle).parse().unwrap_or(0), self.loads.lock());
+        loads.attempts.entry(build).or_default().push(self.node);
+        let types = match loads.defects.get(&(self.node, build)) {
+            Some(Defect::Fails(code)) => return Err(Failure::new(*code, "the node cannot load the build")),
+            Some(Defect::GivesOtherTypes) => carts(HOLDING),
+            None => carts(build),
+        };
+        let types = types.ok_or_else(|| Failure::new(FailureCode::BadArguments, "there is no such build"))?;
+        Ok(LoadedBuild { types: types.types().cloned().collect() })
+    }
+}
+
+pub(super) struct BuildCluster {
+    pub(super) sim: Sim,
+    pub(super) loads: Arc<Mutex<Loads>>,
+}
+
+impl BuildCluster {
+    pub(super) fn start(seed: u64, nodes: u16, options: NodeOptions) -> Self {
+        let loads = Arc::new(Mutex::new(Loads::default()));
+        let shared = Arc::clone(&loads);
+        let loader = move |node: NodeIndex, _: TraceWriter| {
+            Arc::new(Loader { node: node.0, loads: Arc::clone(&shared) }) as Arc<dyn BuildLoader>
+        };
+        let builder = Sim::new(seed).nodes(nodes).node_options(options);
+        let sim = builder.deployable(Vec::<(&str, Registry)>::new()).loaded_by(Some(loader)).start();
+        Self { sim, loads }
+    }
+
+    /// Stores the bundle of a build, and returns the request that activates it.
+    pub(super) fn activation(&mut self, node: u16, build: u64, ramp: Option<u8>) -> DeploymentRequest {
+        let bundle = build.to_string().into_bytes();
+        let stored = ask(&mut self.sim, node, |node| async move { node.deployments().store(bundle).await });
+        DeploymentRequest::Activate {
+            name: "cluster".to_owned(),
+            version: build.to_string(),
+            object: stored.expect("a healthy cluster stores a bundle"),
+            types: Vec::new(),
+            schema: String::new(),
+            ramp,
+            if_current: None,
+            take_over: false,
+        }
+    }
+
+    pub(super) fn decide(&mut self, node: u16, request: DeploymentRequest) -> Result<Build, Failure> {
+        ask(&mut self.sim, node, |node| async move { node.deployments().decide(request).await })
+    }
+
+    /// Requests the activation of a new build. Every few milliseconds until the answer, `watch` gets the nodes that have
+    /// tried to load the build. The first of them is `node`, which reads the bundle before it asks for a decision.
+    pub(super) fn watch(
+        &mut self,
+        node: u16,
+        (build, ramp): (u64, Option<u8>),
+        mut watch: impl FnMut(&mut Sim, &[u16]),
+    ) -> Build {
+        let (request, until) = (self.activation(node, build, ramp), self.sim.now() + SOON);
+        let deployments = self.sim.node(node).expect("the asked node runs").deployments();
+        let mut deciding = pin!(deployments.decide(request));
+        loop {
+            if let Some(decided) = deciding.as_mut().now_or_never() {
+                return decided.expect("the activation of a valid build is accepted");
+            }
+            assert!(self.sim.now() < until, "the request to activate build {build} has no answer");
+            self.sim.advance(Duration::from_millis(5));
+            let attempts = self.attempts(build);
+            watch(&mut self.sim, &attempts);
+        }
+    }
+
+    /// Deploys a build that all nodes can load, and waits until they know the outcome.
+    pub(super) fn deploy(&mut self, node: u16, build: u64, ramp: Option<u8>) -> Build {
+        let request = self.activation(node, build, ramp);
+        let deployed = self.decide(node, request).expect("the activation of a valid build is accepted");
+        let expected = match ramp {
+            None => BuildState::Current,
+            Some(0) => BuildState::Inactive,
+            Some(_) => BuildState::Ramping,
+        };
+        assert_eq!(deployed.state, expected, "build {build} after its activation");
+        self.agree();
+        deployed
+    }
+
+    pub(super) fn attempts(&self, build: u64) -> Vec<u16> {
+        self.loads.lock().attempts.get(&build).cloned().unwrap_or_default()
+    }
+
+    /// Waits until the running nodes know the same decision, and know that of each other.
+    pub(super) fn agree(&mut self) {
+        let agree = |sim: &Sim| {
+            let mut decisions = Vec::new();
+            for (_, node) in sim.running() {
+                decisions.extend(node.view().active().map(|(_, member)| member.decision));
+            }
+            decisions.windows(2).all(|pair| pair[0] == pair[1])
+        };
+        // A node announces a decision a moment after it has learned it.
+        self.sim.advance(Duration::from_millis(10));
+        assert!(self.sim.run_until(SOON, agree), "the nodes do not learn the last decision");
+    }
+
+    /// The state of a build, or `None` if it is pruned.
+    pub(super) fn state(&mut self, node: u16, build: &Build) -> Option<BuildState> {
+        let listed = ask(&mut self.sim, node, |node| async move { node.deployments().list().await });
+        let listed = listed.expect("a node lists the builds");
+        listed.iter().find(|listed| listed.build_id == build.build_id).map(|listed| listed.state)
+    }
+
+    /// Runs a cart. Returns the build that has run it.
+    pub(super) fn run(&mut self, node: u16, cart: &str) -> u64 {
+        let answer = insist(&mut self.sim, node, &call_of(&format!("cart/{cart}"), "run"));
+        codec::decode::<(u64, u64)>(&answer).expect("the answer has two numbers").1
+    }
+
+    /// Lets time pass until a condition holds.
+    pub(super) fn expect_soon(&mut self, promise: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        let until = self.sim.now() + SOON;
+        while !holds(self) {
+            assert!(self.sim.now() < until, "not within {SOON:?}: {promise}");
+            self.sim.advance(Duration::from_millis(250));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Activations of builds that some nodes load late or never, and while a node is silent.
+
+use std::time::Duration;
+
+use gritmesh_core::{
+    BuildState, BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey, NodeOptions,
+};
+use gritmesh_runtime::{FailureCode, Rng};
+
+use super::bounds::{choices, finish};
+use super::build_cluster::{BuildCluster, Defect, ask, leader, tolerate_stalls};
+use crate::world::NodeIndex;
+
+const DEFECTS: [Defect; 3] = [
+    Defect::Fails(FailureCode::BadArguments),
+    Defect::Fails(FailureCode::Overloaded),
+    Defect::GivesOtherTypes,
+];
+
+struct Drill {
+    cluster: BuildCluster,
+    rng: Rng,
+    /// Whether the cluster waits for slow nodes longer than any load takes.
+    is_patient: bool,
+}
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let (nodes, is_patient) = (3 + u16::from(rng.chance(0.3)), rng.chance(0.35));
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    tolerate_stalls(&mut options);
+    options.limits.builds.hand_over_every = Duration::from_millis(200);
+    options.limits.deployments.answer = Duration::from_millis(200);
+    options.limits.deployments.activation = Duration::from_secs(3);
+    if !is_patient {
+        options.limits.deployments.stragglers = Duration::from_millis(100);
+    }
+    let mut drill = Drill { cluster: BuildCluster::start(seed, nodes, options), rng, is_patient };
+    drill.activate(1, None, 0);
+    drill.check_carts(|_| 1);
+    let mut current = if drill.rng.chance(0.6) { drill.activate_in_silence(2) } else { 1 };
+    let refusing = drill.rng.below(3) as usize;
+    if drill.activate(3, None, refusing) {
+        current = 3;
+    }
+    drill.check_carts(|_| current);
+    drill.ramp(current);
+    finish(&drill.cluster.sim)
+}
+
+impl Drill {
+    /// All nodes in any order, except that the leader comes first.
+    fn nodes(&mut self) -> Vec<u16> {
+        self.cluster.expect_soon("the shard has a leader", |cluster| leader(&cluster.sim, 0).is_some());
+        let (mut nodes, first) =
+            ((0..self.cluster.sim.len()).collect::<Vec<_>>(), leader(&self.cluster.sim, 0));
+        self.rng.shuffle(&mut nodes);
+        nodes.sort_by_key(|node| Some(*node) != first);
+        nodes
+    }
+
+    fn damage(&mut self, node: u16, build: u64) {
+        let defect = DEFECTS[self.rng.below(3) as usize];
+        self.cluster.loads.lock().defects.insert((node, build), defect);
+    }
+
+    /// Activates a build that `refusing` nodes cannot load, among them the leader. Returns whether the build runs.
+    fn activate(&mut self, build: u64, ramp: Option<u8>, refusing: usize) -> bool {
+        let nodes = self.nodes();
+        let (refusing, able) = nodes.split_at(refusing);
+        refusing.iter().for_each(|node| self.damage(*node, build));
+        let (asked, mut most_since) = (able[self.rng.below(able.len() as u64) as usize], None);
+        let deployed = self.cluster.watch(asked, (build, ramp), |sim, attempts| {
+            let loaded = attempts.iter().skip(1).filter(|node| able.contains(node)).count();
+            if 2 * loaded > nodes.len() && most_since.is_none() {
+                most_since = Some(sim.now());
+            }
+        });
+        let case = format!("build {build}, which {refusing:?} of {} nodes cannot load", nodes.len());
+        let runs = 2 * able.len() > nodes.len();
+        let running = if ramp.is_some() { BuildState::Ramping } else { BuildState::Current };
+        assert_eq!(deployed.state, if runs { running } else { BuildState::Failed }, "{case}");
+        if runs {
+            let waited = self.cluster.sim.now() - most_since.expect("most nodes load a build before it runs");
+            let have_tried = |cluster: &mut BuildCluster| cluster.attempts(build).len() > nodes.len();
+            if self.is_patient {
+                assert!(have_tried(&mut self.cluster), "{case} runs without a wait for the last node");
+            } else {
+                assert!(waited < Duration::from_millis(500), "{case} waited {waited:?} for slow nodes");
+            }
+            self.cluster.expect_soon("all nodes try to load a build", have_tried);
+        }
+        self.cluster.agree();
+        runs
+    }
+
+    /// One node cannot load the build and one is silent, so only the silent node can decide the outcome.
+    fn activate_in_silence(&mut self, build: u64) -> u64 {
+        let mut nodes = self.nodes();
+        let silent = nodes.pop().expect("there are three nodes at least");
+        self.rng.shuffle(&mut nodes);
+        self.damage(nodes[0], build);
+        let deployed = self.cluster.watch(nodes[1], (build, None), |sim, attempts| {
+            if !attempts.is_empty() {
+                sim.world_mut().stall(NodeIndex(silent));
+            }
+        });
+        assert!(
+            matches!(deployed.state, BuildState::Fetching | BuildState::Verifying),
+            "a build is {:?} although the live node that decides its majority is silent",
+            deployed.state
+        );
+        self.cluster.sim.world_mut().resume(NodeIndex(silent));
+        self.cluster.expect_soon("an activation continues after its request has returned", |cluster| {
+            cluster.state(nodes[1], &deployed) == Some(BuildState::Current)
+        });
+        self.cluster.agree();
+        self.check_carts(|_| build);
+        build
+    }
+
+    /// Ramps a build up that the leader may be unable to load, and then promotes it or rolls it back.
+    fn ramp(&mut self, current: u64) {
+        let (percent, refusing) = (30 + self.rng.below(60) as u8, usize::from(self.rng.chance(0.8)));
+        self.activate(4, Some(percent), refusing);
+        let mut table = BuildTable::default();
+        let request = DeploymentRequest::Activate {
+            name: "cluster".to_owned(),
+            version: "4".to_owned(),
+            object: String::new(),
+            types: vec!["cart".to_owned()],
+            schema: String::new(),
+            ramp: Some(percent),
+            if_current: None,
+            take_over: false,
+        };
+        let event = DeploymentEvent::Requested(request, DeploymentSurvey::default());
+        table.handle(0, event).expect("the request is valid");
+        let share = table.builds().next().expect("the table has the build");
+        self.check_carts(|cart| if share.is_in_ramp(cart) { 4 } else { current });
+        let asked = self.nodes()[0];
+        let (request, expected) = if self.rng.chance(0.5) {
+            (DeploymentRequest::Rollback { name: "cluster".to_owned(), force: true }, current)
+        } else {
+            let listed =
+                ask(&mut self.cluster.sim, asked, |node| async move { node.deployments().list().await });
+            let newest = listed.expect("a node lists the builds").remove(0);
+            (DeploymentRequest::Promote { build: newest.build_id }, 4)
+        };
+        let decided = self.cluster.decide(asked, request).expect("a ramp can be ended");
+        assert_eq!(decided.version, expected.to_string(), "the current build after the ramp");
+        self.cluster.agree();
+        self.check_carts(|_| expected);
+    }
+
+    fn check_carts(&mut self, expected: impl Fn(&str) -> u64) {
+        for cart in ["a", "b", "c", "d", "e", "f"] {
+            let through = self.rng.below(u64::from(self.cluster.sim.len())) as u16;
+            assert_eq!(self.cluster.run(through, cart), expected(cart), "the build that runs cart {cart}");
+        }
+    }
+}

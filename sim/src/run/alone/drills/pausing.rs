@@ -1,0 +1,172 @@
+//! A confirmed pause stops a type, a method or an actor on all nodes, also if actors are busy. No work is lost by it.
+
+use futures::future::join;
+use gritmesh_actor::CallError;
+use gritmesh_core::{NodeOptions, StuckKind, StuckQuery};
+
+use super::bounds::{choices, finish};
+use super::worker::Worker;
+use super::worker_cluster::{SECOND, WorkerCluster, ids};
+
+/// What is paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Scope {
+    Type,
+    /// The methods `add` and `add_many`.
+    Methods,
+    /// Each worker by itself.
+    Actors,
+}
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let options = NodeOptions { shards: 2 + rng.below(3) as u32, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, rng, 3, options);
+    let node = cluster.any_node();
+    for (actor_type, method) in [("nobody", None), ("worker", Some("missing")), ("gritmesh.catalog", None)] {
+        let refused = cluster.wait("a pause", node.pause_type(actor_type, method, "a drill"));
+        assert!(refused.is_err(), "the pause of {actor_type} and {method:?} is accepted");
+    }
+    let mut scopes = [Scope::Type, Scope::Methods, Scope::Actors];
+    cluster.rng.shuffle(&mut scopes);
+    for scope in &scopes[..2] {
+        pause_and_resume(&mut cluster, *scope);
+    }
+    finish(&cluster.sim)
+}
+
+fn pause_and_resume(cluster: &mut WorkerCluster, scope: Scope) {
+    let workers = ids(&format!("{scope:?}"), 5);
+    for id in &workers {
+        cluster.add(id);
+    }
+    let (reminded, receiver) = (cluster.worker(&workers[0]), &workers[1]);
+    cluster.succeed("a new reminder", async { reminded.add_later("later".to_owned(), 1_500).await });
+    let busy = &workers[2..];
+    keep_busy(cluster, busy);
+    // This call waits in the mailbox when the pause begins.
+    let through = cluster.any_number();
+    let worker = cluster.node(through).actor::<Worker>(&busy[0]);
+    let queued = cluster.spawn(through, async move { worker.add(0).await });
+    pause(cluster, scope, &workers);
+    let runs = cluster.journal.all_runs();
+    expect_paused(cluster, scope, &workers);
+    let queued = cluster.succeed("a queued call", queued);
+    assert!(matches!(queued, Err(CallError::Paused { .. })), "{scope:?}: a queued call gets {queued:?}");
+    if scope != Scope::Type {
+        cluster.forward("sender", receiver);
+    }
+    cluster.sim.advance(SECOND);
+    if cluster.rng.chance(0.4) {
+        let node = cluster.any_number();
+        cluster.restart(node);
+        expect_paused(cluster, scope, &workers);
+    }
+    assert_eq!(listed(cluster), expected_list(scope, &workers), "the list of pauses");
+    assert_eq!(cluster.journal.all_runs(), runs, "{scope:?}: a paused handler has run");
+    if scope == Scope::Methods {
+        keep_busy(cluster, busy);
+    }
+    resume(cluster, scope, &workers);
+    for id in busy {
+        assert_eq!(cluster.add(id), 2, "{scope:?}: the count of {id} after its pause");
+    }
+    cluster.expect_total("a reminder fires after a pause", &workers[0], 2);
+    cluster.expect_total("a message arrives after a pause", receiver, 1 + u64::from(scope != Scope::Type));
+    cluster.eventually("no pause is listed after the resumption", |cluster| {
+        let listed = listed(cluster);
+        listed.is_empty().then_some(()).ok_or(listed)
+    });
+}
+
+/// Begins turns that last longer than a command.
+fn keep_busy(cluster: &mut WorkerCluster, workers: &[String]) {
+    for id in workers {
+        let (worker, millis) = (cluster.worker(id), 800 + cluster.rng.below(200));
+        worker.nap(millis).send().expect("the mailbox has room");
+    }
+    cluster.sim.advance(SECOND / 10);
+}
+
+fn pause(cluster: &mut WorkerCluster, scope: Scope, workers: &[String]) {
+    let node = cluster.any_node();
+    match scope {
+        Scope::Type => {
+            // The pause of a method must not outlast the resumption of its type.
+            cluster.succeed("the pause of a method", node.pause_type("worker", Some("add"), "a drill"));
+            cluster.succeed("the pause of a type", node.pause_type("worker", None, "a drill"));
+        }
+        Scope::Methods => {
+            let both = join(
+                node.pause_type("worker", Some("add"), "a drill"),
+                node.pause_type("worker", Some("add_many"), "a drill"),
+            );
+            assert_eq!(cluster.wait("two pauses at once", both), (Ok(()), Ok(())));
+        }
+        Scope::Actors => workers.iter().for_each(|id| cluster.set_paused(id, true)),
+    }
+}
+
+fn resume(cluster: &mut WorkerCluster, scope: Scope, workers: &[String]) {
+    let node = cluster.any_node();
+    match scope {
+        Scope::Type => {
+            let refused = cluster.wait("a resumption", node.resume_type("worker", Some("add")));
+            assert!(refused.is_err(), "a method is resumed although its type is paused");
+            assert!(cluster.succeed("a resumption", node.resume_type("worker", None)), "the type was paused");
+        }
+        Scope::Methods => {
+            for method in ["add_many", "add"] {
+                assert!(
+                    cluster.succeed("a resumption", node.resume_type("worker", Some(method))),
+                    "{method} was paused"
+                );
+            }
+        }
+        Scope::Actors => workers.iter().for_each(|id| cluster.set_paused(id, false)),
+    }
+    assert!(
+        !cluster.succeed("a resumption", node.resume_type("worker", None)),
+        "nothing was paused any longer"
+    );
+}
+
+/// Calls are refused. Queries run only if their method is not affected.
+fn expect_paused(cluster: &mut WorkerCluster, scope: Scope, workers: &[String]) {
+    for id in workers {
+        let worker = cluster.worker(id);
+        let answers = cluster.wait("paused calls", async { [worker.add(0).await, worker.add_many().await] });
+        let are_paused = answers.iter().all(|answer| matches!(answer, Err(CallError::Paused { .. })));
+        assert!(are_paused, "{scope:?}: {id} answers {answers:?} although it is paused");
+        let total = cluster.wait("a query", async { worker.total().await });
+        let is_right = if scope == Scope::Methods {
+            total == Ok(1)
+        } else {
+            matches!(total, Err(CallError::Paused { .. }))
+        };
+        assert!(is_right, "{scope:?}: {id} answers {total:?} to a query");
+    }
+}
+
+/// The paused actors or types with their methods, as all nodes list them.
+fn listed(cluster: &mut WorkerCluster) -> Vec<(String, Option<String>)> {
+    let (asker, query) =
+        (cluster.any_node(), StuckQuery { kind: Some(StuckKind::Paused), ..StuckQuery::default() });
+    let mut found = Vec::new();
+    for node in cluster.running() {
+        let id = cluster.node(node).info().node_id;
+        let page = cluster.succeed("a list of pauses", asker.stuck_of(id, &query, 100, 5 * SECOND));
+        found.extend(page.stuck.into_iter().map(|paused| (paused.actor, paused.method)));
+    }
+    found.sort();
+    found
+}
+
+fn expected_list(scope: Scope, workers: &[String]) -> Vec<(String, Option<String>)> {
+    let of_type = |method: Option<&str>| ("worker".to_owned(), method.map(str::to_owned));
+    match scope {
+        Scope::Type => vec![of_type(None), of_type(Some("add"))],
+        Scope::Methods => vec![of_type(Some("add")), of_type(Some("add_many"))],
+        Scope::Actors => workers.iter().map(|id| (format!("worker/{id}"), None)).collect(),
+    }
+}

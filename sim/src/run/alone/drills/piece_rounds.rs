@@ -1,0 +1,124 @@
+//! A holder lacks pieces, because it was down, was full, has missed them unnoticed, or has a new disk.
+//!
+//! It must get them with all their claims, and the cluster must not report complete redundancy before that.
+
+use std::time::Duration;
+
+use gritmesh_core::{CopyRate, NodeOptions};
+use gritmesh_runtime::Rng;
+use gritmesh_store::Object;
+
+use super::bounds::{choices, finish};
+use super::repair_cluster::{
+    are_whole, claims, draw_pieces, erase, eventually, has, is_redundant, metric, roles, seconds, set_full,
+    store, take_down, usage,
+};
+use crate::cluster::Sim;
+use crate::faults::Intervention;
+use crate::world::NodeIndex;
+
+const PIECES: usize = 8;
+const PIECE_BYTES: usize = 2_000;
+/// A node copies two pieces in a second.
+const RATE: u64 = 2 * PIECE_BYTES as u64;
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let mut options = NodeOptions { shards: 1, copy_rate: CopyRate::Limited(RATE), ..NodeOptions::default() };
+    let has_regular_rounds = rng.chance(0.35);
+    let limits = &mut options.limits.objects;
+    (limits.check_every, limits.round_again) = (Duration::from_millis(500), seconds(1));
+    (limits.settled_after, limits.offered) = (Duration::ZERO, 1 + rng.below(5) as usize);
+    if has_regular_rounds {
+        limits.round_every = seconds(5);
+    }
+    options.sharding.replace_after = seconds(3);
+    let exchange = &mut options.limits.exchange;
+    (exchange.write_time, exchange.answer_time, exchange.offer_time) = (seconds(2), seconds(1), seconds(1));
+    let mut sim = Sim::new(seed).large_objects().node_options(options).start();
+    let [leader, victim, other] = roles(&mut sim, &mut rng);
+    let pieces = draw_pieces(&mut rng, PIECES, PIECE_BYTES);
+    miss_while_down(&mut sim, &mut rng, &pieces, [leader, victim, other]);
+    if has_regular_rounds {
+        erase(&mut sim, victim, &pieces[rng.below(PIECES as u64) as usize]);
+        let is_back = eventually(&mut sim, seconds(60), |sim| are_complete(sim, &pieces));
+        assert!(is_back, "no regular round restores a piece that n{victim} has missed");
+    } else {
+        miss_while_full(&mut sim, &mut rng, &pieces, [victim, other]);
+    }
+    if rng.chance(0.5) {
+        sim.inject_failure(&Intervention::ReplaceDisk(NodeIndex(victim)));
+        sim.restart(victim);
+        assert!(sim.run_until(seconds(10), |sim| sim.node(victim).is_some()), "n{victim} does not start");
+        await_redundancy(&mut sim, victim, &pieces);
+    }
+    finish(&sim)
+}
+
+/// Whether all nodes have all pieces with the same claims.
+fn are_complete(sim: &Sim, pieces: &[Object]) -> bool {
+    let agree = |piece: &Object| (1..3).all(|node| claims(sim, node, piece) == claims(sim, 0, piece));
+    are_whole(sim, pieces) && pieces.iter().all(agree)
+}
+
+fn await_redundancy(sim: &mut Sim, asked: u16, pieces: &[Object]) {
+    let is_reported = eventually(sim, seconds(120), |sim| {
+        sim.advance(Duration::from_millis(200));
+        is_redundant(sim, asked)
+    });
+    assert!(is_reported, "the cluster never reports complete redundancy");
+    assert!(
+        are_complete(sim, pieces),
+        "the cluster reports complete redundancy while pieces or claims are missing"
+    );
+}
+
+/// The copies keep their rate, are reported, and each piece is sent once for all its claims.
+fn miss_while_down(sim: &mut Sim, rng: &mut Rng, pieces: &[Object], [leader, victim, other]: [u16; 3]) {
+    take_down(sim, victim);
+    for _ in 0..=rng.below(3) {
+        store(sim, leader, pieces);
+    }
+    assert!(!is_redundant(sim, leader), "the cluster reports complete redundancy while n{victim} is down");
+    sim.advance(seconds(1));
+    sim.restart(victim);
+    let has_begun = eventually(sim, seconds(60), |sim| pieces.iter().any(|piece| has(sim, victim, piece)));
+    assert!(has_begun, "n{victim} gets none of the pieces that it has missed");
+    let (begun, mut is_reported) = (sim.now(), false);
+    let left = |sim: &mut Sim| usage(sim, leader).copies.pieces + usage(sim, other).copies.pieces;
+    let has_ended = eventually(sim, seconds(60), |sim| {
+        is_reported = is_reported || left(sim) > 0;
+        are_whole(sim, pieces)
+    });
+    assert!(has_ended, "n{victim} does not get all pieces that it has missed");
+    let took = sim.now() - begun;
+    assert!(
+        took >= Duration::from_millis(700),
+        "two nodes copy {PIECES} pieces in {took:?}, above their rate"
+    );
+    assert!(is_reported, "no node reports pieces to copy");
+    await_redundancy(sim, leader, pieces);
+    assert!(
+        eventually(sim, seconds(30), |sim| left(sim) == 0),
+        "a node reports pieces to copy, but none is missing"
+    );
+    let sent: u64 =
+        [leader, other].map(|node| metric(sim, node, "gritmesh_copied_pieces_total")).iter().sum();
+    assert!(sent.abs_diff(PIECES as u64) <= 2, "{sent} copies were sent of {PIECES} pieces");
+}
+
+/// A round in which only some copies fail is incomplete, and is repeated.
+fn miss_while_full(sim: &mut Sim, rng: &mut Rng, pieces: &[Object], [victim, other]: [u16; 2]) {
+    let missed = [0, 0, 1, PIECES / 2, PIECES - 1][rng.below(5) as usize];
+    erase(sim, victim, &pieces[missed]);
+    set_full(sim, victim, true);
+    // The restart of any holder begins a round.
+    sim.restart(other);
+    sim.advance(seconds(8));
+    set_full(sim, victim, false);
+    if rng.chance(0.5) {
+        await_redundancy(sim, other, pieces);
+    }
+    let is_back = eventually(sim, seconds(60), |sim| are_complete(sim, pieces));
+    assert!(is_back, "piece {missed} is not copied again after n{victim} was full");
+}

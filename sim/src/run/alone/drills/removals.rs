@@ -1,0 +1,116 @@
+//! Deleted actors disappear from all disks, and actors forget their quiet peers. Each message still runs once.
+
+use std::time::Duration;
+
+use gritmesh_core::{NodeOptions, disk_tables};
+use gritmesh_shard::{ForgettingLimits, keys, show};
+
+use super::bounds::{choices, finish};
+use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
+use crate::cluster::Sim;
+use crate::world::NodeIndex;
+
+/// An actor with more entries in its mailboxes forgets its quiet peers.
+const PEERS: u64 = 3;
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let mut options = NodeOptions { shards: 2 + rng.below(2) as u32, ..NodeOptions::default() };
+    options.limits.cut.look_every = SECOND / 5;
+    options.limits.cut.looked_at = 3 + rng.below(6) as usize;
+    options.limits.cut.looked_at_once = 1 + rng.below(3) as usize;
+    options.limits.cut.purges = 1 + rng.below(3) as usize;
+    // While a sender keeps its acknowledged messages, purges fail.
+    options.limits.shard.delivery.prune_after = Duration::from_millis(200 + rng.below(4_000));
+    let (portion, asked_at_once) = (2 + rng.below(8) as usize, 1 + rng.below(3) as usize);
+    options.limits.shard.forgetting =
+        ForgettingLimits { peers: PEERS, steps: 0, quiet: SECOND, portion, asked_at_once, retry_rounds: 4 };
+    let mut cluster = WorkerCluster::start(seed, rng, 3, options);
+    purge_jobs(&mut cluster);
+    forget_peers(&mut cluster);
+    finish(&cluster.sim)
+}
+
+/// Whether any disk has a head or an object of a worker.
+fn has_rows(sim: &Sim, id: &str) -> bool {
+    let token = address(id).token();
+    let range = keys::token_range(token, token);
+    (0..sim.len()).any(|node| {
+        let disk = sim.world().disk_contents(NodeIndex(node));
+        [disk_tables::HEAD, disk_tables::OBJECT].iter().any(|table| {
+            !disk.scan(*table, &range.start..&range.end, 1).expect("a disk is readable").is_empty()
+        })
+    })
+}
+
+/// Jobs report to an heir and delete themselves. Their purges first fail, because the office still holds their messages
+/// or the heir is paused. In the second round, the addresses are used again.
+fn purge_jobs(cluster: &mut WorkerCluster) {
+    let (jobs, mut reports) = (ids("job", 3 + cluster.rng.below(4)), 0);
+    for _ in 0..2 {
+        let pauses_heir = cluster.rng.chance(0.5);
+        if pauses_heir {
+            cluster.set_paused("heir", true);
+        }
+        for job in &jobs {
+            let office = cluster.worker("office");
+            cluster.succeed("a call of `dismiss`", async {
+                office.dismiss(job.clone(), "heir".to_owned()).await
+            });
+            reports += 1;
+        }
+        cluster.sim.advance(2 * SECOND);
+        if cluster.rng.chance(0.3) {
+            let leader = cluster.host(&address("office"));
+            cluster.restart(leader);
+        }
+        if pauses_heir {
+            cluster.set_paused("heir", false);
+        }
+        cluster.expect_total("each deleted actor reports once", "heir", reports);
+        cluster.until("deleted actors leave all disks", |sim| jobs.iter().all(|job| !has_rows(sim, job)));
+        cluster.expect_total("no report runs again after a purge", "heir", reports);
+    }
+}
+
+/// The largest number of entries that the mailboxes of a worker have on a disk.
+fn entries(sim: &Sim, id: &str) -> u64 {
+    let on = |node| {
+        let shown = show(&*sim.world().disk_contents(NodeIndex(node)), &address(id), None);
+        shown.map_or(u64::MAX, |shown| shown.peers.0 + shown.peers.1)
+    };
+    (0..sim.len()).map(on).max().unwrap_or(0)
+}
+
+/// A hub exchanges messages with its peers, forgets them, and meets them again. A paused receiver still gets all its
+/// messages, also those that were sent after the hub had forgotten the others.
+fn forget_peers(cluster: &mut WorkerCluster) {
+    let peers = ids("peer", 4 + cluster.rng.below(3));
+    let (repeats, mut received) = (2 + cluster.rng.below(2), 0);
+    cluster.set_paused("absent", true);
+    for round in 1..=2 {
+        cluster.forward("hub", "absent");
+        for peer in &peers {
+            (0..repeats).for_each(|_| cluster.forward("hub", peer));
+            cluster.forward(peer, "hub");
+            received += 1;
+        }
+        for peer in &peers {
+            cluster.expect_total("a peer gets each message once", peer, round * repeats);
+        }
+        cluster.expect_total("a hub gets each message once", "hub", received);
+        if round == 2 {
+            cluster.set_paused("absent", false);
+            cluster.expect_total("a paused receiver gets its messages", "absent", round);
+        }
+        cluster.sim.advance(SECOND);
+        cluster.until("a hub forgets its quiet peers", |sim| entries(sim, "hub") <= PEERS);
+    }
+    if cluster.rng.chance(0.4) {
+        let leader = cluster.host(&address("hub"));
+        cluster.restart(leader);
+    }
+    cluster.forward("hub", "absent");
+    cluster.expect_total("a receiver gets a message after its pause", "absent", 3);
+    cluster.expect_total("no message runs again after its sender was forgotten", "hub", received);
+}

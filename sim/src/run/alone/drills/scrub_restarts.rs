@@ -1,0 +1,50 @@
+//! A node restarts more often than its scrubber waits for a round, and more often than a round takes.
+//!
+//! The scrubber must still complete a round, show its progress, and keep its rate.
+
+use std::time::Duration;
+
+use gritmesh_core::NodeOptions;
+
+use super::bounds::{choices, finish};
+use super::repair_cluster::{draw_pieces, metric, seconds, store, usage};
+use crate::cluster::Sim;
+
+const PIECES: usize = 20;
+const PIECE_BYTES: usize = 1_000;
+/// The scrubber reads two pieces in a second.
+const RATE: u64 = 2 * PIECE_BYTES as u64;
+/// A round needs about ten lives of the node, with the wait before it.
+const LIVES: usize = 60;
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let mut options = NodeOptions { shards: 1, scrub_bytes_per_second: Some(RATE), ..NodeOptions::default() };
+    let limits = &mut options.limits.scrub;
+    (limits.round_every, limits.look_every) = (seconds(6 + rng.below(4)), Duration::from_millis(500));
+    (limits.store_every, limits.repair_time, limits.pieces) = (seconds(1), seconds(1), 1);
+    let mut sim = Sim::new(seed).nodes(1).large_objects().node_options(options).start();
+    let pieces = draw_pieces(&mut rng, PIECES, PIECE_BYTES);
+    store(&mut sim, 0, &pieces);
+    let mut is_shown = false;
+    for _ in 0..LIVES {
+        // A write of a piece is synced, so the progress that was stored before it survives the crash.
+        store(&mut sim, 0, &pieces[..1]);
+        sim.restart(0);
+        let begun = sim.now();
+        assert!(sim.run_until(seconds(30), Sim::is_ready), "the node does not start");
+        sim.advance(Duration::from_millis(2_500 + rng.below(1_000)));
+        let (read, lived) = (metric(&sim, 0, "gritmesh_scrubbed_bytes_total"), sim.now() - begun);
+        assert!(read <= RATE * (lived.as_secs() + 2), "the scrubber reads {read} bytes in {lived:?}");
+        let status = usage(&mut sim, 0).scrub;
+        is_shown |= status.checked_bytes.is_some_and(|bytes| bytes > 0);
+        if status.completed_unix_ms.is_some() {
+            assert!(is_shown, "the node never shows how much a round has checked");
+            return finish(&sim);
+        }
+    }
+    Err(format!(
+        "the scrubber completes no round in {LIVES} lives of its node: {:?}",
+        usage(&mut sim, 0).scrub
+    ))
+}

@@ -1,0 +1,204 @@
+//! An operator skips messages that wait for any reason. Each becomes one dead letter, and the later ones continue.
+
+use std::time::Duration;
+
+use gritmesh_actor::codec;
+use gritmesh_core::admin::{ActorCommand, read_sender};
+use gritmesh_core::{LetterStatus, NodeOptions, StuckKind, StuckQuery};
+use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
+
+use super::bounds::{choices, finish};
+use super::letter_cluster::{LetterCluster, call_of, encoded, office, same};
+
+/// The number of dead letters from actors that a receiver has room for.
+const ROOM: usize = 2;
+/// Longer than two backoffs.
+const ATTEMPTS: Duration = Duration::from_millis(1_500);
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let mut options = NodeOptions { shards: 2, ..NodeOptions::default() };
+    options.limits.shard.history.letters = ROOM;
+    // Acknowledged messages stay in the outbox, so a new leader sends them again.
+    options.limits.shard.delivery.prune_after = Duration::from_secs(24 * 60 * 60);
+    let mut offices = LetterCluster::start(seed, if rng.chance(0.5) { 1 } else { 3 }, options);
+    skip_one_sender(&mut offices, &mut rng)?;
+    skip_from_outside(&mut offices, &mut rng)?;
+    if rng.chance(0.5) {
+        wait_for_room(&mut offices, &mut rng)?;
+    } else {
+        skip_again(&mut offices, &mut rng)?;
+    }
+    finish(&offices.sim)
+}
+
+fn pause(offices: &mut LetterCluster, actor: &ActorAddress) -> Result<(), String> {
+    offices.command(actor, &ActorCommand::Pause { reason: "a holiday".to_owned() })
+}
+
+/// Skips messages of a sender until the receiver has this number of letters. A new leader forgets the requests, so
+/// they are repeated.
+fn skip(
+    offices: &mut LetterCluster,
+    (from, to): (&ActorAddress, &ActorAddress),
+    sequences: &[u64],
+    count: usize,
+) -> Result<Vec<LetterStatus>, String> {
+    offices.until(&format!("the skipped messages {sequences:?} to {to} make {count} letters"), |offices| {
+        for &sequence in sequences {
+            offices.command(to, &ActorCommand::Skip { sender: Some(from.clone()), sequence })?;
+        }
+        let letters = offices.letters(to)?;
+        Ok((letters.len() >= count).then_some(letters))
+    })
+}
+
+fn numbers(letters: &[LetterStatus]) -> Vec<u64> {
+    letters.iter().map(|letter| letter.sequence).collect()
+}
+
+/// A receiver that cannot be loaded, with the code of its failure.
+fn unloadable(
+    offices: &mut LetterCluster,
+    rng: &mut Rng,
+    id: &str,
+) -> Result<(ActorAddress, &'static str), String> {
+    if rng.chance(0.5) {
+        return Ok((ActorAddress::new("annex", id).expect("the id is valid"), "unknown_type"));
+    }
+    pause(offices, &office(id))?;
+    Ok((office(id), "paused"))
+}
+
+/// The method that sends a form to this receiver, and retries it.
+fn method_of(to: &ActorAddress) -> &'static str {
+    if to.actor_type() == "annex" { "store" } else { "stamp" }
+}
+
+/// Skips the first message of one of two senders. All other messages must still run.
+fn skip_one_sender(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    let (from, other, to) = (office("a"), office("b"), office(&format!("receiver{}", rng.below(100))));
+    let is_paused = rng.chance(0.5);
+    if is_paused {
+        pause(offices, &to)?;
+    }
+    for (sender, form) in [(&from, "skipped"), (&from, "next"), (&other, "other")] {
+        offices.forward(sender, &to, "stamp", form)?;
+    }
+    let letter = skip(offices, (&from, &to), &[1], 1)?.remove(0);
+    same(
+        "the letter of a skipped message",
+        &(letter.sender.clone(), letter.sequence),
+        &(from.to_string(), 1),
+    )?;
+    offices.await_reports(&to, 1)?;
+    offices.sim.advance(ATTEMPTS);
+    if is_paused {
+        offices.command(&to, &ActorCommand::Resume)?;
+    }
+    offices.open(&to)?;
+    let await_forms = |offices: &mut LetterCluster, count: usize| {
+        offices.until("the other messages run", |offices| {
+            let mut forms: Vec<String> = offices.filed(&to)?.into_iter().map(|(form, _)| form).collect();
+            forms.sort();
+            Ok((forms.len() >= count).then(|| forms.join(" ")))
+        })
+    };
+    same("the forms that were not skipped", &await_forms(offices, 2)?.as_str(), &"next other")?;
+    let message = offices.message(&to, &letter)?;
+    same("the replay of a skipped message", &offices.replay(&to, (&letter, &message), 1), &Ok(()))?;
+    same("the forms after the replay", &await_forms(offices, 3)?.as_str(), &"next other skipped")
+}
+
+/// Skips the messages from outside that the nodes list as stuck, until the receiver has this number of letters.
+fn skip_stuck(
+    offices: &mut LetterCluster,
+    to: &ActorAddress,
+    count: usize,
+) -> Result<Vec<LetterStatus>, String> {
+    offices.until(&format!("skipped messages from outside make {count} letters"), |offices| {
+        for number in 0..offices.sim.len() {
+            let (node, query) = (offices.node(number), StuckQuery::default());
+            let listing = node.stuck_of(node.info().node_id, &query, 100, Duration::from_secs(5));
+            let Ok(Ok(page)) = offices.sim.block_on(listing) else { continue };
+            let stuck =
+                page.stuck.iter().filter(|it| it.actor == to.to_string() && it.kind != StuckKind::Letter);
+            for sequence in stuck.filter_map(|it| it.sequence) {
+                // The message may have become a letter meanwhile.
+                let result = offices.try_command(to, &ActorCommand::Skip { sender: None, sequence });
+                same(
+                    "whether a skip fails",
+                    &result.is_err_and(|code| code != FailureCode::NotFound),
+                    &false,
+                )?;
+            }
+        }
+        let letters = offices.letters(to)?;
+        Ok((letters.len() >= count).then_some(letters))
+    })
+}
+
+/// Skips two copies of one message from outside, and a query. Their replays delete all letters, and file one form.
+fn skip_from_outside(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    let to = office(&format!("public{}", rng.below(100)));
+    let result = offices.try_command(&to, &ActorCommand::Skip { sender: None, sequence: 7 });
+    same("the skip of a message that does not exist", &result, &Err(FailureCode::NotFound))?;
+    offices.open(&to)?;
+    pause(offices, &to)?;
+    offices.send(call_of(&to, "filed", codec::encode_no_arguments()), "query")?;
+    for count in [2, 3] {
+        offices.send(call_of(&to, "stamp", encoded(&("copy",))), "copy")?;
+        skip_stuck(offices, &to, count)?;
+    }
+    offices.await_reports(&to, 3)?;
+    offices.command(&to, &ActorCommand::Resume)?;
+    let mut letters = offices.letters(&to)?;
+    rng.shuffle(&mut letters);
+    for (attempt, letter) in (1..).zip(&letters) {
+        same("the sender of a letter from outside", &read_sender(&letter.sender).ok(), &Some(None))?;
+        let message = offices.message(&to, letter)?;
+        same(
+            "the replay of a message from outside",
+            &offices.replay(&to, (letter, &message), attempt),
+            &Ok(()),
+        )?;
+    }
+    offices.await_letters(&to, 0)?;
+    same("the forms of two copies", &offices.filed(&to)?, &vec![("copy".to_owned(), "outside".to_owned())])
+}
+
+/// Makes more letters than the receiver has room for. The last message waits until a letter is dropped.
+fn wait_for_room(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    let from = office("c");
+    let to = if rng.chance(0.5) { office("small") } else { unloadable(offices, rng, "small")?.0 };
+    for form in ["1", "2", "3"] {
+        offices.forward(&from, &to, method_of(&to), form)?;
+    }
+    // One after the other, because only the first message that waits is tried.
+    for (sequence, count) in [(1, 1), (2, ROOM), (3, ROOM)] {
+        skip(offices, (&from, &to), &[sequence], count)?;
+    }
+    offices.sim.advance(ATTEMPTS);
+    same("the letters of a full actor", &numbers(&offices.letters(&to)?), &vec![1, 2])?;
+    offices.command(&to, &ActorCommand::DropLetter { sender: Some(from.clone()), sequence: 1 })?;
+    offices.until("the message that has waited for room becomes a letter", |offices| {
+        Ok((numbers(&skip(offices, (&from, &to), &[3], 1)?) == [2, 3]).then_some(()))
+    })
+}
+
+/// A new leader sends a skipped message again. Its receiver cannot be loaded, but the next message must get its turn.
+fn skip_again(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    let (from, (to, code)) = (office("d"), unloadable(offices, rng, "away")?);
+    for form in ["1", "2"] {
+        offices.forward(&from, &to, method_of(&to), form)?;
+    }
+    let letter = skip(offices, (&from, &to), &[1], 1)?.remove(0);
+    same("the code of a letter", &letter.code.as_str(), &code)?;
+    same("the arguments of a letter", &offices.message(&to, &letter)?.arguments, &encoded(&("1",)))?;
+    offices.await_reports(&to, 1)?;
+    offices.restart(offices.leader(&from).unwrap_or(0))?;
+    offices.sim.advance(2 * ATTEMPTS);
+    let letters = skip(offices, (&from, &to), &[1, 2], 2)?;
+    same("the letters after a repeated skip", &numbers(&letters), &vec![1, 2])?;
+    same("the first letter after a repeated skip", &letters[0], &letter)
+}
