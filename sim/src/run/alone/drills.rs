@@ -12,6 +12,7 @@ mod bounds;
 mod build_actors;
 mod build_cluster;
 mod build_following;
+mod build_gaps;
 mod build_loading;
 mod build_pruning;
 mod build_rolling;
@@ -51,6 +52,7 @@ const RUNS_PER_HUNDRED: u32 = 10;
 /// All drills.
 pub(super) const DRILLS: &[SmallWorld] = &[
     drill("build-following", build_following::play),
+    drill("build-gaps", build_gaps::play),
     drill("build-loading", build_loading::play),
     drill("build-pruning", build_pruning::play),
     drill("build-rolling", build_rolling::play),

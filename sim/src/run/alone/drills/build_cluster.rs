@@ -55,6 +55,21 @@ pub(super) fn leader(sim: &Sim, node: u16) -> Option<u16> {
     name.get(1..)?.parse().ok()
 }
 
+/// Stops a node, which must end well before the simulator would force it.
+pub(super) fn stop(sim: &mut Sim, node: u16) {
+    sim.leave(node);
+    let has_left = sim.run_until(Duration::from_secs(9), |sim| sim.node(node).is_none());
+    assert!(has_left, "node {node} cannot stop in an orderly way");
+}
+
+/// Starts a node that has stopped, with the build that was chosen for it.
+pub(super) fn start_again(sim: &mut Sim, node: u16) {
+    sim.come_back(node);
+    assert!(sim.run_until(SOON, Sim::is_ready), "the cluster is not ready after an update");
+    // The nodes learn each other's builds.
+    sim.advance(Duration::from_secs(1));
+}
+
 /// Keeps a stalled node from being declared down.
 pub(super) fn tolerate_stalls(options: &mut NodeOptions) {
     (options.membership.suspicion, options.membership.detection) = (SOON, SOON);

@@ -8,7 +8,7 @@ use gritmesh_runtime::{FailureCode, Rng};
 
 use super::bounds::{choices, finish};
 use super::build_actors::rolled;
-use super::build_cluster::{SOON, ask, call, call_of, insist, leader, tolerate_stalls};
+use super::build_cluster::{SOON, ask, call, call_of, insist, leader, start_again, stop, tolerate_stalls};
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
@@ -61,16 +61,11 @@ impl Drill {
         self.rng.below(u64::from(self.sim.len())) as u16
     }
 
-    /// Replaces the build of a node, which must be able to stop well before the simulator would force it.
+    /// Replaces the build of a node.
     fn roll(&mut self, node: u16, build: usize) {
         self.sim.choose_build(node, build);
-        self.sim.leave(node);
-        let has_left = self.sim.run_until(Duration::from_secs(9), |sim| sim.node(node).is_none());
-        assert!(has_left, "node {node} cannot stop in an orderly way");
-        self.sim.come_back(node);
-        assert!(self.sim.run_until(SOON, Sim::is_ready), "the cluster is not ready after an update");
-        // The nodes learn each other's builds.
-        self.sim.advance(Duration::from_secs(1));
+        stop(&mut self.sim, node);
+        start_again(&mut self.sim, node);
     }
 
     /// A call that no build can run fails long before its deadline, with its own error.
