@@ -21,6 +21,7 @@ mod copy_rates;
 mod departures;
 mod kept_letters;
 mod letter_cluster;
+mod letter_times;
 mod listings;
 mod object_attachments;
 mod object_cluster;
@@ -60,6 +61,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("copy-rates", copy_rates::play),
     drill("departures", departures::play),
     drill("kept-letters", kept_letters::play),
+    drill("letter-times", letter_times::play),
     drill("listings", listings::play),
     drill("object-attachments", object_attachments::play),
     drill("object-downloads", object_downloads::play),

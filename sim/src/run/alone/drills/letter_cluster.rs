@@ -10,7 +10,7 @@ use gritmesh_actor::{
 };
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
 use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, UnixTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,10 @@ pub(super) const SMUDGED: &str = "smudged";
 /// The time between two checks of a condition, and the number of checks before the condition counts as never true.
 const POLL: Duration = Duration::from_millis(200);
 const POLLS: usize = 300;
+
+/// The number of times that the method `renew` has run. A refusal does not undo the count.
+#[derive(Default)]
+pub(super) struct Renewals(pub(super) Mutex<usize>);
 
 /// An office that files forms only while it is open.
 #[actor(crate = gritmesh_actor)]
@@ -55,6 +59,27 @@ impl Office {
     fn file_later(&mut self, form: String, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
         let soon = Schedule::after(Duration::from_millis(100));
         ctx.remind("later", soon, ctx.this::<Self>().file(form))
+    }
+
+    /// Sets a reminder for each form. They are all due at the same time.
+    fn file_together(&mut self, forms: Vec<String>, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
+        let soon = Schedule::at(UnixTime(ctx.unix_time().0 + 100));
+        for form in forms {
+            ctx.remind(&form, soon, ctx.this::<Self>().file(form.clone()))?;
+        }
+        Ok(())
+    }
+
+    fn renew_later(&mut self, recurs: bool, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
+        let soon = Schedule::after(Duration::from_millis(100));
+        let schedule = if recurs { soon.every(Duration::from_secs(3_600)) } else { soon };
+        ctx.remind("renewal", schedule, ctx.this::<Self>().renew())
+    }
+
+    #[on_error(retry(attempts = 3, reminder_goes_on))]
+    fn renew(&mut self, ctx: &mut Context<'_>) -> Result<(), Refused> {
+        *ctx.resource::<Renewals>().expect("all nodes provide the count").0.lock() += 1;
+        self.accept("renewal".to_owned(), &ctx.caller())
     }
 
     #[on_error(dead_letter)]
@@ -139,6 +164,7 @@ pub(super) struct LetterCluster {
     pub(super) reports: Arc<Mutex<Vec<FailedMessage>>>,
     /// While this is locked, the application takes no further reports.
     pub(super) busy: Arc<futures::lock::Mutex<()>>,
+    pub(super) renewals: Arc<Renewals>,
     /// The number of requests so far. It chooses the node of the next one, and makes its key.
     requests: usize,
 }
@@ -160,8 +186,10 @@ impl LetterCluster {
                 kept.lock().push(message);
             }
         });
+        let renewals = Arc::new(Renewals::default());
+        types.provide(Arc::clone(&renewals));
         let sim = Sim::new(seed).nodes(nodes).types(types).node_options(options).start();
-        Self { sim, reports, busy, requests: 0 }
+        Self { sim, reports, busy, renewals, requests: 0 }
     }
 
     pub(super) fn node(&self, node: u16) -> Arc<Node> {
