@@ -37,6 +37,7 @@ mod release_upgrade;
 mod removals;
 mod repair_cluster;
 mod replays;
+mod restarts;
 mod retention;
 mod scrub_restarts;
 mod scrubs;
@@ -75,6 +76,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("release-upgrade", release_upgrade::play),
     drill("removals", removals::play),
     drill("replays", replays::play),
+    drill("restarts", restarts::play),
     drill("retention", retention::play),
     drill("scrub-restarts", scrub_restarts::play),
     drill("scrubs", scrubs::play),

@@ -30,6 +30,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let early: Vec<Content> = (0..16).map(|number| bench.leaves(usize::from(number == 0))).collect();
     let founder = bench.objects(0);
     early.iter().for_each(|content| bench.put(&founder, content));
+    let unread = bench.leaves(2);
+    bench.put(&founder, &unread);
     (1..NODES).for_each(|node| bench.sim.restart(node));
     bench.calm_down();
     for content in &early[..8] {
@@ -40,6 +42,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     ranges(&mut bench);
     lost_leaves(&mut bench);
     lost_root(&mut bench);
+    bystander_is_down(&mut bench, &unread);
     nodes_that_are_down(&mut bench, &early[12..]);
     finish(&bench.sim)
 }
@@ -139,6 +142,25 @@ fn lost_root(bench: &mut ObjectCluster) {
         let completed = bench.wait(objects.complete(objects.new_upload(), unknown));
         refused("the completion of an unknown object", completed, FailureCode::NotFound);
     }
+}
+
+/// A download finds the pieces that only the first node has, although another member is down.
+fn bystander_is_down(bench: &mut ObjectCluster, content: &Content) {
+    let mut others = bench.shuffled_nodes();
+    others.retain(|node| *node != 0);
+    let (reader, bystander) = (others[0], others[1]);
+    let objects = bench.objects(reader);
+    let mut download = bench.wait(objects.open(content.id)).expect("it exists");
+    bench.sim.crash(bystander);
+    let sees =
+        |sim: &Sim| sim.node(reader).is_some_and(|node| node.view().active().count() < usize::from(NODES));
+    assert!(bench.sim.run_until(Duration::from_secs(30), sees), "a crash is noticed");
+    let mut found = Vec::new();
+    let read = read_on(bench, &mut download, &mut found);
+    assert_eq!(read, Ok(()), "a download from a former holder while n{bystander} is down");
+    assert!(found == content.bytes, "a download from a former holder has other content");
+    bench.sim.restart(bystander);
+    bench.calm_down();
 }
 
 /// A node that is down may have the only copy of a piece. One holder is enough for a download, even without a catalog.

@@ -1,6 +1,7 @@
 //! A holder lacks pieces, because it was down, was full, has missed them unnoticed, or has a new disk.
 //!
-//! It must get them with all their claims, and the cluster must not report complete redundancy before that.
+//! It must get them with all their claims, and the cluster must not report complete redundancy before that. A round
+//! that sees the holders change deletes no more pieces.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use gritmesh_store::Object;
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, claims, draw_pieces, erase, eventually, has, is_redundant, metric, roles, seconds, set_full,
-    store, take_down, usage,
+    are_whole, claims, copies, draw_pieces, erase, eventually, has, is_redundant, metric, roles, running,
+    seconds, set_full, store, take_down, usage,
 };
 use crate::cluster::Sim;
 use crate::faults::Intervention;
@@ -51,6 +52,44 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         sim.restart(victim);
         assert!(sim.run_until(seconds(10), |sim| sim.node(victim).is_some()), "n{victim} does not start");
         await_redundancy(&mut sim, victim, &pieces);
+    }
+    finish(&sim)?;
+    if rng.chance(0.5) { change_during_round(seed, &mut rng) } else { Ok(()) }
+}
+
+/// A cluster grows, and its first node slowly gives its pieces away. Another node restarts during that round.
+fn change_during_round(seed: u64, rng: &mut Rng) -> Result<(), String> {
+    const NODES: u16 = 5;
+    let mut options =
+        NodeOptions { shards: 4, copy_rate: CopyRate::Limited(6_000), ..NodeOptions::default() };
+    let limits = &mut options.limits.objects;
+    // The pause between two rounds is longer than the observation after the first deletion.
+    (limits.check_every, limits.settled_after, limits.offered) = (seconds(12), Duration::ZERO, 1);
+    let mut sim = Sim::new(seed).nodes(NODES).seeds(1).large_objects().node_options(options).launch();
+    (1..NODES).for_each(|node| sim.crash(node));
+    let is_founded = |sim: &Sim| sim.node(0).is_some_and(|node| node.is_ready());
+    assert!(sim.run_until(seconds(60), is_founded), "the first node founds no cluster");
+    let pieces = draw_pieces(rng, 24, 1_000);
+    store(&mut sim, 0, &pieces);
+    (1..NODES).for_each(|node| sim.restart(node));
+    let deleted = |sim: &Sim| pieces.iter().filter(|piece| !has(sim, 0, piece)).collect::<Vec<_>>();
+    // The first node may remain a holder of all pieces.
+    if !eventually(&mut sim, seconds(40), |sim| !deleted(sim).is_empty()) {
+        return finish(&sim);
+    }
+    // The restart of a node that is no holder does not show in the holders of the next pieces.
+    let holders = copies(&sim, deleted(&sim)[0]);
+    let bystander = (1..NODES).find(|node| !holders.contains(node)).unwrap_or(1);
+    let (first, id) = (running(&sim, 0), running(&sim, bystander).info().node_id);
+    let incarnation = || first.view().members.get(&id).map(|member| member.info.incarnation);
+    let old = incarnation();
+    sim.restart(bystander);
+    if sim.run_until(seconds(4), |_| incarnation() != old) {
+        let before = deleted(&sim).len();
+        sim.advance(seconds(3));
+        // The page that has begun before the change may still delete its piece.
+        let late = deleted(&sim).len().saturating_sub(before);
+        assert!(late <= 1, "a round deletes {late} pieces after n{bystander} has restarted");
     }
     finish(&sim)
 }

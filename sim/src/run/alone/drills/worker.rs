@@ -258,4 +258,14 @@ impl Porter {
         self.bytes += load.len();
         self.bytes
     }
+
+    /// Keeps the actor busy. Notes its begin under `number`, and its end under the next number. Returns whether all
+    /// earlier runs had ended when it began.
+    async fn linger(&mut self, number: u64, millis: u64, ctx: &mut Context<'_>) -> bool {
+        let ended = ctx.resource::<Journal>().expect("the drill provides a journal").runs(number + 1);
+        let begun = note(number, ctx);
+        ctx.sleep(Duration::from_millis(millis)).await;
+        note(number + 1, ctx);
+        begun == ended
+    }
 }
