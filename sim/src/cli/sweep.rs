@@ -18,7 +18,7 @@ use super::progress::Progress;
 use super::shape::Shape;
 use super::{CliContext, show};
 use crate::options::TraceOptions;
-use crate::run::{Report, RunOptions, Verdict, run};
+use crate::run::{Report, RunOptions, Verdict, run, run_cluster};
 
 /// For each worker thread, the maximum number of seeds that have begun but are not reported yet. Reports appear in the
 /// order of the seeds, so those after a slow seed wait in memory. At this limit, the workers begin no further seed.
@@ -42,6 +42,9 @@ pub(super) struct Arguments {
     /// The first seed
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(..=u64::MAX / 2))]
     from: u64,
+    /// Leaves out the small worlds and drills, which depend only on the seed
+    #[arg(long)]
+    only_cluster: bool,
     #[command(flatten)]
     shape: Shape,
 }
@@ -61,7 +64,7 @@ pub(super) fn sweep(arguments: &Arguments, context: &mut CliContext<'_>) -> io::
         let seed_receiver = Arc::new(Mutex::new(seed_receiver));
         for _ in 0..jobs {
             let (seeds, sender) = (Arc::clone(&seed_receiver), report_sender.clone());
-            scope.spawn(move || work(&arguments.shape, &seeds, &sender));
+            scope.spawn(move || work(arguments, &seeds, &sender));
         }
         drop(report_sender);
         while swept.turn < seeds.end && !swept.has_enough() {
@@ -94,13 +97,14 @@ fn receive<T>(
 type Ended = thread::Result<Report>;
 
 /// Runs one seed after another, until a channel is closed.
-fn work(shape: &Shape, seeds: &Mutex<Receiver<u64>>, reports: &SyncSender<(u64, Ended)>) {
+fn work(arguments: &Arguments, seeds: &Mutex<Receiver<u64>>, reports: &SyncSender<(u64, Ended)>) {
+    let run = if arguments.only_cluster { run_cluster } else { run };
     loop {
         let next = seeds.lock().recv();
         let Ok(seed) = next else { return };
         // The run keeps no trace lines. If it fails, the sweep repeats it to show what led to the failure.
         let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
-        let options = RunOptions { trace, ..shape.options(seed.to_string()) };
+        let options = RunOptions { trace, ..arguments.shape.options(seed.to_string()) };
         let ended = catch_unwind(AssertUnwindSafe(|| run(options)));
         if reports.send((seed, ended)).is_err() {
             return;

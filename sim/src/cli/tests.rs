@@ -208,7 +208,8 @@ fn a_history_for_jepsen_is_written_beside_the_report() {
 
 #[test]
 fn a_sweep_counts_and_ends_with_the_worst_verdict() {
-    let (code, out, log) = sim("sweep --seeds 100 --from 18446744073709551 --nodes 1 --seconds 1");
+    let (code, out, log) =
+        sim("sweep --seeds 100 --from 18446744073709551 --nodes 1 --seconds 1 --only-cluster");
     assert_eq!(code, 0, "{out}");
     assert!(out.starts_with("seeds      100 run, failed: none\nmarks "), "{out}");
     // On a terminal, a progress bar replaces this line.
@@ -217,7 +218,8 @@ fn a_sweep_counts_and_ends_with_the_worst_verdict() {
 
 #[test]
 fn a_sweep_reports_the_same_however_many_runs_go_on_at_a_time() {
-    let sweep = |jobs: u16| sim(&format!("sweep --seeds 24 --nodes 2 --seconds 1 --jobs {jobs}"));
+    let sweep =
+        |jobs: u16| sim(&format!("sweep --seeds 24 --nodes 2 --seconds 1 --only-cluster --jobs {jobs}"));
     let (one, many) = (sweep(1), sweep(6));
     assert_eq!((one.0, &one.1), (many.0, &many.1));
 }
