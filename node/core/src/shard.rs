@@ -229,9 +229,9 @@ impl Shard {
         }
     }
 
-    /// Handles a peer's death. Cancels a leadership transfer to the peer. Wakes the shard if the peer has a replica.
+    /// Handles a peer's death. Cancels a planned transfer to the peer. Wakes the shard if the peer has a replica.
     pub(crate) fn handle_peer_down(&mut self, peer: NodeId, context: &mut Context<'_>) {
-        self.serving.fail_transfer(context.now, Some(peer));
+        self.serving.fail_transfer(context.now, peer);
         self.expire_transfer(context);
         let status = self.replica.status();
         if status.leader == Some(peer) || self.config.members.iter().any(|member| member.node == peer) {

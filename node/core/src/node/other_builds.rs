@@ -2,6 +2,7 @@
 //! [`builds`](super::builds) explains why.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use gritmesh_actor::{Envelope, Header, Host, codec};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, NodeId, ShardId};
@@ -152,7 +153,7 @@ pub(super) fn wait_for_build(node: &Node, call: Envelope, failure: Failure) {
     };
     let waiting = node.machines.node();
     node.environment.spawn.spawn(Box::pin(async move {
-        wait_a_moment(&waiting).await;
+        wait_a_moment(&waiting, call.header.deadline).await;
         submit_again(&waiting, shard, call);
         waiting.builds.end_search();
     }));
@@ -233,7 +234,7 @@ pub(super) fn follow(node: &Arc<Node>, shard: ShardId, call: Envelope) {
             let detail = format!("the leader of shard {shard} does not host the actor's type yet");
             node.dead_letters.refuse(call, Failure::new(FailureCode::NotDelivered, detail));
         } else {
-            wait_a_moment(&node).await;
+            wait_a_moment(&node, call.header.deadline).await;
             submit_again(&node, shard, call);
         }
         node.builds.end_search();
@@ -266,7 +267,7 @@ async fn hand_over(node: &Node, shard: ShardId, work: &Work, deadline: Instant) 
             );
             node.machines.tell_shard(shard, ShardEvent::HandOver { to });
         }
-        Other::Runs(_) | Other::Unknown => wait_a_moment(node).await,
+        Other::Runs(_) | Other::Unknown => wait_a_moment(node, deadline).await,
         Other::None => {}
     }
     other
@@ -313,20 +314,27 @@ async fn find_other(node: &Node, shard: ShardId, work: &Work, takes_over: bool, 
 async fn ask_each(node: &Node, nodes: &[NodeId], request: &NodeRequest, deadline: Instant) -> Other {
     let mut other = Other::None;
     for asked in nodes {
-        let left = deadline.saturating_since(node.environment.clock.now());
-        let timeout = node.builds.limits().answer.min(left);
+        let timeout = within(node, node.builds.limits().answer, deadline);
         match requests::ask(node, *asked, request.clone(), timeout).await {
             Ok(NodeAnswer::Runs(true)) => return Other::Runs(*asked),
             Ok(_) => {}
             // A node that is down cannot run the work, and may stay down for long.
             Err(NodeRequestError::Down { .. } | NodeRequestError::Unknown { .. }) => {}
+            // Neither can a node with the same schema. Its link to this node may stay cut for long.
+            Err(_) if !announced_builds::differ(&node.cluster.members(), node.info.node_id, *asked) => {}
             Err(_) => other = Other::Unknown,
         }
     }
     other
 }
 
-async fn wait_a_moment(node: &Node) {
-    let environment = &node.environment;
-    environment.spawn.sleep_until(environment.clock.now() + node.builds.limits().again).await;
+async fn wait_a_moment(node: &Node, deadline: Instant) {
+    let (environment, pause) = (&node.environment, within(node, node.builds.limits().again, deadline));
+    environment.spawn.sleep_until(environment.clock.now() + pause).await;
+}
+
+/// Shortens a wait to half of the time until the deadline. The other half remains to tell the caller that its call did
+/// not run.
+fn within(node: &Node, wait: Duration, deadline: Instant) -> Duration {
+    wait.min(deadline.saturating_since(node.environment.clock.now()) / 2)
 }

@@ -383,7 +383,7 @@ impl Shard {
         context.out.push(Effect::Reach(self.id, Mark::Transfers));
         if let Err(error) = self.replica.transfer(context.now, to) {
             tracing::debug!(shard = %self.id, %error, "the leadership of a shard cannot be transferred now");
-            self.serving.fail_transfer(context.now, None);
+            self.expire_transfer(context);
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) struct Serving {
 #[derive(Debug)]
 struct LeadershipTransfer {
     to: NodeId,
-    /// The deadline of the transfer. After it, the transfer is cancelled and the shard is served here again.
+    /// If the transfer has not begun by this time, it is cancelled and the shard is served here again.
     until: Instant,
     /// Whether all actors have left memory and the replica has started the transfer.
     begun: bool,
@@ -243,20 +243,19 @@ impl Serving {
         Some(transfer.to)
     }
 
-    /// Makes the transfer to the node `to` expire now. If `to` is `None`, any transfer expires.
-    /// [`Self::expire_transfer`] then cancels the transfer.
-    pub(super) fn fail_transfer(&mut self, now: Instant, to: Option<NodeId>) {
-        let failed = |transfer: &&mut LeadershipTransfer| to.is_none_or(|to| to == transfer.to);
-        if let Some(transfer) = self.transfer.as_mut().filter(failed) {
+    /// Lets the time for a transfer to the node `to` run out now. [`Self::expire_transfer`] must follow.
+    pub(super) fn fail_transfer(&mut self, now: Instant, to: NodeId) {
+        if let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.to == to) {
             transfer.until = now;
         }
     }
 
-    /// Cancels a transfer that has timed out, or that the replica has given up. The replica has given up if the
-    /// transfer has begun and `keeps_lead` is true. Returns whether a transfer was cancelled.
+    /// Cancels a transfer that has not begun in time, or that the replica has given up (`keeps_lead`). Returns whether
+    /// a transfer was cancelled. Only the replica ends a transfer that has begun: until then, the log refuses steps.
     pub(super) fn expire_transfer(&mut self, now: Instant, applied_to: u64, keeps_lead: bool) -> bool {
-        let has_failed =
-            |transfer: &mut LeadershipTransfer| transfer.until <= now || (transfer.begun && keeps_lead);
+        let has_failed = |transfer: &mut LeadershipTransfer| {
+            if transfer.begun { keeps_lead } else { transfer.until <= now }
+        };
         let expired = self.transfer.take_if(has_failed).is_some();
         if expired {
             self.activate_from(applied_to);
@@ -269,7 +268,7 @@ impl Serving {
     }
 
     pub(super) fn transfer_deadline(&self) -> Option<Instant> {
-        self.transfer.as_ref().map(|transfer| transfer.until)
+        self.transfer.as_ref().filter(|transfer| !transfer.begun).map(|transfer| transfer.until)
     }
 
     /// Stores the end of the lease. Returns whether it has changed.

@@ -112,13 +112,35 @@ fn a_transfer_to_a_restarted_node_hardly_delays_calls() {
 }
 
 #[test]
-fn a_shard_is_served_again_at_once_if_the_new_leader_dies() {
+fn a_shard_is_served_again_at_once_if_the_new_leader_dies_before_it_is_asked() {
     let mut world = World::three();
     world.cut_link(0, 1);
+    // The transfer waits for this step.
+    world.writes = false;
+    let mut writer = world.writer(0, "a");
+    let step = world.commit(0, &mut writer, b"1");
     world.feed(0, [want_other()]);
     assert_eq!(world.leader(), None);
     world.feed(0, [Event::PeerDown(OTHER)]);
+    world.writes = true;
+    world.settle();
+    assert_eq!(*step.lock(), [Ok(())]);
     assert_eq!(world.leader(), Some(0));
+}
+
+#[test]
+fn calls_wait_until_the_log_takes_steps_if_the_new_leader_dies_after_it_was_asked() {
+    let mut world = World::three();
+    world.cut_link(0, 1);
+    world.feed(0, [want_other()]);
+    world.feed(0, [Event::PeerDown(OTHER)]);
+    world.take(0);
+    assert_eq!(world.submit(10_000), []);
+    world.advance_ms(700);
+    assert_eq!(world.take(0), delivered());
+    let mut writer = world.writer(0, "a");
+    let step = world.commit(0, &mut writer, b"1");
+    assert_eq!(*step.lock(), [Ok(())]);
 }
 
 #[test]

@@ -28,10 +28,6 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         let is_refused = hops.last().is_some_and(|(failure, _)| failure.starts_with("overloaded"));
         assert!(is_refused && hops.len() > 32, "a chain of 80 calls ends with {:?}", hops.last());
     }
-    // A leader refuses this call only after all replicas have answered it, so no link is cut yet.
-    let unknown =
-        call_dynamic(&mut cluster, ("visited0", "missing"), None, None).result.map_err(|it| it.code);
-    assert_eq!(unknown, Err(FailureCode::UnknownMethod), "a call of a method that does not exist");
     call_busy_actor(&mut cluster);
     call_stalled_node(&mut cluster);
     if cluster.rng.chance(0.5) {
@@ -146,6 +142,8 @@ fn call_from_outside(cluster: &mut WorkerCluster, id: &str) {
     let second = call_dynamic(cluster, (id, "add_many"), Some("key"), None);
     assert_eq!(second, DynamicAnswer { is_replayed: true, ..first }, "the second call with a key");
     cluster.expect_total("two calls with one key", id, MANY);
+    let unknown = call_dynamic(cluster, (id, "missing"), None, None).result.map_err(|it| it.code);
+    assert_eq!(unknown, Err(FailureCode::UnknownMethod), "a call of a method that does not exist");
 }
 
 /// While a handler waits, queries run, queued calls end at their deadlines and never run, and the mailbox is bounded.

@@ -74,7 +74,7 @@ pub(super) fn with_running_handlers(bench: &mut Bench) {
     finish(bench, &[to, 0, 3 - to]);
 }
 
-/// After a failed transfer, the shard is served again as soon as its actors have left memory.
+/// After a failed transfer, the shard is served again as soon as its actors have left memory and its log takes steps.
 pub(super) fn failing(bench: &mut Bench) {
     let (to, address) = (begin(bench), new_address(bench, true));
     assert!(!call(bench, 0, address, Chain::EMPTY), "a new call is delivered during a transfer");
@@ -97,15 +97,14 @@ pub(super) fn failing(bench: &mut Bench) {
             if way == 1 {
                 bench.tell(0, Event::PeerDown(node_id(to)));
             }
-            if way == 1 { 0 } else { 1_500 }
+            1_500
         }
     };
     let is_served =
         |bench: &Bench| bench.serves(0) && delivered(bench, 0) > 0 && bench.engine(0).parked() == 0;
     bench.wait("a shard is served again after a failed transfer", within_ms, is_served);
-    // The death of the successor does not end the replica's own transfer, and until then the log refuses steps.
-    let takes_steps = |bench: &Bench| bench.replica(0).is_some_and(|it| it.status.transferring.is_none());
-    bench.wait("the replica gives up its transfer", 1_500, takes_steps);
+    let takes_steps = bench.replica(0).is_some_and(|it| it.status.transferring.is_none());
+    assert!(takes_steps, "a shard is served while its log still refuses steps");
     fill(bench, 0, 1);
     finish(bench, &[0, 1, 2]);
 }
