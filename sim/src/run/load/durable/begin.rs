@@ -58,5 +58,7 @@ fn shard_of(node: &Node, address: &ActorAddress) -> Option<u32> {
         hex(&shard.start).is_some_and(|start| start <= token)
             && hex(&shard.end).is_some_and(|end| token <= end)
     };
-    node.shard_statuses().into_iter().find(has).map(|shard| shard.shard)
+    // The status of all shards is slow to build, and only needed for a shard without a leader.
+    let located = node.locate(address).map(|location| location.shard);
+    located.or_else(|| node.shard_statuses().into_iter().find(has).map(|shard| shard.shard))
 }
