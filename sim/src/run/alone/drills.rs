@@ -14,11 +14,14 @@ mod build_cluster;
 mod build_following;
 mod build_gaps;
 mod build_loading;
+mod build_lockers;
+mod build_pairs;
 mod build_pruning;
 mod build_rolling;
 mod call_rules;
 mod copy_rates;
 mod departures;
+mod deployed_types;
 mod kept_letters;
 mod letter_cluster;
 mod letter_times;
@@ -56,11 +59,13 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("build-following", build_following::play),
     drill("build-gaps", build_gaps::play),
     drill("build-loading", build_loading::play),
+    drill("build-pairs", build_pairs::play),
     drill("build-pruning", build_pruning::play),
     drill("build-rolling", build_rolling::play),
     drill("call-rules", call_rules::play),
     drill("copy-rates", copy_rates::play),
     drill("departures", departures::play),
+    drill("deployed-types", deployed_types::play),
     drill("kept-letters", kept_letters::play),
     drill("letter-times", letter_times::play),
     drill("listings", listings::play),

@@ -1,4 +1,4 @@
-//! A cluster to which drills deploy builds of carts, and calls to actors whose type only some builds have.
+//! A cluster to which drills deploy builds of carts or lockers, and calls to actors whose type only some builds have.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use gritmesh_actor::{Registry, codec};
+use gritmesh_actor::{Actor, Registry, codec};
 use gritmesh_core::{
-    Build, BuildLoader, BuildState, DeploymentRequest, DynamicCall, LoadedBuild, Node, NodeOptions,
+    Build, BuildLoader, BuildState, DEPLOYMENT_TENANT, DeploymentActor, DeploymentRequest, DynamicCall,
+    LoadedBuild, Node, NodeOptions,
 };
-use gritmesh_runtime::{Failure, FailureCode};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 
 use super::build_actors::{HOLDING, carts};
+use super::build_lockers::lockers;
 use crate::cluster::Sim;
 use crate::world::{NodeIndex, TraceWriter};
 
@@ -53,6 +56,17 @@ pub(super) fn insist(sim: &mut Sim, node: u16, repeated: &DynamicCall) -> Vec<u8
 pub(super) fn leader(sim: &Sim, node: u16) -> Option<u16> {
     let name = sim.node(node)?.shard_statuses().first()?.leader.clone()?;
     name.get(1..)?.parse().ok()
+}
+
+/// The node that hosts an actor, as the first node sees it.
+pub(super) fn host(sim: &Sim, actor: &ActorAddress) -> u16 {
+    let place = sim.node(0).and_then(|node| node.locate(actor));
+    place.and_then(|place| place.name[1..].parse().ok()).expect("the actor has a host")
+}
+
+/// The address of the deployment actor.
+pub(super) fn decider() -> ActorAddress {
+    ActorAddress::in_tenant(DEPLOYMENT_TENANT, DeploymentActor::TYPE, "builds").expect("the address is valid")
 }
 
 /// Stops a node, which must end well before the simulator would force it.
@@ -104,7 +118,7 @@ impl BuildLoader for Loader {
         let types = match loads.defects.get(&(self.node, build)) {
             Some(Defect::Fails(code)) => return Err(Failure::new(*code, "the node cannot load the build")),
             Some(Defect::GivesOtherTypes) => carts(HOLDING),
-            None => carts(build),
+            None => carts(build).or_else(|| lockers(build)),
         };
         let types = types.ok_or_else(|| Failure::new(FailureCode::BadArguments, "there is no such build"))?;
         Ok(LoadedBuild { types: types.types().cloned().collect() })
@@ -114,18 +128,26 @@ impl BuildLoader for Loader {
 pub(super) struct BuildCluster {
     pub(super) sim: Sim,
     pub(super) loads: Arc<Mutex<Loads>>,
+    /// Whether the builds replace types of the nodes themselves.
+    takes_over: bool,
 }
 
 impl BuildCluster {
     pub(super) fn start(seed: u64, nodes: u16, options: NodeOptions) -> Self {
+        Self::with_types(seed, nodes, options, Registry::new())
+    }
+
+    /// Starts nodes that have types of their own. The deployed builds take them over.
+    pub(super) fn with_types(seed: u64, nodes: u16, options: NodeOptions, types: Registry) -> Self {
+        let takes_over = types.names().next().is_some();
         let loads = Arc::new(Mutex::new(Loads::default()));
         let shared = Arc::clone(&loads);
         let loader = move |node: NodeIndex, _: TraceWriter| {
             Arc::new(Loader { node: node.0, loads: Arc::clone(&shared) }) as Arc<dyn BuildLoader>
         };
-        let builder = Sim::new(seed).nodes(nodes).node_options(options);
+        let builder = Sim::new(seed).nodes(nodes).node_options(options).types(types);
         let sim = builder.deployable(Vec::<(&str, Registry)>::new()).loaded_by(Some(loader)).start();
-        Self { sim, loads }
+        Self { sim, loads, takes_over }
     }
 
     /// Stores the bundle of a build, and returns the request that activates it.
@@ -140,7 +162,7 @@ impl BuildCluster {
             schema: String::new(),
             ramp,
             if_current: None,
-            take_over: false,
+            take_over: self.takes_over,
         }
     }
 
@@ -184,6 +206,28 @@ impl BuildCluster {
         deployed
     }
 
+    /// Makes a loaded build the current one, and waits until all nodes know it.
+    pub(super) fn promote(&mut self, node: u16, build: &Build) {
+        self.expect_soon("a loaded build can be promoted", |cluster| {
+            cluster.decide(node, DeploymentRequest::Promote { build: build.build_id.clone() }).is_ok()
+        });
+        self.agree();
+    }
+
+    /// The reasons why a build cannot be pruned.
+    pub(super) fn needs(&mut self, node: u16, build: &Build) -> Vec<String> {
+        let id = build.build_id.clone();
+        let needs =
+            ask(&mut self.sim, node, |node| async move { node.deployments().why_not_pruned(&id).await });
+        needs.expect("a build that is needed exists")
+    }
+
+    /// Repeats a call without arguments until it succeeds.
+    pub(super) fn answer<T: DeserializeOwned>(&mut self, node: u16, address: &str, method: &str) -> T {
+        let answer = insist(&mut self.sim, node, &call_of(address, method));
+        codec::decode::<T>(&answer).expect("the answer has the expected form")
+    }
+
     pub(super) fn attempts(&self, build: u64) -> Vec<u16> {
         self.loads.lock().attempts.get(&build).cloned().unwrap_or_default()
     }
@@ -211,8 +255,7 @@ impl BuildCluster {
 
     /// Runs a cart. Returns the build that has run it.
     pub(super) fn run(&mut self, node: u16, cart: &str) -> u64 {
-        let answer = insist(&mut self.sim, node, &call_of(&format!("cart/{cart}"), "run"));
-        codec::decode::<(u64, u64)>(&answer).expect("the answer has two numbers").1
+        self.answer::<(u64, u64)>(node, &format!("cart/{cart}"), "run").1
     }
 
     /// Lets time pass until a condition holds.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::{Actor, codec};
+use gritmesh_actor::codec;
 use gritmesh_core::admin::ActorCommand;
-use gritmesh_core::{BuildState, DEPLOYMENT_TENANT, DeploymentActor, DynamicCall, NodeOptions};
-use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
+use gritmesh_core::{BuildState, DynamicCall, NodeOptions};
+use gritmesh_runtime::{FailureCode, Rng};
 
 use super::bounds::{choices, finish};
-use super::build_cluster::{BuildCluster, SOON, ask, call, call_of, leader};
+use super::build_actors::carts;
+use super::build_cluster::{BuildCluster, SOON, ask, call, call_of, decider, leader};
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
@@ -18,7 +19,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
     options.limits.deployments.answer = Duration::from_millis(10);
     options.limits.deployments.fetches = 5;
-    let mut cluster = BuildCluster::start(seed, 3, options);
+    let native = carts(4).filter(|_| rng.chance(0.5)).unwrap_or_default();
+    let mut cluster = BuildCluster::with_types(seed, 3, options, native);
     let first = leader(&cluster.sim, 0).expect("a ready cluster has leaders");
     cluster.deploy(rng.below(3) as u16, 1, None);
     assert_eq!(cluster.run(first, "a"), 1, "the build that runs a cart");
@@ -47,8 +49,7 @@ fn deploy_without(cluster: &mut BuildCluster, absent: u16, build: u64) -> u16 {
 }
 
 fn command_decider(cluster: &mut BuildCluster, node: u16, command: ActorCommand) {
-    let decider = ActorAddress::in_tenant(DEPLOYMENT_TENANT, DeploymentActor::TYPE, "builds");
-    let decider = decider.expect("the address is valid");
+    let decider = decider();
     let done = ask(&mut cluster.sim, node, |node| async move { node.administer(&decider, command).await });
     done.expect("the deployment actor can be paused and resumed");
 }

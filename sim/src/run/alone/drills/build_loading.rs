@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_core::{
-    BuildState, BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey, NodeOptions,
+    Build, BuildState, BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey, NodeOptions,
 };
 use gritmesh_runtime::{FailureCode, Rng};
 
@@ -91,7 +91,25 @@ impl Drill {
             self.cluster.expect_soon("all nodes try to load a build", have_tried);
         }
         self.cluster.agree();
+        if !runs {
+            let names_node = refusing.iter().any(|node| deployed.detail.contains(&format!("node n{node}")));
+            assert!(names_node, "{case} has failed with the reason `{}`", deployed.detail);
+            self.prune_failed(asked, &deployed);
+        }
         runs
+    }
+
+    /// A failed build is among the unneeded ones. A dry run only lists it.
+    fn prune_failed(&mut self, node: u16, failed: &Build) {
+        for dry_run in [true, false] {
+            let pruned = ask(&mut self.cluster.sim, node, |node| async move {
+                node.deployments().prune(None, dry_run).await
+            });
+            let pruned = pruned.expect("all unneeded builds can be pruned");
+            assert!(pruned.iter().any(|it| it.build_id == failed.build_id), "a failed build is not pruned");
+            let expected = dry_run.then_some(BuildState::Failed);
+            assert_eq!(self.cluster.state(node, failed), expected, "after pruning; dry run: {dry_run}");
+        }
     }
 
     /// One node cannot load the build and one is silent, so only the silent node can decide the outcome.

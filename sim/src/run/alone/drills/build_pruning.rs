@@ -9,7 +9,7 @@ use gritmesh_runtime::{Failure, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
 use super::build_actors::{HOLDING, VERSIONED};
-use super::build_cluster::{BuildCluster, SOON, ask, call_of, insist, leader};
+use super::build_cluster::{BuildCluster, SOON, ask, call_of, host, insist, leader};
 
 const BUNDLE_BYTES: u64 = 100;
 
@@ -61,17 +61,6 @@ impl Drill {
         self.rng.below(3) as u16
     }
 
-    fn needs(&mut self, node: u16, build: &Build) -> Vec<String> {
-        let id = build.build_id.clone();
-        let needs =
-            ask(
-                &mut self.cluster.sim,
-                node,
-                |node| async move { node.deployments().why_not_pruned(&id).await },
-            );
-        needs.expect("a build that is needed exists")
-    }
-
     fn prune(&mut self, build: &Build, dry_run: bool) -> Result<Build, Failure> {
         let node = self.node();
         self.cluster.decide(node, DeploymentRequest::Prune { build: Some(build.build_id.clone()), dry_run })
@@ -90,14 +79,35 @@ impl Drill {
         let request = self.cluster.activation(node, 0, None);
         let code = self.cluster.decide(node, request).err().map(|failure| failure.code);
         assert_eq!(code, Some(FailureCode::BadArguments), "the activation of an invalid bundle");
+        let (largest, too_large) = ask(&mut self.cluster.sim, node, |node| async move {
+            // Leading zeros make the bundle of the second build longer.
+            let padded = |width: usize| format!("{:0width$}", 2).into_bytes();
+            let largest = node.deployments().store(padded(BUNDLE_BYTES as usize)).await;
+            let objects = node.objects(DEPLOYMENT_TENANT).expect("the tenant is valid");
+            let mut upload = objects.upload().expect("an idle node begins an upload");
+            upload.push(&padded(BUNDLE_BYTES as usize + 1)).await.expect("a healthy cluster stores pieces");
+            let too_large = upload.finish(None).await.expect("a healthy cluster stores an object");
+            (largest.expect("a bundle of the maximum size is stored"), too_large.id.to_string())
+        });
+        for (id, expected) in [
+            (too_large, Err(FailureCode::BadArguments)),
+            ("no id".to_owned(), Err(FailureCode::BadArguments)),
+            (largest, Ok(BuildState::Inactive)),
+        ] {
+            let mut request = self.cluster.activation(node, 0, Some(0));
+            if let DeploymentRequest::Activate { object, .. } = &mut request {
+                object.clone_from(&id);
+            }
+            let state = self.cluster.decide(node, request).map(|build| build.state);
+            assert_eq!(state.map_err(|failure| failure.code), expected, "the activation of `{id}`");
+        }
     }
 
     /// A build without actors answers direct queries. When it is pruned, its bundle may expire.
     fn try_inactive_build(&mut self, current: &Build) {
         let node = self.node();
         let inactive = self.cluster.deploy(node, 2, Some(0));
-        let place = self.cluster.sim.node(0).and_then(|node| node.locate(&call_of("cart/a", "look").address));
-        let leads: u16 = place.and_then(|place| place.name[1..].parse().ok()).expect("the cart has a leader");
+        let leads = host(&self.cluster.sim, &call_of("cart/a", "look").address);
         let mut call =
             |node: u16, method: &str| {
                 let (id, call) = (inactive.build_id.clone(), call_of("cart/a", method));
@@ -127,7 +137,7 @@ impl Drill {
         self.cluster.sim.advance(Duration::from_secs(4));
         let node = self.node();
         assert_eq!(self.cluster.state(node, build), Some(BuildState::Draining), "a build for {reason}");
-        let needs = self.needs(node, build);
+        let needs = self.cluster.needs(node, build);
         assert!(needs.iter().any(|need| need.contains(reason)), "{reason} is not among {needs:?}");
         assert!(self.prune(build, false).is_err(), "a build is pruned in spite of {reason}");
         let pruned =
@@ -152,7 +162,7 @@ impl Drill {
         let promote = DeploymentRequest::Promote { build: next.build_id };
         self.cluster.decide(node, promote).expect("an inactive build can be promoted");
         let asked = self.node();
-        let needs = self.needs(asked, first);
+        let needs = self.cluster.needs(asked, first);
         assert!(needs.iter().any(|need| need.contains("in the memory")), "a handler runs, but: {needs:?}");
         assert_eq!(self.cluster.run(asked, "a"), 3, "the build that runs a cart");
         self.cluster
@@ -229,7 +239,7 @@ impl Drill {
             .run_until(SOON, |sim| sim.node(last).is_some_and(|node| node.view().active().count() == 1));
         assert!(is_alone, "a node notices that the others have crashed");
         for build in needed {
-            let (needs, version) = (self.needs(last, build), &build.version);
+            let (needs, version) = (self.cluster.needs(last, build), &build.version);
             assert!(!needs.is_empty(), "build {version} seems unneeded while its work has no leader");
         }
     }

@@ -5,8 +5,10 @@ use gritmesh_actor::CallError;
 use gritmesh_core::{NodeOptions, StuckKind, StuckQuery};
 
 use super::bounds::{choices, finish};
+use super::build_cluster::leader;
 use super::worker::Worker;
-use super::worker_cluster::{SECOND, WorkerCluster, ids};
+use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
+use crate::world::NodeIndex;
 
 /// What is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +34,42 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     for scope in &scopes[..2] {
         pause_and_resume(&mut cluster, *scope);
     }
+    lose_command(&mut cluster, true);
+    if cluster.rng.chance(0.5) {
+        lose_command(&mut cluster, false);
+    }
     finish(&cluster.sim)
+}
+
+/// A leader fails with the command that pauses or resumes its shard. The operator repeats the command only if it has
+/// failed. After that, it holds in all shards.
+fn lose_command(cluster: &mut WorkerCluster, pauses: bool) {
+    let (workers, first) = (ids("lost", 12), leader(&cluster.sim, 0));
+    let mut hosts = workers.iter().map(|id| cluster.host(&address(id)));
+    let failing = hosts.find(|host| Some(*host) != first).unwrap_or(0);
+    let node = cluster.node((failing + 1) % 3);
+    let change = async || match pauses {
+        true => node.pause_type("worker", None, "a drill").await,
+        false => node.resume_type("worker", None).await.map(drop),
+    };
+    cluster.sim.world_mut().stall(NodeIndex(failing));
+    let outcome = cluster.wait("a command while a leader fails", change());
+    cluster.restart(failing);
+    if outcome.is_err() {
+        cluster.eventually("a repeated command succeeds", |cluster| cluster.wait("a command", change()));
+    }
+    for id in &workers {
+        cluster.eventually("a worker answers", |cluster| {
+            let worker = cluster.worker(id);
+            let is_paused = match cluster.wait("a query", async { worker.total().await }) {
+                Ok(_) => false,
+                Err(CallError::Paused { .. }) => true,
+                Err(other) => return Err(other),
+            };
+            assert_eq!(is_paused, pauses, "whether {id} is paused; the first command got {outcome:?}");
+            Ok(())
+        });
+    }
 }
 
 fn pause_and_resume(cluster: &mut WorkerCluster, scope: Scope) {

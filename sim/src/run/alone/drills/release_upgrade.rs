@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use gritmesh_actor::codec;
-use gritmesh_core::{DynamicCall, NodeOptions, NodeRefusal, NodeRequestError};
+use gritmesh_actor::{Registry, codec};
+use gritmesh_core::{
+    DynamicCall, ENGINES_MAX, Node, NodeOptions, NodeRefusal, NodeRequestError, SHARDS_MAX, stored_records,
+};
 
 use super::bounds::{choices, finish};
 use super::build_actors::carts;
 use super::build_cluster::{SOON, ask, call_of, insist};
 use crate::cluster::Sim;
+use crate::world::NodeIndex;
 
 /// The highest format level of the release before the upgrade.
 const OLD: u8 = 1;
@@ -29,6 +32,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     options.sharding.replace_after = Duration::from_secs(4);
     let types = carts(1).expect("the build exists");
     let sim = Sim::new(seed).nodes(3).node_options(options).types(types).start();
+    refuse_settings(&sim);
     let mut drill = Drill { sim, shards: shards as usize, new, added: 0 };
     let mut order = [0, 1, 2];
     rng.shuffle(&mut order);
@@ -54,12 +58,33 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drill.check_refused(first, &[second]);
         drill.change_release(second, new);
     }
+    if rng.chance(0.5) {
+        drill.finalize_without_room(second);
+    }
     drill.expect("all shards are finalized", |drill| drill.finalize(last, false) == Ok(drill.shards));
     // The new format level is in the logs first, and reaches the tables on disk a moment later.
     drill.sim.advance(Duration::from_secs(2));
     assert!(!drill.notes_upgrade(), "a node notes that a finalized upgrade is not finalized");
     drill.go_back(rng.below(3) as u16, rng.chance(0.5));
     finish(&drill.sim)
+}
+
+/// A node does not start with settings that are out of range.
+fn refuse_settings(sim: &Sim) {
+    let usual = NodeOptions::default;
+    for (setting, options) in [
+        ("no engine", NodeOptions { engines: 0, ..usual() }),
+        ("too many engines", NodeOptions { engines: ENGINES_MAX + 1, ..usual() }),
+        ("no shard", NodeOptions { shards: 0, ..usual() }),
+        ("too many shards", NodeOptions { shards: SHARDS_MAX as u32 + 1, ..usual() }),
+        ("short-lived answers", NodeOptions { answers_kept: Duration::from_millis(1), ..usual() }),
+    ] {
+        let environment = sim.world().environment(NodeIndex(0));
+        let records = stored_records(&*environment.disk).expect("the disk is readable");
+        let info = sim.node(0).expect("all nodes run").info().clone();
+        let started = Node::start(environment, info, records, Registry::new(), options);
+        assert!(started.is_err(), "a node starts with {setting}");
+    }
 }
 
 impl Drill {
@@ -121,6 +146,22 @@ impl Drill {
             node.finalize_upgrade(dry_run, Duration::from_secs(5)).await
         });
         answer.map(|status| status.finalized)
+    }
+
+    /// Shards that cannot store the new level do not count as finalized.
+    fn finalize_without_room(&mut self, node: u16) {
+        self.set_disks_full(true);
+        let finalized = self.finalize(node, false);
+        assert_eq!(finalized.unwrap_or(0), 0, "the shards that are finalized while all disks are full");
+        self.set_disks_full(false);
+    }
+
+    fn set_disks_full(&mut self, are_full: bool) {
+        for node in (0..3).map(NodeIndex) {
+            let mut faults = self.sim.world().disk_faults(node);
+            faults.full = are_full;
+            self.sim.world_mut().set_disk_faults(node, faults);
+        }
     }
 
     fn check_refused(&mut self, node: u16, older: &[u16]) {
