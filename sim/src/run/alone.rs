@@ -76,7 +76,7 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("catalog", 1, gritmesh_core::worlds::play_catalog),
     SmallWorld::new("copies", 1, gritmesh_core::worlds::play_copies),
     SmallWorld::new("engines", 1, gritmesh_core::worlds::play_engines),
-    SmallWorld::new("episodes", 3, |seed| passed(gritmesh_core::worlds::play_episodes, seed)),
+    SmallWorld::new("episodes", 5, |seed| passed(gritmesh_core::worlds::play_episodes, seed)),
 ];
 
 /// All small worlds, and then all drills.

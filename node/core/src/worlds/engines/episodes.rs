@@ -16,8 +16,11 @@ mod cuts;
 mod damage;
 mod disks;
 mod ending;
+mod expiry;
+mod failed_transfers;
 mod hand_overs;
 mod leaders;
+mod reads;
 mod removals;
 mod site;
 mod steps;
@@ -40,6 +43,18 @@ const EPISODES: &[fn(&mut Bench)] = &[
     transfers::abandoned,
     transfers::over_slow_link,
     transfers::onto_slow_disk,
+    failed_transfers::with_bad_chunk,
+    failed_transfers::with_stray_chunks,
+    failed_transfers::without_answers,
+    failed_transfers::from_lost_replica,
+    failed_transfers::with_failed_write,
+    failed_transfers::with_damaged_object,
+    reads::at_start,
+    reads::of_entry,
+    reads::of_new_leader,
+    reads::of_snapshot,
+    removals::before_late_messages,
+    removals::unnoticed,
     removals::before_routes,
     removals::during_load,
     removals::of_forgotten_learner,
@@ -47,15 +62,19 @@ const EPISODES: &[fn(&mut Bench)] = &[
     damage::at_start,
     damage::at_start,
     damage::while_running,
+    damage::beside_other_shard,
     damage::of_tombstone,
     damage::of_all_replicas,
     hand_overs::with_running_handlers,
     hand_overs::failing,
     hand_overs::to_unable_node,
+    hand_overs::to_lagging_node,
     leaders::run_outside_message,
     leaders::pause_actor,
     leaders::expire_answers,
     leaders::stop,
+    expiry::of_many_answers,
+    expiry::of_letters,
     cuts::by_age,
     cuts::with_late_plan,
     cuts::across_purge,

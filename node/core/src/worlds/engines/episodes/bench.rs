@@ -260,7 +260,9 @@ impl Bench {
                 let messages = LogMessages::read(&body).map(<[u8]>::to_vec).collect();
                 self.send(node, to, Queue::Log, Event::Consensus { from: node_id(node), messages });
             }
-            Effect::Send(Outbound::Bulk { to, bulk }) => self.send_bulk(node, to, &bulk),
+            Effect::Send(Outbound::Bulk { to, bulk }) if !matches!(bulk, Bulk::Fetch { .. }) => {
+                self.send_bulk(node, to, &bulk)
+            }
             Effect::Report(Report::Own(descriptor)) => self.publish(descriptor),
             Effect::Run(Run::Notify { on_commit, result }) => on_commit(result),
             Effect::Run(Run::Evict { shard, .. }) => {
@@ -271,13 +273,15 @@ impl Bench {
             {
                 self.sites[node].push(Queue::Task, Work::Task(task));
             }
-            Effect::Fatal(reason) if self.sites[node].write_error.is_none() => {
+            Effect::Fatal(reason) if !self.sites[node].expects_errors => {
                 panic!("node {node} halts: {reason}")
             }
-            Effect::Count(Metric::BadTransfer) if self.sites[node].format_level == FORMAT_LEVEL => {
+            Effect::Count(Metric::BadTransfer)
+                if self.sites[node].format_level == FORMAT_LEVEL && !self.sites[node].expects_errors =>
+            {
                 panic!("node {node} cannot use a chunk")
             }
-            Effect::Count(_) | Effect::Reach(..) | Effect::Lease { .. } => {}
+            Effect::Count(Metric::Committed(_)) | Effect::Reach(..) | Effect::Lease { .. } => {}
             other => self.sites[node].effects.push(other),
         }
     }

@@ -1,6 +1,6 @@
 //! Episodes with replicas whose records are damaged.
 
-use gritmesh_runtime::Table;
+use gritmesh_runtime::{ShardId, Table};
 use gritmesh_sharding::ReplicaId;
 use gritmesh_testkit::{TableRows, pick};
 
@@ -8,7 +8,7 @@ use super::bench::{Bench, ms};
 use super::ending::finish;
 use super::removals::remove;
 use super::site::Queue;
-use super::steps::{Actor, fill};
+use super::steps::{Actor, fill, new_address};
 use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::ShardEvent;
@@ -43,12 +43,12 @@ fn records(bench: &Bench, node: usize) -> TableRows {
     rows
 }
 
-fn is_quarantined(bench: &Bench, node: usize) -> bool {
+pub(super) fn is_quarantined(bench: &Bench, node: usize) -> bool {
     bench.engine(node).quarantined().any(|shard| shard == bench.shard)
 }
 
 /// Ends an episode in which a node must get a new replica.
-fn finish_replaced(bench: &mut Bench, node: usize, before: Option<ReplicaId>) {
+pub(super) fn finish_replaced(bench: &mut Bench, node: usize, before: Option<ReplicaId>) {
     finish(bench, &[0, 1, 2]);
     assert!(!is_quarantined(bench, node), "node {node} keeps a damaged replica beside the new one");
     assert_ne!(bench.replica_id(node), before, "the damaged replica on node {node} continues");
@@ -127,6 +127,42 @@ pub(super) fn while_running(bench: &mut Bench) {
         bench.advance(ms(3_000));
         assert!(!bench.serves(0), "a new replica serves beside the actors of a damaged one");
     }
+    finish_replaced(bench, node, before);
+}
+
+/// A replica that cannot apply an entry drops only its own writes. Another shard in the same batch loses nothing.
+pub(super) fn beside_other_shard(bench: &mut Bench) {
+    bench.found(3);
+    let shard = bench.shard;
+    bench.shard = ShardId(1 - shard.0);
+    bench.move_to(&[0, 1, 2]);
+    bench.advance(ms(300));
+    bench.shard = shard;
+    let (node, address) = (pick(&mut bench.rng, &[1, 2]), new_address(bench, false));
+    let (mut actor, mut neighbour) = (Actor::create(bench, 0), Actor::load(bench, 0, address));
+    actor.write(bench, 1);
+    neighbour.write(bench, 1);
+    bench.advance(ms(300));
+    bench.start(node);
+    bench.advance(ms(300));
+    let (before, token) = (bench.replica_id(node), actor.address.token().0.to_be_bytes());
+    bench.disk(node).damage(|table, key| table == disk_tables::HEAD && key.starts_with(&token));
+    bench.set_target(&[]);
+    bench.hold(node, Queue::Batch);
+    let earlier = bench.rng.below(3);
+    neighbour.write(bench, earlier);
+    actor.write(bench, 1);
+    for _ in 0..3 {
+        neighbour.write(bench, 1);
+        bench.work_on(node, Queue::Batch);
+    }
+    bench.release(node, Queue::Batch);
+    bench.wait("a damaged head is noticed", 5_000, |bench| is_quarantined(bench, node));
+    bench.advance(ms(300));
+    bench.start(node);
+    let is_spared = bench.engine(node).quarantined().all(|damaged| damaged == shard);
+    assert!(is_spared, "a damaged replica takes records of another shard with it");
+    bench.advance(ms(300));
     finish_replaced(bench, node, before);
 }
 

@@ -8,7 +8,7 @@ use super::bench::{Bench, ms};
 use super::ending::finish;
 use super::site::Queue;
 use super::steps::{Outcome, fill, new_address, observe, propose, try_step};
-use crate::engine::{Effect, Event};
+use crate::engine::Event;
 use crate::shard::ShardEvent;
 
 /// A leader refuses steps at once exactly if its own disk is full, or if no majority of the voters has room.
@@ -50,6 +50,7 @@ fn fail_batch(bench: &mut Bench, error: DiskError) -> (Outcome, Outcome) {
     bench.found(1);
     bench.hold(0, Queue::Batch);
     let steps = (try_step(bench, 0), try_step(bench, 0));
+    bench.sites[0].expects_errors = error.is_damage();
     bench.sites[0].write_error = Some(error);
     bench.release(0, Queue::Batch);
     steps
@@ -79,8 +80,7 @@ pub(super) fn refused_batch(bench: &mut Bench) {
 /// After a failure of the disk, an engine halts: it ends all commits, and writes nothing more.
 pub(super) fn failed_batch(bench: &mut Bench) {
     let (proposed, queued) = fail_batch(bench, DiskError::Corrupt { detail: "a fault".to_owned() });
-    let is_fatal = bench.sites[0].effects.iter().any(|effect| matches!(effect, Effect::Fatal(_)));
-    assert!(is_fatal, "a node continues after a failure of its disk");
+    assert!(bench.sites[0].has_halted(), "a node continues after a failure of its disk");
     assert_eq!(proposed.get(), Some(Err(FailureCode::Unknown)), "a step whose batch has failed");
     assert_eq!(queued.get(), Some(Err(FailureCode::NotDelivered)), "a step behind a failed batch");
     bench.hold(0, Queue::Batch);

@@ -3,7 +3,7 @@
 use gritmesh_shard::{stored_level, verify_actor};
 use gritmesh_testkit::Audit;
 
-use super::super::conditions::NODES;
+use super::super::conditions::{NODES, node_of};
 use super::bench::Bench;
 use super::steps::{Actor, new_address, stored_head};
 use crate::disk_tables;
@@ -14,6 +14,8 @@ pub(super) fn finish(bench: &mut Bench, target: &[usize]) {
     for node in 0..NODES {
         bench.sites[node].held.clear();
         bench.sites[node].write_error = None;
+        bench.sites[node].expects_errors = false;
+        bench.sites[node].disk.mend();
         bench.disk(node).set_full(false);
         if bench.sites[node].engine.is_none() {
             bench.start(node);
@@ -23,6 +25,7 @@ pub(super) fn finish(bench: &mut Bench, target: &[usize]) {
     Actor::create(bench, target[0]).write(bench, 1);
     bench.wait("exactly the target's nodes have replicas, with all entries", 40_000, is_settled);
     (0..NODES).for_each(|node| check_rows(bench, node));
+    check_reports(bench);
     let is_released = |bench: &Bench| bench.sites.iter().all(|site| site.disk.pinned().is_empty());
     bench.wait("no snapshot of a disk is kept", 10_000, is_released);
     let address = new_address(bench, false);
@@ -38,6 +41,22 @@ fn is_settled(bench: &Bench) -> bool {
         });
         is_right && bench.engine(node).leftover().is_none()
     })
+}
+
+/// Checks what the engines tell an operator about a settled shard.
+fn check_reports(bench: &Bench) {
+    for node in 0..NODES {
+        let followers = bench.engine(node).followers().into_iter().find(|(shard, _)| *shard == bench.shard);
+        assert_eq!(followers.is_some(), node == bench.target[0], "whether node {node} reports followers");
+        if let Some((_, followers)) = followers {
+            let is_right = followers.len() + 1 == bench.target.len()
+                && followers.iter().all(|it| !it.needs_snapshot && bench.target.contains(&node_of(it.node)));
+            assert!(is_right, "the leader of a settled shard reports wrong followers");
+        }
+        let Some(replica) = bench.replica(node) else { continue };
+        assert_eq!(replica.leaderless_since, None, "node {node} reports that it has no leader");
+        assert!(replica.lease.is_none() || node == bench.target[0], "node {node} reports a lease");
+    }
 }
 
 fn check_rows(bench: &Bench, node: usize) {

@@ -137,3 +137,29 @@ pub(super) fn to_unable_node(bench: &mut Bench) {
     assert!(bench.serves(expected), "node {expected} does not serve after a move to the unable node {to}");
     finish(bench, &[to, other]);
 }
+
+/// A node that lags gets the shard only after it has caught up. A request for another build expires meanwhile.
+pub(super) fn to_lagging_node(bench: &mut Bench) {
+    bench.limits.replica.caught_up_entries = 2;
+    bench.found(3);
+    let (to, is_for_build, is_late) =
+        (pick(&mut bench.rng, &[1, 2]), bench.rng.chance(0.7), bench.rng.chance(0.4));
+    bench.set_target(&[]);
+    bench.hold(to, Queue::Batch);
+    fill(bench, 0, 3);
+    assert_eq!([0, to].map(|node| bench.engine(node).replica_lag()), [6, 0], "the lag that nodes report");
+    match is_for_build {
+        true => bench.tell_shard(0, ShardEvent::HandOver { to: node_id(to) }),
+        false => bench.set_target(&[to, 0, 3 - to]),
+    }
+    let end = bench.now + if is_late { bench.limits.engine.hand_over + ms(300) } else { ms(1_000) };
+    while bench.now < end {
+        assert!(bench.serves(0), "calls wait for a transfer to a node that lags");
+        bench.advance(ms(100));
+    }
+    bench.release(to, Queue::Batch);
+    bench.advance(ms(1_500));
+    let expected = if is_for_build && is_late { 0 } else { to };
+    assert!(bench.serves(expected), "node {expected} does not serve after node {to} has caught up");
+    finish(bench, &[0, 1, 2]);
+}

@@ -18,17 +18,16 @@ use crate::disk_tables;
 use crate::engine::{Effect, Event, Run};
 use crate::shard::ShardEvent;
 
-fn firing(bench: &Bench, node: usize) -> Option<Arc<PendingReminder>> {
+pub(super) fn firing(bench: &Bench, node: usize) -> Option<Arc<PendingReminder>> {
     bench.sites[node].effects.iter().find_map(|effect| match effect {
         Effect::Run(Run::Fire { reminder, .. }) => Some(Arc::clone(reminder)),
         _ => None,
     })
 }
 
-/// A message from outside is retried, also by the next leader, until it has run or has become a dead letter.
-pub(super) fn run_outside_message(bench: &mut Bench) {
-    bench.found(3);
-    let (address, mut leader) = (new_address(bench, true), 0);
+/// Lets the first node store a message from outside for a new actor.
+pub(super) fn keep_outside_message(bench: &mut Bench) {
+    let address = new_address(bench, true);
     let message = OutsideMessage {
         arrived_ns: 1_000_000 * unix_ms(bench.now),
         key: "key".to_owned(),
@@ -40,6 +39,13 @@ pub(super) fn run_outside_message(bench: &mut Bench) {
         propose(bench, 0, message.keep(ActorKey::of(&address)), false).is_ok(),
         "a message is not stored"
     );
+}
+
+/// A message from outside is retried, also by the next leader, until it has run or has become a dead letter.
+pub(super) fn run_outside_message(bench: &mut Bench) {
+    bench.found(3);
+    let mut leader = 0;
+    keep_outside_message(bench);
     let next_attempt = |bench: &mut Bench, leader: usize| {
         bench.wait("a message from outside is attempted", 30_000, |bench| firing(bench, leader).is_some());
         let attempt = firing(bench, leader).expect("the message is attempted");
@@ -156,6 +162,8 @@ pub(super) fn stop(bench: &mut Bench) {
         assert_eq!(outcome.get(), Some(Err(FailureCode::NotDelivered)), "a request that was not proposed");
     }
     if stops {
+        let is_told = bench.sites[0].effects.iter().any(|effect| matches!(effect, Effect::Run(Run::Stopped)));
+        assert!(is_told, "a stopped engine leaves its actors in memory");
         let (frames, address) = (bench.sites[0].frames, new_address(bench, true));
         call(bench, 0, address, Chain::EMPTY);
         let is_refusal = |effect: &Effect| matches!(effect, Effect::Answer(_, Err(_)));

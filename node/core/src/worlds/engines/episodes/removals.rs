@@ -1,15 +1,18 @@
 //! Episodes in which a replica is removed, or must stand aside.
 
+use gritmesh_runtime::{DiskError, Epoch};
 use gritmesh_shard::{Command, FIRST_LEVEL, FORMAT_LEVEL};
+use gritmesh_sharding::{Descriptor, Version};
 use gritmesh_testkit::pick;
 
-use super::super::conditions::NODES;
+use super::super::conditions::{NODES, node_id};
+use super::super::scene::routes;
 use super::bench::{Bench, ms};
 use super::ending::finish;
-use super::site::Queue;
+use super::site::{Access, Queue};
 use super::steps::{fill, propose};
 use super::transfers::leave_behind;
-use crate::engine::{Effect, Report};
+use crate::engine::{Effect, Event, Metric, Report};
 
 /// Moves the shard away from a follower, and waits until its replica is gone.
 pub(super) fn remove(bench: &mut Bench, follower: usize) {
@@ -60,6 +63,70 @@ pub(super) fn during_load(bench: &mut Bench) {
     }
     let target = if returns { vec![0, 1, 2] } else { vec![0, 3 - follower] };
     finish(bench, &target);
+}
+
+/// Late messages neither bring a removed replica back nor disturb its successor. Malformed ones create no replica.
+pub(super) fn before_late_messages(bench: &mut Bench) {
+    bench.found(3);
+    fill(bench, 0, 1);
+    let follower = pick(&mut bench.rng, &[1, 2]);
+    remove(bench, follower);
+    if bench.rng.chance(0.5) {
+        bench.start(follower);
+    }
+    let heard = std::mem::take(&mut bench.sites[follower].heard);
+    for (from, messages) in heard.clone() {
+        if bench.rng.chance(0.3) {
+            bench.sites[follower].disk.fail(Access::AnyRead, 0, DiskError::Closed);
+        }
+        bench.tell(follower, Event::Consensus { from, messages: messages.clone() });
+        bench.sites[follower].disk.mend();
+        bench.sites[follower].effects.clear();
+        // The number of the shard follows the version and the kind of the message.
+        let mut malformed = messages.into_iter().find(|it| !it.is_empty()).expect("a packet has a message");
+        malformed[2..6].copy_from_slice(&pick(&mut bench.rng, &[[2, 0, 0, 0], [0, 0, 0, 2], [u8::MAX; 4]]));
+        bench.tell(follower, Event::Consensus { from, messages: vec![vec![u8::MAX], malformed] });
+        let is_counted = |effect: &&Effect| matches!(effect, Effect::Count(Metric::MalformedConsensus));
+        assert_eq!(bench.sites[follower].effects.iter().filter(is_counted).count(), 2, "malformed messages");
+        let engine = bench.engine(follower);
+        assert!(engine.replicas().is_empty(), "a late or malformed message creates a replica");
+        assert_eq!(engine.quarantined().count(), 0, "a failed read of a tombstone counts as damage");
+    }
+    bench.move_to(&[0, 1, 2]);
+    let successor = bench.replica_id(follower);
+    for (from, messages) in heard {
+        bench.tell(follower, Event::Consensus { from, messages });
+        assert_eq!(bench.replica_id(follower), successor, "a late message ends a new replica");
+    }
+    finish(bench, &[0, 1, 2]);
+}
+
+/// A replica that has missed its removal learns of it from a node in the routes, although all members that it knows
+/// are gone. It does not matter whether these routes arrive before its start or later, or whether it hibernates.
+pub(super) fn unnoticed(bench: &mut Bench) {
+    bench.found(2);
+    let has_routes_first = bench.rng.chance(0.6);
+    if has_routes_first {
+        let (mut table, version) = (bench.table.clone(), Version { term: 1_000, epoch: Epoch(1_000) });
+        let (leader, replicas) = (Some(node_id(2)), vec![node_id(2)]);
+        table.update(Descriptor { shard: bench.shard, version, leader, replicas });
+        bench.tell(3, Event::Routes(routes(table)));
+        bench.hold(3, Queue::Routes);
+    }
+    bench.move_to(&[0, 1, 3]);
+    fill(bench, 0, 1);
+    bench.set_target(&[]);
+    let idle = ms(pick(&mut bench.rng, &[0, 4_000]));
+    bench.advance(idle);
+    bench.isolated.insert(3);
+    bench.move_to(&[2]);
+    bench.wait("removed replicas end", 30_000, |bench| (0..2).all(|node| bench.replica(node).is_none()));
+    if !has_routes_first && bench.rng.chance(0.3) {
+        bench.start(3);
+    }
+    bench.isolated.clear();
+    bench.wait("a replica learns of its removal", 20_000, |bench| bench.replica(3).is_none());
+    finish(bench, &[2]);
 }
 
 /// The learner of a move that Control no longer repeats is reported, stays for a while, and is then removed.

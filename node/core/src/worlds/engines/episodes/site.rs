@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gritmesh_runtime::{
-    Batch, Change, Disk, DiskError, DiskSpace, Incarnation, KeyValue, OnPersisted, Reads, Seed, Snapshot,
-    Table,
+    Batch, Change, Disk, DiskError, DiskSpace, Incarnation, KeyValue, NodeId, OnPersisted, Reads, Seed,
+    Snapshot, Table,
 };
 use gritmesh_shard::FORMAT_LEVEL;
 use gritmesh_sharding::ReplicaOptions;
@@ -51,6 +51,10 @@ pub(super) struct Site {
     pub(super) held: BTreeSet<Queue>,
     /// The result of all writes, if they fail.
     pub(super) write_error: Option<DiskError>,
+    /// Whether the episode causes errors, after which the node may halt or refuse a chunk.
+    pub(super) expects_errors: bool,
+    /// The packets with Raft messages that have arrived, and their senders.
+    pub(super) heard: Vec<(NodeId, Vec<Vec<u8>>)>,
     /// The effects that are left to the episode.
     pub(super) effects: Vec<Effect>,
     /// The number of frames with Raft messages that the node has sent.
@@ -59,12 +63,18 @@ pub(super) struct Site {
     pub(super) gone: usize,
     /// The highest format level that the node supports after its next start.
     pub(super) format_level: u8,
+    /// How long the node keeps dead letters after its next start.
+    pub(super) letters_kept: Option<Duration>,
 }
 
 impl Site {
     pub(super) fn new() -> Self {
-        let disk =
-            WatchedDisk { rows: MemoryDisk::read_only(), space: Mutex::default(), taken: Mutex::default() };
+        let disk = WatchedDisk {
+            rows: MemoryDisk::read_only(),
+            space: Mutex::default(),
+            taken: Mutex::default(),
+            fault: Mutex::default(),
+        };
         Self {
             engine: None,
             published: Published::default(),
@@ -72,10 +82,13 @@ impl Site {
             queues: BTreeMap::new(),
             held: BTreeSet::new(),
             write_error: None,
+            expects_errors: false,
+            heard: Vec::new(),
             effects: Vec::new(),
             frames: 0,
             gone: 0,
             format_level: FORMAT_LEVEL,
+            letters_kept: None,
         }
     }
 
@@ -92,7 +105,7 @@ impl Site {
             limits: *limits,
             format_level: self.format_level,
             answers_kept: Duration::from_secs(24 * 60 * 60),
-            letters_kept: None,
+            letters_kept: self.letters_kept,
             tables_pause: Duration::from_millis(200),
             sabotage: Sabotage::None,
         }));
@@ -111,7 +124,22 @@ impl Site {
     }
 
     pub(super) fn push_event(&mut self, queue: Queue, event: Event) {
+        if let Event::Consensus { from, messages } = &event {
+            self.heard.push((*from, messages.clone()));
+        }
         self.push(queue, Work::Event(Box::new(event)));
+    }
+
+    pub(super) fn has_halted(&self) -> bool {
+        self.effects.iter().any(|effect| matches!(effect, Effect::Fatal(_)))
+    }
+
+    /// The tasks that wait, in their order.
+    pub(super) fn tasks(&self) -> impl Iterator<Item = &BulkTask> {
+        self.queues.get(&Queue::Task).into_iter().flatten().filter_map(|work| match work {
+            Work::Task(task) => Some(&**task),
+            Work::Event(_) | Work::Write(..) => None,
+        })
     }
 
     pub(super) fn waiting(&self, queue: Queue) -> usize {
@@ -143,14 +171,53 @@ fn changes_of(work: &Work) -> &[Change] {
     }
 }
 
-/// A disk that knows which of its snapshots are still in use.
+/// A kind of access to a disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    AnyRead,
+    Read(Table),
+    Snapshot,
+}
+
+/// An access that will fail once.
+struct Fault {
+    access: Access,
+    /// The number of such accesses that succeed before it.
+    spared: u64,
+    error: DiskError,
+}
+
+/// A disk that knows which of its snapshots are still in use, and on which a chosen access fails.
 pub(super) struct WatchedDisk {
     pub(super) rows: MemoryDisk,
     pub(super) space: Mutex<Option<DiskSpace>>,
     taken: Mutex<Vec<Weak<dyn Reads>>>,
+    fault: Mutex<Option<Fault>>,
 }
 
 impl WatchedDisk {
+    /// Lets one access fail, after `spared` others of its kind.
+    pub(super) fn fail(&self, access: Access, spared: u64, error: DiskError) {
+        *self.fault.lock() = Some(Fault { access, spared, error });
+    }
+
+    /// Whether the access that was chosen to fail is still to come.
+    pub(super) fn will_fail(&self) -> bool {
+        self.fault.lock().is_some()
+    }
+
+    pub(super) fn mend(&self) {
+        *self.fault.lock() = None;
+    }
+
+    fn attempt(&self, kinds: &[Access]) -> Result<(), DiskError> {
+        let mut next = self.fault.lock();
+        let Some(fault) = next.take_if(|fault| kinds.contains(&fault.access)) else { return Ok(()) };
+        let Some(spared) = fault.spared.checked_sub(1) else { return Err(fault.error) };
+        *next = Some(Fault { spared, ..fault });
+        Ok(())
+    }
+
     /// The snapshots that prevent the disk from reclaiming space.
     pub(super) fn pinned(&self) -> Vec<Weak<dyn Reads>> {
         self.taken.lock().iter().filter(|snapshot| snapshot.strong_count() > 0).cloned().collect()
@@ -159,10 +226,12 @@ impl WatchedDisk {
 
 impl Reads for WatchedDisk {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        self.attempt(&[Access::AnyRead, Access::Read(table)])?;
         self.rows.get(table, key)
     }
 
     fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
+        self.attempt(&[Access::AnyRead, Access::Read(table)])?;
         self.rows.scan(table, range, limit)
     }
 }
@@ -185,6 +254,7 @@ impl Disk for WatchedDisk {
     }
 
     fn snapshot(&self) -> Result<Snapshot, DiskError> {
+        self.attempt(&[Access::Snapshot])?;
         let snapshot = self.rows.snapshot()?;
         self.taken.lock().push(Arc::downgrade(&snapshot));
         Ok(snapshot)

@@ -28,7 +28,7 @@ pub(super) fn leave_behind(bench: &mut Bench, actors: u64) -> usize {
 }
 
 /// Starts a follower, and stops when it has got this many chunks.
-fn fetch(bench: &mut Bench, follower: usize, chunks: u64) {
+pub(super) fn fetch(bench: &mut Bench, follower: usize, chunks: u64) {
     bench.hold(follower, Queue::Log);
     bench.start(follower);
     bench.sites[follower].held.remove(&Queue::Log);
@@ -37,7 +37,7 @@ fn fetch(bench: &mut Bench, follower: usize, chunks: u64) {
     });
 }
 
-fn has_caught_up(bench: &Bench, follower: usize) -> bool {
+pub(super) fn has_caught_up(bench: &Bench, follower: usize) -> bool {
     bench.rows(follower, disk_tables::HEAD).len() == bench.actors.len()
 }
 
