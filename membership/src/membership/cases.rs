@@ -26,6 +26,7 @@ mod comparisons;
 mod copies;
 mod deadlines;
 mod dials;
+mod encodings;
 mod exchanges;
 mod failures;
 mod false_reports;
@@ -49,6 +50,7 @@ const FILES: &[&[Case]] = &[
     copies::CASES,
     deadlines::CASES,
     dials::CASES,
+    encodings::CASES,
     exchanges::CASES,
     failures::CASES,
     false_reports::CASES,

@@ -13,8 +13,8 @@ use crate::proposal::propose_replicas;
 use crate::ring::{Ring, RingMember};
 use crate::routing::{Hosting, Route, Routing, RoutingMember};
 use crate::table::{
-    Descriptor, EPOCH_JUMP_MAX, EPOCH_MAX, REPLICAS_MAX, ShardTable, TERM_JUMP_MAX, TERM_MAX, UpdateResult,
-    Version,
+    Descriptor, EPOCH_JUMP_MAX, EPOCH_MAX, REPLICAS_MAX, Shard, ShardTable, TERM_JUMP_MAX, TERM_MAX,
+    UpdateResult, Version,
 };
 
 type Proposal = BTreeMap<ShardId, Vec<NodeId>>;
@@ -30,6 +30,7 @@ pub fn play(seed: u64) {
     ring(rng);
     routes(rng);
     tables(rng);
+    ranges(rng);
 }
 
 fn some_node(rng: &mut Rng) -> NodeId {
@@ -218,4 +219,40 @@ fn tables(rng: &mut Rng) {
     whole.update(lie);
     let most = Version { term: known.term + TERM_JUMP_MAX, epoch: Epoch(known.epoch.0 + EPOCH_JUMP_MAX) };
     assert_eq!(whole.shards()[0].version(), most, "the jump of a false report");
+}
+
+/// Only ranges that cover each token once are a table, whatever their sizes and ids. Damaged bytes cause no panic.
+fn ranges(rng: &mut Rng) {
+    let mut shards = empty_table(3).shards().to_vec();
+    let border = 1 + rng.below(1 << 40);
+    (shards[0].end, shards[1].start, shards[0].id) = (Token(border - 1), Token(border), ShardId(70));
+    shards[1].replicas = (1..=REPLICAS_MAX).map(|number| NodeId([number as u8; 32])).collect();
+    (shards[1].term, shards[1].epoch, shards[2].leader) = (TERM_MAX, EPOCH_MAX, Some(some_node(rng)));
+    let table =
+        ShardTable::from_shards(shards.iter().rev().cloned().collect()).expect("the shards are valid");
+    assert_eq!(ShardTable::decode(&table.encode()).as_ref(), Ok(&table));
+    assert_eq!(Descriptor::decode(&shards[1].descriptor().encode()), Ok(shards[1].descriptor()));
+    assert_eq!([table.shard(ShardId(70)), Some(table.shard_of(Token(border - 1)))], [Some(&shards[0]); 2]);
+    assert!(!table.has_ranges_of(&empty_table(3)), "other ranges count as equal");
+    let damages: [fn(&mut Vec<Shard>); 8] = [
+        |shards| shards.truncate(2),
+        |shards| drop(shards.remove(0)),
+        |shards| shards[1].start.0 += 1,
+        |shards| shards[1].end.0 += 1,
+        |shards| shards[2].id = shards[0].id,
+        |shards| shards[1].epoch.0 += 1,
+        |shards| shards[1].replicas.push(NodeId([99; 32])),
+        Vec::clear,
+    ];
+    for damage in damages {
+        let mut damaged = shards.clone();
+        damage(&mut damaged);
+        assert!(ShardTable::from_shards(damaged.clone()).is_err(), "{damaged:?} are accepted as a table");
+    }
+    for _ in 0..16 {
+        let mut bytes = table.encode();
+        let at = rng.below(bytes.len() as u64) as usize;
+        bytes[at] ^= pick(rng, &[1_u8, 2, 0x80]);
+        assert!(ShardTable::decode(&bytes).is_err() || at > 0, "a table of an unknown format is accepted");
+    }
 }

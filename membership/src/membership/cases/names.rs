@@ -16,6 +16,7 @@ cases! {
     all_addresses_are_dialled_and_must_answer_before_a_cluster_is_founded,
     only_the_node_with_the_lowest_address_founds,
     a_name_does_not_belong_to_a_node_that_finds_itself_behind_it,
+    a_configured_name_belongs_to_this_node_alone_only_if_it_is_localhost,
     the_founder_waits_until_the_addresses_are_stable,
     the_name_must_have_the_expected_number_of_addresses,
     nodes_must_answer_again_once_the_addresses_are_stable,
@@ -91,6 +92,16 @@ fn a_name_does_not_belong_to_a_node_that_finds_itself_behind_it(seed: &Seed) {
         assert!(!founds(&bench.handle(Event::OwnAddress { address: own })));
     }
     assert!(!founds(&run(&mut bench, Duration::from_secs(60), &[1, 2])));
+}
+
+fn a_configured_name_belongs_to_this_node_alone_only_if_it_is_localhost(seed: &Seed) {
+    for (name, is_own) in [("gm:7946", false), ("localhost:7946", true), ("localhost.gm:7946", false)] {
+        let (seeds, own_addresses) = (vec![name.to_owned()], vec![name.to_owned(), address(2)]);
+        let start = Start { info: info(2), types: Vec::new(), cluster: None, seeds, own_addresses };
+        let effects =
+            run(&mut Bench::started(seed, Options::default(), start), Duration::from_secs(5), &[1, 2]);
+        assert_eq!((founds(&effects), dialled(&effects).contains(&name)), (is_own, !is_own), "{name}");
+    }
 }
 
 fn the_founder_waits_until_the_addresses_are_stable(seed: &Seed) {

@@ -4,9 +4,12 @@
 //! descriptor. So a simulated cluster hardly notices what Control does in between.
 //!
 //! **Design.** The world is the node's disk and its engines. It crashes the founder at any step, and then reports
-//! shards whose leaders and replicas it draws.
+//! shards whose leaders and replicas it draws. In `together`, the Controls of four nodes talk to each other.
 //!
-//! **Deliberately absent.** Other running members. Membership and placement have their own worlds.
+//! **Deliberately absent.** Faults of the network. Membership and placement have their own worlds.
+
+mod group;
+mod together;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,7 +78,8 @@ pub fn play(seed: u64) -> Result<(), String> {
     process.check_reports(&mut rng)?;
     process.check_levels(&mut rng)?;
     check_members(&mut rng)?;
-    check_gossip_order(&mut rng)
+    check_gossip_order(&mut rng)?;
+    together::check(&mut rng)
 }
 
 impl Process {

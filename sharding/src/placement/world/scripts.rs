@@ -3,6 +3,7 @@
 //! Among several machines, moves end quickly and hide the timers and limits of slow ones. Here a move ends only when
 //! the script says so, and the script knows exactly what is due at each moment.
 
+mod positions;
 mod priorities;
 mod subject;
 
@@ -22,7 +23,7 @@ use subject::{ME, Subject, VOTERS, candidate, node, report};
 /// If the machine breaks a rule.
 pub fn play(seed: u64) {
     let mut seeds = Seed::from_number(seed).child("scripts").rng();
-    let scripts: [fn(Rng); 8] = [
+    let scripts: [fn(Rng); 11] = [
         grace_periods,
         slow_moves,
         drain,
@@ -31,6 +32,9 @@ pub fn play(seed: u64) {
         priorities::urgent_moves,
         priorities::changed_target,
         priorities::needs,
+        positions::awaited_moves,
+        positions::safe_targets,
+        positions::false_terms,
     ];
     for script in scripts {
         script(Seed::from_number(seeds.next_u64()).rng());

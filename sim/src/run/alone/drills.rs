@@ -36,6 +36,7 @@ mod pausing;
 mod piece_moves;
 mod piece_repairs;
 mod piece_rounds;
+mod readiness;
 mod release_upgrade;
 mod removals;
 mod repair_cluster;
@@ -78,6 +79,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("piece-moves", piece_moves::play),
     drill("piece-repairs", piece_repairs::play),
     drill("piece-rounds", piece_rounds::play),
+    drill("readiness", readiness::play),
     drill("release-upgrade", release_upgrade::play),
     drill("removals", removals::play),
     drill("replays", replays::play),

@@ -1,0 +1,108 @@
+//! Cases of the bytes that nodes exchange: valid ones arrive unchanged, and invalid ones are refused.
+
+use foca::{Codec, State};
+use gritmesh_runtime::{ClusterId, Rng, Seed};
+use gritmesh_testkit::pick;
+
+use crate::identity::Identity;
+use crate::message::{Member as SwimMember, Message, read_member};
+use crate::testing::info;
+use crate::wire::Reader;
+use crate::{MembershipLimits, swim};
+
+cases! {
+    a_message_has_exactly_one_encoding,
+    a_header_arrives_unchanged_and_only_answers_to_this_node_count,
+    a_record_that_is_withheld_from_its_member_accuses_nobody,
+}
+
+fn some_member(rng: &mut Rng, number: u16) -> SwimMember {
+    let identity = Identity::new(info(number));
+    let identity = if rng.chance(0.3) { identity.leaving() } else { identity };
+    let incarnation = pick(rng, &[0, 127, 128, u16::MAX]);
+    SwimMember::new(identity, incarnation, pick(rng, &[State::Alive, State::Suspect, State::Down]))
+}
+
+fn codec_of(number: u16) -> swim::SwimCodec {
+    swim::SwimCodec(swim::Shared::new(Identity::new(info(number)), MembershipLimits::PRODUCTION))
+}
+
+fn a_message_has_exactly_one_encoding(seed: &Seed) {
+    let rng = &mut seed.rng();
+    let cluster = rng.chance(0.5).then_some(ClusterId([3; 16]));
+    let messages = [
+        Message::Introduce { cluster, asks: rng.chance(0.5), member: some_member(rng, 1) },
+        Message::Members { members: vec![some_member(rng, 1), some_member(rng, 2)], last: rng.chance(0.5) },
+        Message::Observation { members: vec![some_member(rng, 1)] },
+        Message::Forward { member: some_member(rng, 1) },
+        Message::Digest(rng.next_u64()),
+        Message::Types(vec!["a".into(), "ü".into()]),
+        Message::Heard { node: info(1).node_id, age_ms: pick(rng, &[0, 127, 128, 1 << 14, u64::MAX]) },
+    ];
+    for message in messages {
+        let bytes = message.encode();
+        assert_eq!(Message::decode(&bytes), Ok(message));
+        assert!(Message::decode(&[&bytes[..], &[0][..]].concat()).is_err(), "a longer message is valid");
+        for at in 0..bytes.len() {
+            assert!(Message::decode(&bytes[..at]).is_err(), "a part of {bytes:?} is valid");
+            let mut damaged = bytes.clone();
+            damaged[at] = pick(rng, &[0, 2, 3, 0x7f, 0x80, 0xff]);
+            if let Ok(other) = Message::decode(&damaged) {
+                assert_eq!(other.encode(), damaged, "invalid bytes are read as {other:?}");
+            }
+        }
+    }
+}
+
+fn a_header_arrives_unchanged_and_only_answers_to_this_node_count(seed: &Seed) {
+    use foca::Message as Kind;
+    let rng = &mut seed.rng();
+    let (third, probe_number) = (Identity::new(info(3)), pick(rng, &[0, 1, 200]));
+    let (sender, origin) = (info(2).node_id, info(3).node_id);
+    for (message, answer) in [
+        (Kind::Ping(probe_number), None),
+        (Kind::Ack(probe_number), Some((sender, None))),
+        (Kind::PingReq { target: third.clone(), probe_number }, None),
+        (Kind::IndirectPing { origin: third.clone(), probe_number }, None),
+        (Kind::IndirectAck { target: third.clone(), probe_number }, None),
+        (Kind::ForwardedAck { origin: third, probe_number }, Some((origin, Some(sender)))),
+        (Kind::Announce, None),
+        (Kind::Feed, None),
+        (Kind::Gossip, None),
+        (Kind::Broadcast, None),
+        (Kind::TurnUndead, None),
+    ] {
+        let (own, is_current) = (Identity::new(info(1)), rng.chance(0.7));
+        let dst = if is_current { own.clone() } else { own.leaving() };
+        let src_incarnation = pick(rng, &[0, 300]);
+        let header = foca::Header { src: Identity::new(info(2)), src_incarnation, dst, message };
+        let (mut packet, mut receiver) = (Vec::new(), codec_of(1));
+        codec_of(2).encode_header(&header, &mut packet).expect("the header is valid");
+        receiver.0.lock().sender = sender;
+        let read = receiver.decode_header(&packet[..]).expect("the header is valid");
+        assert_eq!(
+            (read.src, read.src_incarnation, read.message),
+            (header.src, src_incarnation, header.message)
+        );
+        assert_eq!(read.dst == own, is_current, "whether a packet is addressed to the current identity");
+        assert_eq!(receiver.0.lock().answers.pop(), answer.filter(|_| is_current));
+    }
+}
+
+/// A node does not tell a member what only others have reported about it.
+fn a_record_that_is_withheld_from_its_member_accuses_nobody(seed: &Seed) {
+    let rng = &mut seed.rng();
+    for (receiver, is_unverified) in [(2, true), (2, false), (3, true)] {
+        let (member, mut codec) = (some_member(rng, 2), codec_of(1));
+        if is_unverified {
+            codec.0.lock().evidence.unverified.insert(info(2).node_id, info(2).incarnation);
+        }
+        let (src, dst) = (Identity::new(info(1)), Identity::new(info(receiver)));
+        let header = foca::Header { src, src_incarnation: 0, dst, message: foca::Message::Gossip };
+        let (mut start, mut record) = (Vec::new(), Vec::new());
+        codec.encode_header(&header, &mut start).expect("the header is valid");
+        codec.encode_member(&member, &mut record).expect("the record is valid");
+        let expected = if receiver == 2 && is_unverified { SwimMember::alive(header.src) } else { member };
+        assert_eq!(read_member(&mut Reader::new(&record), |_| None), Ok(expected));
+    }
+}
