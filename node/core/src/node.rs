@@ -66,7 +66,7 @@ mod released;
 mod reminders;
 mod report;
 mod requests;
-mod scrubber;
+pub(crate) mod scrubber;
 mod search;
 mod skips;
 mod stored;

@@ -29,6 +29,8 @@ mod claim_pages;
 pub(crate) mod client_world;
 mod error;
 mod holder;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod request_world;
 mod rows;
 #[cfg(test)]
 mod tests;

@@ -73,6 +73,8 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("passivation", 2, gritmesh_core::worlds::play_passivation),
     SmallWorld::new("holder", 2, gritmesh_core::worlds::play_holder),
     SmallWorld::new("piece-client", 1, gritmesh_core::worlds::play_piece_client),
+    SmallWorld::new("piece-requests", 1, gritmesh_core::worlds::play_piece_requests),
+    SmallWorld::new("scrub-progress", 1, gritmesh_core::worlds::play_scrub_progress),
     SmallWorld::new("catalog", 1, gritmesh_core::worlds::play_catalog),
     SmallWorld::new("copies", 1, gritmesh_core::worlds::play_copies),
     SmallWorld::new("engines", 1, gritmesh_core::worlds::play_engines),

@@ -17,6 +17,8 @@
 //! `docs/decisions/0018-a-scrubber-and-no-hash-trees.md` has the reasons.
 
 mod progress;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

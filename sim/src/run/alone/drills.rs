@@ -22,6 +22,7 @@ mod call_rules;
 mod copy_rates;
 mod departures;
 mod deployed_types;
+mod disk_usage;
 mod kept_letters;
 mod letter_cluster;
 mod letter_times;
@@ -67,6 +68,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("copy-rates", copy_rates::play),
     drill("departures", departures::play),
     drill("deployed-types", deployed_types::play),
+    drill("disk-usage", disk_usage::play),
     drill("kept-letters", kept_letters::play),
     drill("letter-times", letter_times::play),
     drill("listings", listings::play),

@@ -1,5 +1,8 @@
 //! Finds the replicas that other nodes lack, and how much of them must still be sent.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(super) mod world;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 

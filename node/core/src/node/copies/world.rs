@@ -10,10 +10,12 @@
 use std::time::Duration;
 
 use gritmesh_runtime::{Instant, Rng, Seed, Token};
+use gritmesh_store::LEAF_BYTES;
 use gritmesh_testkit::{Checked, pick, require};
 
 use super::activity::Activity;
 use super::pace::Pace;
+use super::replicas::world::check_rest;
 use super::round::{Confirmation, RoundProgress};
 
 /// The number of events for each part.
@@ -28,6 +30,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     check_pace(&mut rng)?;
     check_activity(&mut rng)?;
     check_rounds(&mut rng)?;
+    check_rest(&mut rng)?;
     check_confirmation(&mut rng)
 }
 
@@ -60,6 +63,13 @@ fn check_activity(rng: &mut Rng) -> Checked {
         require(activity.is_busy() == (calls >= busy_calls), || {
             format!("{calls} calls with a limit of {busy_calls} lead to {activity:?}")
         })?;
+        // A long queue gets the full rate, and copies never stop completely.
+        let (percent, spared) = pick(rng, &[(0, 1), (1, 1), (30, 30), (100, 100), (250, 100)]);
+        activity.use_only(percent);
+        let limits = [false, true].map(|is_queue_long| activity.limit(1_000, is_queue_long));
+        require(limits == [10 * spared, 1_000].map(|it| activity.is_busy().then_some(it)), || {
+            format!("{activity:?} has the limits {limits:?} for {percent} % of 1,000 bytes")
+        })?;
         let rate = activity.sent_per_second();
         let is_between = (before.min(bytes)..=before.max(bytes)).contains(&rate);
         require(is_between && (rate != before || before.abs_diff(bytes) < 100), || {
@@ -78,6 +88,9 @@ fn check_rounds(rng: &mut Rng) -> Checked {
         let mut sent = 0;
         for page in 1..=pages {
             round.lacks(lacking as usize);
+            require(page > 1 || round.left() == (lacking, lacking * LEAF_BYTES as u64), || {
+                format!("{round:?} has sent nothing, and estimates {:?}", round.left())
+            })?;
             let copies = 1 + rng.below(lacking);
             (0..copies).for_each(|_| round.sent(size as usize));
             sent += copies;

@@ -40,7 +40,36 @@ pub fn play(seed: u64) -> Checked {
         world.check_refs(&mut rng)?;
         world.check_attachments(&mut rng)?;
     }
-    Ok(())
+    if rng.chance(0.05) { check_large_catalog(&mut rng) } else { Ok(()) }
+}
+
+/// A catalog with more than one page of everything limits its lists, and counts the objects of an earlier release.
+fn check_large_catalog(rng: &mut Rng) -> Checked {
+    let (mut catalog, count) = (Catalog::default(), 1_001 + rng.below(20));
+    let id = |number: u64| format!("{number:04x}");
+    for number in 0..count {
+        same("add", &catalog.add(id(number), 3, key(number), number, None), &Ok(()))?;
+        same("attach", &catalog.attach(id(number), key(number + 1), ACTOR.into()), &Ok(3))?;
+        let names = if number % 200 < 20 { vec![id(number), "often".into()] } else { vec![id(number)] };
+        for name in names {
+            same("name", &catalog.name(name, Some(id(number)), ExpectedRef::Any, number), &Ok(()))?;
+        }
+    }
+    let lengths = [
+        catalog.list(String::new(), None, usize::MAX).map(|page| page.len()),
+        catalog.list_refs(String::new(), None, usize::MAX).map(|page| page.len()),
+        catalog.unconfirmed(String::new(), 2 * count, usize::MAX).map(|page| page.len()),
+    ];
+    same("a long list", &lengths, &[Ok(1_000), Ok(1_000), Ok(1_000)])?;
+    let newest: Vec<u64> = (0..count).rev().filter(|number| number % 200 < 20).take(100).collect();
+    let history = catalog.ref_history("often".into());
+    same("ref_history", &history.map(|it| it.iter().map(|change| change.since_ms).collect()), &Ok(newest))?;
+    // Earlier releases do not maintain the sum.
+    catalog.used_bytes = 0;
+    let full = CatalogError::Full { used_bytes: 3 * count, limit_bytes: 3 * count };
+    same("add", &catalog.add(id(count), 1, key(count), count, Some(3 * count)), &Err(full))?;
+    same("add", &catalog.add(id(count), 1, key(count), count, None), &Ok(()))?;
+    same("used_bytes", &catalog.used_bytes(), &(3 * count + 1))
 }
 
 /// The catalog, and the model of its content.

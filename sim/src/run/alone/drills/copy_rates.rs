@@ -22,7 +22,7 @@ const RATE: u64 = 4_000;
 /// Holds a text.
 #[actor(crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
-struct Page {
+pub(super) struct Page {
     text: String,
 }
 

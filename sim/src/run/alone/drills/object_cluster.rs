@@ -103,7 +103,7 @@ pub(super) struct ObjectCluster {
 
 impl ObjectCluster {
     pub(super) fn new(sim: Sim, mut rng: Rng, options: NodeOptions) -> Self {
-        let tenant = if rng.chance(0.3) { "default" } else { "acme" }.to_owned();
+        let tenant = ["default", "acme", "Big.Co_9-x"][rng.below(3) as usize].to_owned();
         Self { sim, rng, options, tenant }
     }
 

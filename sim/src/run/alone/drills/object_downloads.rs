@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::FutureExt;
-use gritmesh_core::{Download, LargeObjectError};
+use gritmesh_core::{Download, LargeObjectError, VerifiedObject};
 use gritmesh_runtime::FailureCode;
 use gritmesh_store::LEAF_BYTES;
 
@@ -38,6 +38,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         let objects = bench.anywhere();
         bench.check_read("an object that only the first node has", &objects, content);
     }
+    verification(&mut bench, &early[0]);
     early[8..12].iter().for_each(|content| moves_while_it_is_read(&mut bench, content));
     ranges(&mut bench);
     lost_leaves(&mut bench);
@@ -45,6 +46,22 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     bystander_is_down(&mut bench, &unread);
     nodes_that_are_down(&mut bench, &early[12..]);
     finish(&bench.sim)
+}
+
+/// A verification copies pieces from a former holder to their holders, and reads a repeated piece only once.
+fn verification(bench: &mut ObjectCluster, content: &Content) {
+    let (objects, (_, deep), unknown) = (bench.anywhere(), bench.deep_object(), bench.leaves(0).id);
+    let on_disks = |bench: &ObjectCluster| -> u64 {
+        content.parts.iter().map(|part| bench.holders(part.id).len() as u64).sum()
+    };
+    let (before, pieces) = (on_disks(bench), content.parts.len() as u64);
+    let found = bench.wait(objects.verify(content.id));
+    let (bytes, repaired) = (content.stored().bytes, on_disks(bench) - before);
+    assert_eq!(found, Ok(VerifiedObject { bytes, pieces, copies: 3 * pieces, repaired, unverified: 0 }));
+    let stored = bench.assemble(&objects, &deep).expect("an object with two levels of indexes is stored");
+    let counts = bench.wait(objects.verify(stored.id)).map(|it| (it.bytes, it.pieces, it.copies));
+    assert_eq!(counts, Ok((stored.bytes, 5, 15)), "the bytes, pieces and copies of a deep object");
+    refused("the verification of no object", bench.wait(objects.verify(unknown)), FailureCode::NotFound);
 }
 
 /// The holders are asked before a piece moves to them, and its former holder afterwards.

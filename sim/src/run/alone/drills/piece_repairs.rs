@@ -3,15 +3,20 @@
 //! No reader gets wrong bytes, no upload relies on a damaged copy, and each copy is repaired, also if the first attempt
 //! fails. The scrubber is off, so that it hides nothing.
 
+use std::collections::BTreeSet;
+
 use gritmesh_core::{LargeObjectError, NodeOptions, ObjectId, VerifiedObject};
 use gritmesh_runtime::Rng;
 use gritmesh_store::{LEAF_BYTES, Object, blob_of};
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, copies, damage, erase, eventually, has, objects, roles, seconds, set_full, store, take_down,
+    are_whole, claims, copies, damage, erase, eventually, has, objects, roles, seconds, set_full, store,
+    take_down,
 };
 use crate::cluster::Sim;
+use crate::options::DiskFaults;
+use crate::world::NodeIndex;
 
 struct Drill {
     sim: Sim,
@@ -53,6 +58,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     if drill.rng.chance(0.5) {
         drill.verify_without_a_node();
+    } else {
+        drill.verify_with_failing_reads();
     }
     finish(&drill.sim)
 }
@@ -151,7 +158,7 @@ impl Drill {
 
     /// A verification replaces all bad copies, and counts them.
     fn verify(&mut self) {
-        let mut bad = 0;
+        let (mut bad, claimed) = (0, self.all_claims());
         for piece in &self.pieces {
             let node = self.rng.below(3) as u16;
             match self.rng.below(3) {
@@ -170,6 +177,25 @@ impl Drill {
         // A round may restore a copy first.
         assert!(found.repaired <= bad && (found.repaired > 0 || bad < 3), "{found:?} with {bad} bad copies");
         assert!(are_whole(&self.sim, &self.pieces), "a verification leaves a bad copy");
+        assert!(self.all_claims() == claimed, "a repaired copy is not claimed for the upload of its object");
+    }
+
+    fn all_claims(&self) -> BTreeSet<Vec<u8>> {
+        let on_node = |node: u16| self.pieces.iter().flat_map(move |piece| claims(&self.sim, node, piece));
+        (0..3).flat_map(on_node).collect()
+    }
+
+    /// A copy whose read fails for a while is neither intact nor missing, and another holder serves the downloads.
+    fn verify_with_failing_reads(&mut self) {
+        let ([leader, failing, _], pieces) = (roles(&mut self.sim, &mut self.rng), self.pieces.len() as u64);
+        let faults = DiskFaults { read_error: 1.0, ..DiskFaults::default() };
+        self.sim.world_mut().set_disk_faults(NodeIndex(failing), faults);
+        let counts = self.verified(leader).map(|it| (it.copies, it.repaired, it.unverified));
+        assert_eq!(counts, Ok((2 * pieces, 0, pieces)), "the counts while n{failing} cannot read");
+        let piece = self.any_piece();
+        damage(&mut self.sim, &mut self.rng, leader, &piece);
+        assert!(self.download(leader), "a download fails while n{failing} cannot read");
+        self.sim.settle();
     }
 
     /// Copies that cannot be read or replaced do not count as intact.

@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{CopyRate, NodeOptions};
+use gritmesh_core::{CopyRate, NodeOptions, disk_tables};
 use gritmesh_runtime::Rng;
 use gritmesh_store::Object;
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, claims, copies, draw_pieces, erase, eventually, has, is_redundant, metric, roles, running,
-    seconds, set_full, store, take_down, usage,
+    are_whole, bring_back, claims, copies, draw_pieces, erase, eventually, has, is_redundant, metric, roles,
+    running, seconds, set_full, store, take_down, usage,
 };
 use crate::cluster::Sim;
 use crate::faults::Intervention;
@@ -52,6 +52,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         sim.restart(victim);
         assert!(sim.run_until(seconds(10), |sim| sim.node(victim).is_some()), "n{victim} does not start");
         await_redundancy(&mut sim, victim, &pieces);
+    } else {
+        miss_unreadable_claims(&mut sim, &pieces[rng.below(PIECES as u64) as usize], [leader, victim, other]);
     }
     finish(&sim)?;
     if rng.chance(0.5) { change_during_round(seed, &mut rng) } else { Ok(()) }
@@ -160,4 +162,20 @@ fn miss_while_full(sim: &mut Sim, rng: &mut Rng, pieces: &[Object], [victim, oth
     }
     let is_back = eventually(sim, seconds(60), |sim| are_complete(sim, pieces));
     assert!(is_back, "piece {missed} is not copied again after n{victim} was full");
+}
+
+/// The only node with a piece cannot read its claims, so no round offers the piece, and no round is complete.
+fn miss_unreadable_claims(sim: &mut Sim, piece: &Object, [leader, victim, other]: [u16; 3]) {
+    take_down(sim, other);
+    erase(sim, leader, piece);
+    erase(sim, other, piece);
+    for claim in claims(sim, victim, piece) {
+        sim.world_mut().damage_record(NodeIndex(victim), disk_tables::PIECE, &claim);
+    }
+    bring_back(sim, other);
+    for _ in 0..6 {
+        sim.advance(seconds(1));
+        let is_wrong = is_redundant(sim, leader) && copies(sim, piece).len() < 3;
+        assert!(!is_wrong, "the cluster reports complete redundancy although n{victim} skips a piece");
+    }
 }

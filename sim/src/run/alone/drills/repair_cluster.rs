@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_core::{DiskUsage, LargeObjects, Node, UploadId, disk_tables};
-use gritmesh_runtime::{Rng, Table};
+use gritmesh_runtime::{KeyValue, Rng, Table};
 use gritmesh_store::{Blob, Object, ObjectId, ObjectKind};
 
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
-const TENANT: &str = "default";
+const TENANT: &str = "North.Co_1-a";
 
 /// The first bytes of the keys of pieces and of claims.
 const PIECE: u8 = 0;
@@ -128,6 +128,11 @@ fn key(first: u8, id: ObjectId) -> Vec<u8> {
 /// The value of a row. `None` if it is missing or unreadable.
 pub(super) fn row(sim: &Sim, node: u16, table: Table, key: &[u8]) -> Option<Vec<u8>> {
     sim.world().disk_contents(NodeIndex(node)).get(table, key).ok().flatten()
+}
+
+pub(super) fn rows(sim: &Sim, node: u16, table: Table) -> Vec<KeyValue> {
+    let all: std::ops::Range<&[u8]> = &[]..&[u8::MAX; 64];
+    sim.world().disk_contents(NodeIndex(node)).scan(table, all, usize::MAX).expect("the table can be read")
 }
 
 /// Whether a disk has an intact copy of a piece.

@@ -1,6 +1,6 @@
 //! A node restarts more often than its scrubber waits for a round, and more often than a round takes.
 //!
-//! The scrubber must still complete a round, show its progress, and keep its rate.
+//! The scrubber must still complete a round, show its progress, keep its rate, and read each piece once.
 
 use std::time::Duration;
 
@@ -40,6 +40,11 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         is_shown |= status.checked_bytes.is_some_and(|bytes| bytes > 0);
         if status.completed_unix_ms.is_some() {
             assert!(is_shown, "the node never shows how much a round has checked");
+            // Another upload claims all pieces.
+            store(&mut sim, 0, &pieces);
+            let [first, second] = [(); 2].map(|()| read_at_end_of_round(&mut sim));
+            let read = (second - first) as usize / PIECE_BYTES;
+            assert!(read.abs_diff(PIECES) <= 4, "a round reads {read} of {PIECES} pieces");
             return finish(&sim);
         }
     }
@@ -47,4 +52,17 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         "the scrubber completes no round in {LIVES} lives of its node: {:?}",
         usage(&mut sim, 0).scrub
     ))
+}
+
+/// Waits until a round has ended. Returns the bytes that the scrubber has read since the node started.
+fn read_at_end_of_round(sim: &mut Sim) -> u64 {
+    let ended = |sim: &Sim| metric(sim, 0, "gritmesh_last_scrub_time_seconds");
+    let before = ended(sim);
+    for _ in 0..60 {
+        sim.advance(seconds(1));
+        if ended(sim) != before {
+            return metric(sim, 0, "gritmesh_scrubbed_bytes_total");
+        }
+    }
+    panic!("the scrubber completes no further round")
 }

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use gritmesh_core::{NodeOptions, disk_tables};
-use gritmesh_runtime::{KeyValue, Rng, Table};
+use gritmesh_runtime::{KeyValue, Rng};
 use gritmesh_store::Object;
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, bring_back, claims, damage, draw_pieces, eventually, metric, roles, row, running, seconds,
-    store, take_down, usage,
+    are_whole, bring_back, claims, damage, draw_pieces, eventually, metric, roles, row, rows, running,
+    seconds, store, take_down, usage,
 };
 use crate::cluster::Sim;
 use crate::workload::Tally;
@@ -71,11 +71,6 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         _ => drill.pass_unreadable_claim(victim),
     }
     finish(&drill.sim)
-}
-
-fn rows(sim: &Sim, node: u16, table: Table) -> Vec<KeyValue> {
-    let all: std::ops::Range<&[u8]> = &[]..&[u8::MAX; 64];
-    sim.world().disk_contents(NodeIndex(node)).scan(table, all, usize::MAX).expect("the table can be read")
 }
 
 /// Waits until a node has done a whole round that begins after now. Returns the number of unrepaired objects.

@@ -1,0 +1,87 @@
+//! A simulated world that takes the [`Progress`] of a scrubber through some rounds, with a restart after each change.
+
+use std::time::Duration;
+
+use gritmesh_runtime::{Change, Rng, Seed, Table, Token};
+use gritmesh_shard::Damage;
+use gritmesh_store::ObjectId;
+use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
+
+use super::progress::{Progress, Stage};
+use crate::disk_tables;
+
+/// The number of rows in each table.
+const ROWS: u8 = 3;
+
+/// Runs the world of one seed.
+///
+/// # Errors
+/// If a round begins at the wrong time, skips a table, reports a wrong size, or is not restored from its record.
+pub fn play(seed: u64) -> Checked {
+    let (mut rng, disk) = (Seed::from_number(seed).rng(), MemoryDisk::read_only());
+    let tables = || disk_tables::OF_ACTORS.into_iter().chain([disk_tables::PIECE]);
+    let row_bytes = 9 + rng.below(50);
+    for (table, row) in tables().flat_map(|table| (0..ROWS).map(move |row| (table, row))) {
+        disk.apply(&[Change::put(table, key(0, row), vec![0_u8; row_bytes as usize - 9])]);
+    }
+    let (mut now_ms, round_ms) = (1 << 40, 10 + rng.below(1 << 30));
+    let mut progress = Progress::waiting(now_ms);
+    let (mut begun_ms, mut results) = (now_ms, (0, 0));
+    for _ in 0..3 {
+        // The clock may have jumped in either direction.
+        let times = [begun_ms - round_ms - 1, begun_ms, begun_ms + round_ms - 1, begun_ms + round_ms + 1];
+        let due = times.map(|time| progress.is_due(time, Duration::from_millis(round_ms)));
+        require(due == [true, false, false, true], || format!("{progress:?} is due at {times:?}: {due:?}"))?;
+        check(&progress, &disk, None, results)?;
+        begun_ms = now_ms + round_ms;
+        progress.begin(begun_ms);
+        let mut checked = 0;
+        for table in tables() {
+            let is_pieces = table == disk_tables::PIECE;
+            let stage = if is_pieces { Stage::Pieces } else { Stage::Table(table) };
+            require(progress.stage == stage, || format!("{progress:?} is not at {stage:?}"))?;
+            for row in 0..ROWS {
+                check(&progress, &disk, Some(checked), results)?;
+                // The scrubber finds pieces by their claims, whose keys begin with 1.
+                progress.next = key(u8::from(is_pieces), row + 1);
+                checked += row_bytes;
+            }
+            progress.found.extend((0..rng.below(3)).map(|_| damage(&mut rng)));
+            progress.next_stage();
+        }
+        require(progress.stage == Stage::Repairs, || format!("{progress:?} does not check its repairs"))?;
+        check(&progress, &disk, Some(checked), results)?;
+        now_ms = begun_ms + 2 + rng.below(round_ms);
+        results = (now_ms, pick(&mut rng, &[0, 1, 300]));
+        progress.end(now_ms, results.1);
+        require(progress.found.is_empty(), || format!("{progress:?} keeps the damage of its last round"))?;
+    }
+    Ok(())
+}
+
+fn key(first: u8, row: u8) -> Vec<u8> {
+    vec![first, row, 0, 0, 0, 0, 0, 0, 0]
+}
+
+fn damage(rng: &mut Rng) -> Damage {
+    let mut id = [0; 32];
+    rng.fill(&mut id);
+    Damage { token: Token(rng.next_u64()), id: ObjectId::from_bytes(id) }
+}
+
+/// Checks the report and the record. `results` has the end of the last round, and its number of unrepaired objects.
+fn check(progress: &Progress, disk: &MemoryDisk, checked: Option<u64>, results: (u64, u64)) -> Checked {
+    let reported = progress.checked_bytes(disk);
+    require(reported == checked && (progress.completed_ms, progress.unrepaired) == results, || {
+        format!("{progress:?} has checked {reported:?} bytes; it should report {checked:?} and {results:?}")
+    })?;
+    let Change::Put { table, value, .. } = progress.to_change() else {
+        return Err("the progress is not stored in a row".to_owned());
+    };
+    let restored = Progress::decode(&value);
+    require(table == Table::NODE && restored.as_ref() == Some(progress), || {
+        format!("{progress:?} is restored as {restored:?}")
+    })?;
+    let other_version = [&[value[0] + 1][..], &value[1..]].concat();
+    require(Progress::decode(&other_version).is_none(), || "a record of another version is read".to_owned())
+}
