@@ -10,11 +10,12 @@ mod leaving;
 mod moving;
 mod peers;
 mod records;
+mod refusing;
 mod subject;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 21] = [
+const SCRIPTS: [fn(Rng); 23] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -36,6 +37,8 @@ const SCRIPTS: [fn(Rng); 21] = [
     records::restart,
     records::lost_id,
     records::damaged_sole_voter,
+    refusing::follower,
+    refusing::leader,
 ];
 
 /// Plays each script once.
