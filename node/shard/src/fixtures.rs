@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use gritmesh_actor::OnCommit;
-use gritmesh_runtime::{ActorAddress, Failure, Token};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Token};
 use gritmesh_testkit::MemoryDisk;
 use parking_lot::Mutex;
 
@@ -81,6 +81,9 @@ impl Replica {
 pub(crate) struct Node {
     pub(crate) queue: Mutex<Vec<Proposal>>,
     pub(crate) damages: Mutex<Vec<Damage>>,
+    /// Whether damage was reported that is not in an object.
+    pub(crate) has_damaged_record: AtomicBool,
+    pub(crate) is_outbox_full: AtomicBool,
     pub(crate) now: AtomicU64,
     pub(crate) has_lease: AtomicBool,
     /// The number of leader changes. This fake adds it to the epoch, so that each leader has another epoch.
@@ -103,6 +106,10 @@ impl Proposer for Node {
         on_commit(Ok(()));
     }
 
+    fn why_full(&self, _: Token, _: &ActorAddress, _: &[&ActorAddress]) -> Option<Failure> {
+        self.is_outbox_full.load(Ordering::Relaxed).then(|| Failure::new(FailureCode::Overloaded, "full"))
+    }
+
     fn holds_lease(&self, _: Token) -> bool {
         self.has_lease.load(Ordering::Relaxed)
     }
@@ -123,7 +130,9 @@ impl Proposer for Node {
         1
     }
 
-    fn found_damage(&self, _: Token, _: &str) {}
+    fn found_damage(&self, _: Token, _: &str) {
+        self.has_damaged_record.store(true, Ordering::Relaxed);
+    }
 
     fn damaged(&self, damage: Damage) {
         self.damages.lock().push(damage);

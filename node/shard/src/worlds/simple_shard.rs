@@ -8,7 +8,7 @@ use gritmesh_actor::{
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Reads};
 
-use super::violation::Checked;
+use super::violation::{Checked, demand};
 use crate::fixtures::{Node, Replica, on_commit};
 use crate::{ActorKey, Command, CutLimits, CutPlanner, Histories, HistoryLimits, Outcome, PURGE_LEVEL};
 
@@ -40,13 +40,19 @@ impl SimpleShard {
 
     /// Cuts the steps before the deletion of an actor.
     pub(super) fn cut_deleted(&mut self, actor: &ActorAddress) -> Checked {
-        let (reads, kept) = (self.reads(), KeptHistory { steps: None, age: None });
-        let planner = CutPlanner::begin(reads, &ActorKey::of(actor), &kept, 0, &CutLimits::PRODUCTION)?;
-        let mut planner = planner.ok_or("the history of a deleted actor is not cut")?;
+        let is_cut = self.cut(actor, &KeptHistory { steps: None, age: None })?;
+        demand(is_cut, || "the history of a deleted actor is not cut".into())
+    }
+
+    /// Cuts the steps that an actor need not keep. Returns false if there are none.
+    pub(super) fn cut(&mut self, actor: &ActorAddress, kept: &KeptHistory) -> Checked<bool> {
+        let reads = self.reads();
+        let planner = CutPlanner::begin(reads, &ActorKey::of(actor), kept, 0, &CutLimits::PRODUCTION)?;
+        let Some(mut planner) = planner else { return Ok(false) };
         while planner.search(reads)? {}
         let command = planner.finish(reads)?.command;
         self.replica.commit(&[Command::CutHistory(Box::new(command))]);
-        Ok(())
+        Ok(true)
     }
 
     /// Ends a turn, and returns its result.

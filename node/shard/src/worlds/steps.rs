@@ -4,14 +4,20 @@
 //! a step, and they ignore most of what operators read.
 //!
 //! **Design.** Each episode has a fresh shard that commits at once, and one topic: the room for dead letters, steps
-//! that are refused, purges, the forgetting of peers, or the queries of operators.
+//! that are refused, purges, the forgetting of peers, the queries of operators, the outbox, encodings, transfers of
+//! small or damaged shards, or reads that fail.
 
+mod backlog;
+mod copies;
+mod encodings;
+mod failed_reads;
 mod inspection;
 mod outside_room;
 mod peers;
 mod purging;
 mod refused;
 mod room;
+mod stock;
 
 use gritmesh_runtime::{Rng, Seed};
 
@@ -19,7 +25,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 8] = [
+const EPISODES: [(&str, Episode); 13] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -28,6 +34,11 @@ const EPISODES: [(&str, Episode); 8] = [
     ("purges", purging::play),
     ("forgetting", peers::play),
     ("queries of operators", inspection::play),
+    ("room in the outbox", backlog::play_room),
+    ("unread messages", backlog::play_unread),
+    ("encodings", encodings::play),
+    ("copies", copies::play),
+    ("failed reads", failed_reads::play),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

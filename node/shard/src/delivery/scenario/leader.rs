@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use gritmesh_runtime::{Failure, Instant, Rng, ShardId};
+use gritmesh_runtime::{ActorAddress, Failure, Instant, Rng, ShardId};
 use gritmesh_testkit::Audit;
 
 use super::pair_model::PairModel;
@@ -43,7 +43,7 @@ impl Leader {
         pair: &PairName,
         input: Input,
     ) -> Checked<Vec<DeliveryEffect>> {
-        let (Self { delivery, pairs, limits, .. }, mut out) = (&mut *self, Vec::new());
+        let (Self { delivery, pairs, limits, .. }, mut out) = (&mut *self, vec![effect_of_another_shard()]);
         match input {
             Input::Backlog(rows) => {
                 pairs.entry(pair.clone()).or_insert_with(|| PairModel::new(*rows.start()..rows.end() + 1));
@@ -98,7 +98,7 @@ impl Leader {
     }
 
     pub(super) fn handle_routes(&mut self, now: Instant) -> Checked<Vec<DeliveryEffect>> {
-        let mut out = Vec::new();
+        let mut out = vec![effect_of_another_shard()];
         self.pairs.values_mut().for_each(PairModel::handle_routes);
         self.delivery.handle_routes(now, &mut 0, &mut out);
         self.check(now, out)
@@ -106,10 +106,10 @@ impl Leader {
 
     /// Ticks the machine, but only at its deadline.
     pub(super) fn handle_time(&mut self, now: Instant) -> Checked<Vec<DeliveryEffect>> {
-        let mut out = Vec::new();
         if self.next_deadline().is_none_or(|due| now < due) {
-            return Ok(out);
+            return Ok(Vec::new());
         }
+        let mut out = vec![effect_of_another_shard()];
         self.delivery.handle_tick(now, &mut out);
         demand(self.next_deadline().is_none_or(|due| now < due), || "a tick leaves work that is due".into())?;
         self.check(now, out)
@@ -144,7 +144,9 @@ impl Leader {
     }
 
     /// Checks the effects of an event, and the state after it.
-    fn check(&mut self, now: Instant, effects: Vec<DeliveryEffect>) -> Checked<Vec<DeliveryEffect>> {
+    fn check(&mut self, now: Instant, mut effects: Vec<DeliveryEffect>) -> Checked<Vec<DeliveryEffect>> {
+        same("the first effect in the buffer", effects.first(), Some(&effect_of_another_shard()))?;
+        effects.remove(0);
         let Self { delivery, pairs, limits, .. } = self;
         for effect in &effects {
             let pair = match effect {
@@ -188,4 +190,11 @@ impl Leader {
         demand(!is_stalled, || "messages are pending, but no timer and no read is running".into())?;
         Ok(effects)
     }
+}
+
+/// All shards of an engine share one buffer of effects, so each machine may only append to it.
+fn effect_of_another_shard() -> DeliveryEffect {
+    let actor = ActorAddress::new("other", "0").expect("the name is valid");
+    let pair = PairName { sender: actor.clone(), receiver: actor };
+    DeliveryEffect::Prune { shard: ShardId(1), pair, up_to: 1 }
 }

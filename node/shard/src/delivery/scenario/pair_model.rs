@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Failure, FailureCode, Instant};
 
+use super::receivers::{HANDLER_FAILURES, ROUTE_FAILURES};
 use crate::delivery::DeliveryEffect;
 use crate::limits::ShardLimits;
 use crate::worlds::violation::{Checked, demand, same};
@@ -25,6 +26,8 @@ pub(super) struct PairModel {
 struct Attempts {
     /// Until when the first message is certainly in flight. Until then, its failure must count.
     in_flight_until: Option<Instant>,
+    /// Until when the failure of the first message must still count, although an out-of-order refusal has overtaken it.
+    overtaken_until: Option<Instant>,
     /// Until when the pair must do nothing, and whether new routes end this wait.
     quiet_until: Option<(Instant, bool)>,
     is_probing: bool,
@@ -91,7 +94,7 @@ impl PairModel {
             )
         })?;
         if is_missing {
-            self.attempts.in_flight_until = None;
+            (self.attempts.in_flight_until, self.attempts.overtaken_until) = (None, None);
             self.attempts.quiet_until = Some((now + limits.backoff.min, false));
         }
         Ok(())
@@ -107,8 +110,14 @@ impl PairModel {
         limits: &ShardLimits,
     ) -> Checked<Option<Instant>> {
         let (attempts, is_first) = (&mut self.attempts, sequence == self.pending.start);
-        let counts = attempts.in_flight_until.take().is_some_and(|until| now < until) && is_first;
-        let is_panic = is_first && matches!(failure.code, FailureCode::Panicked | FailureCode::Trapped);
+        let overtaken_until = attempts.overtaken_until.take();
+        let counts_until = attempts.in_flight_until.take().or(overtaken_until);
+        if failure.code == FailureCode::OutOfOrder {
+            let wait = limits.delivery.early_min.min(limits.delivery.early_max);
+            attempts.overtaken_until = counts_until.map(|until| until.min(now + wait));
+        }
+        let counts = counts_until.is_some_and(|until| now < until) && is_first;
+        let is_panic = is_first && HANDLER_FAILURES.contains(&failure.code);
         let (panics, may_be_reset) = attempts.panics;
         let is_right = |count| is_panic && (count == panics + 1 || (may_be_reset && count == 1));
         demand(reported.map_or(!(is_panic && counts), is_right), || {
@@ -126,8 +135,7 @@ impl PairModel {
         if !counts || failure.code == FailureCode::OutOfOrder {
             return Ok(None);
         }
-        let needs_route =
-            matches!(failure.code, FailureCode::NotDelivered | FailureCode::NoQuorum | FailureCode::Unknown);
+        let needs_route = failure.code == FailureCode::Unknown || ROUTE_FAILURES.contains(&failure.code);
         let (backoff, asked) = (&limits.backoff, Duration::from_millis(failure.retry_after_ms.into()));
         let (least, most) = match failure.code {
             _ if needs_route => (backoff.min.min(backoff.route_max), backoff.route_max),

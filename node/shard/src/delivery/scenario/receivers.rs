@@ -8,15 +8,27 @@ use gritmesh_testkit::pick;
 use crate::delivery::PairName;
 use crate::worlds::violation::{Checked, same};
 
-const CODES: [FailureCode; 7] = [
+/// The failures that another route or another build of the receiver may end.
+pub(super) const ROUTE_FAILURES: [FailureCode; 7] = [
     FailureCode::NotDelivered,
     FailureCode::NoQuorum,
-    FailureCode::Overloaded,
-    FailureCode::Paused,
+    FailureCode::UnknownType,
+    FailureCode::UnknownMethod,
+    FailureCode::BadArguments,
+    FailureCode::NewerState,
+    FailureCode::UnfitState,
+];
+/// The failures that the message itself causes. They lead to a pause of the receiver.
+pub(super) const HANDLER_FAILURES: [FailureCode; 6] = [
     FailureCode::Panicked,
     FailureCode::Trapped,
-    FailureCode::ActorError,
+    FailureCode::TooLarge,
+    FailureCode::FuelExhausted,
+    FailureCode::MemoryExceeded,
+    FailureCode::Aborted,
 ];
+const OTHER_FAILURES: [FailureCode; 3] =
+    [FailureCode::Overloaded, FailureCode::Paused, FailureCode::ActorError];
 
 pub(super) struct Receivers {
     /// The cursor of each pair, and the number of its processed messages.
@@ -51,7 +63,12 @@ impl Receivers {
         }
         if self.failing.contains(pair) {
             let retry_after_ms = pick(rng, &[0, 0, 0, 20, 2_000, 90_000]);
-            return Ok(Err(Failure { retry_after_ms, ..Failure::new(pick(rng, &CODES), "chaos") }));
+            let codes: &[FailureCode] = match rng.below(7) {
+                0..2 => &ROUTE_FAILURES,
+                2..4 => &HANDLER_FAILURES,
+                _ => &OTHER_FAILURES,
+            };
+            return Ok(Err(Failure { retry_after_ms, ..Failure::new(pick(rng, codes), "chaos") }));
         }
         let (cursor, processed) = self.pairs.entry(pair.clone()).or_default();
         if self.forgets_cursors && rng.chance(faults) {

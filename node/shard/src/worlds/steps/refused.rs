@@ -9,7 +9,7 @@ use gritmesh_testkit::pick;
 
 use crate::keys::IDEMPOTENCY_KEY_BYTES_MAX;
 use crate::worlds::draws::small_limits;
-use crate::worlds::simple_shard::{SimpleShard, address, call, message, remind};
+use crate::worlds::simple_shard::{SimpleShard, address, call, message, refusal, remind};
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{disk_tables, log, verify_actor};
 
@@ -27,7 +27,7 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
         arguments: Vec::new(),
         durable: true,
     };
-    let (mut draft, mut code, limit) = (call(), FailureCode::BadArguments, rng.below(8));
+    let (mut draft, mut code, limit) = (call(), FailureCode::BadArguments, rng.below(9));
     match limit {
         0 => draft.sends = (0..SENDS_PER_STEP_MAX + excess).map(|_| send("pay")).collect(),
         1 => draft.sends = vec![send("pay"), send(&name)],
@@ -44,6 +44,15 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
             // A replaced reminder takes no further room, and only the removal of an existing one makes room.
             let cancel = ReminderChange::Cancel { name: ["0", "unknown"][excess].to_owned() };
             draft.reminders = vec![remind("1", "ring", None), remind("new", "ring", None), cancel];
+        }
+        7 => {
+            // Equal arguments are in the pack once, but in the outbox for each message. A dead letter does not count.
+            let mut arguments = vec![0; 600_000];
+            rng.fill(&mut arguments);
+            (draft.sends, code) =
+                (vec![Outgoing { arguments, ..send("pay") }; 2 + excess], FailureCode::TooLarge);
+            draft.origin = message(&address("b"), 1, &vec![0; 500_000]);
+            draft.dead_letter = Some(refusal());
         }
         _ => {
             let mut state = vec![0; [PACK_BYTES_MAX / 8, PACK_BYTES_MAX + 1][excess]];

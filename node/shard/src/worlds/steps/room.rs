@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use gritmesh_actor::{DedupResult, Draft, ReminderChange, RetriedFiring};
 use gritmesh_runtime::{FailureCode, Rng};
+use gritmesh_store::CONTENT_BYTES_MAX;
 use gritmesh_testkit::pick;
 
 use crate::fixtures::ALL;
@@ -40,7 +41,8 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
             exact_from = now + NOTICED_MS;
             continue;
         }
-        let arguments = vec![7_u8; pick(rng, &[0, length, length, length])];
+        let rare = pick(rng, &[0, 0, 0, 0, CONTENT_BYTES_MAX + 1]);
+        let arguments = vec![7_u8; pick(rng, &[rare, length, length, length])];
         let (origin, bytes) = (message(&sender, sequence, &arguments), kept.values().sum::<usize>());
         if let Some(full) = history.why_no_letter(&origin) {
             let may_be_full = kept.len() >= letters || bytes + kept.len() * OVERHEAD_BYTES >= letters_bytes;
