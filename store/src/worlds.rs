@@ -4,6 +4,7 @@
 mod blobs;
 mod maps;
 mod packs;
+mod records;
 mod states;
 mod stock;
 

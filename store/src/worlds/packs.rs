@@ -6,6 +6,7 @@
 
 use gritmesh_runtime::{Rng, Seed, UnixTime};
 
+use super::records::check_records;
 use super::stock::{below, one_of};
 use crate::blob::{Blob, LEAF_BYTES};
 use crate::id::{ObjectId, ObjectKind};
@@ -16,7 +17,7 @@ use crate::step::Step;
 /// Runs the world of one seed.
 ///
 /// # Panics
-/// If a pack loses an object, or a forged pack is accepted.
+/// If a pack loses an object, or a forged pack, step or message is accepted.
 pub fn play(seed: u64) {
     let mut rng = Seed::from_number(seed).rng();
     let first = step(1 + rng.below(9));
@@ -47,6 +48,7 @@ pub fn play(seed: u64) {
     assert!(Pack::peek(pack.bytes()).is_ok(), "the step of an unopened pack cannot be read");
     check_forgeries(&mut rng, &sorted);
     check_sizes(&mut rng, &sorted[0]);
+    check_records(&mut rng);
 }
 
 fn step(cost: u64) -> Object {
