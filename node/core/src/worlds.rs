@@ -1,6 +1,9 @@
 //! Simulated worlds that contain one kind of machine each. A run of one seed takes milliseconds.
 
 mod engines;
+mod envelopes;
+mod expressions;
+mod parts;
 
 pub use crate::control::world::play as play_control;
 pub use crate::driver::world::play as play_drivers;
@@ -22,3 +25,6 @@ pub use crate::shard::outputs::cuts::world::play as play_cuts;
 pub use crate::shard::time::world::play as play_shard_time;
 pub use engines::episodes::play as play_episodes;
 pub use engines::play as play_engines;
+pub use envelopes::{forged_answers, play as play_envelopes};
+pub use expressions::play as play_expressions;
+pub use parts::play as play_node_parts;

@@ -4,7 +4,7 @@ const INDEX_BITS: u32 = 24;
 const GENERATION_BITS: u32 = 32;
 
 /// The slot of a call: its engine, the index of its entry among the calls in flight, and the generation of that entry.
-pub(super) const fn slot(engine: u8, generation: u32, index: u32) -> u64 {
+pub(crate) const fn slot(engine: u8, generation: u32, index: u32) -> u64 {
     (engine as u64) << (INDEX_BITS + GENERATION_BITS) | (generation as u64) << INDEX_BITS | index as u64
 }
 

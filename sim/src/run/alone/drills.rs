@@ -8,6 +8,7 @@
 //! draws the nodes, the actors, the order and the delays. A drill takes much longer than a small world, so only some
 //! seeds run it. The modules `*_cluster` start and drive the clusters of related drills.
 
+mod actor_queries;
 mod bounds;
 mod build_actors;
 mod build_cluster;
@@ -27,6 +28,7 @@ mod kept_letters;
 mod letter_cluster;
 mod letter_times;
 mod listings;
+mod node_requests;
 mod object_attachments;
 mod object_cluster;
 mod object_downloads;
@@ -58,6 +60,7 @@ const RUNS_PER_HUNDRED: u32 = 10;
 
 /// All drills.
 pub(super) const DRILLS: &[SmallWorld] = &[
+    drill("actor-queries", actor_queries::play),
     drill("build-following", build_following::play),
     drill("build-gaps", build_gaps::play),
     drill("build-loading", build_loading::play),
@@ -72,6 +75,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("kept-letters", kept_letters::play),
     drill("letter-times", letter_times::play),
     drill("listings", listings::play),
+    drill("node-requests", node_requests::play),
     drill("object-attachments", object_attachments::play),
     drill("object-downloads", object_downloads::play),
     drill("object-lifetimes", object_lifetimes::play),

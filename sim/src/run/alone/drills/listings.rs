@@ -51,7 +51,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         list_stored(&mut cluster, &query, &matches, shards);
         list_excess(&mut cluster, &query, &matches);
         if round == 1 {
-            search(&mut cluster, &query, &matches);
+            search(&mut cluster, &query, &matches, shards);
         }
         let only = (round == 2).then(|| all[cluster.rng.below(all.len() as u64) as usize].actor.to_string());
         let is_meant = |it: &&Stored| only.as_ref().is_none_or(|only| *only == it.actor.to_string());
@@ -97,6 +97,12 @@ fn pages<P>(
         let (node, limit) = (cluster.node(number), 1 + cluster.rng.below(5) as usize);
         pages.push(page(cluster, node, limit));
     }
+    pages
+}
+
+/// Repeats the first page, as if its shards had moved to a node that was asked later.
+fn with_repeat<P: Clone>(mut pages: Vec<P>) -> Vec<P> {
+    pages.extend_from_within(..1);
     pages
 }
 
@@ -152,13 +158,13 @@ fn list_excess(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Sto
             let pages = pages(cluster, |cluster, node, limit| {
                 cluster.succeed("a page", asker.excess_of(node.info().node_id, &query, limit, 5 * SECOND))
             });
-            let page = ExcessPage::joined(pages, limit);
+            let page = ExcessPage::joined(with_repeat(pages), limit);
             (page.actors.into_iter().map(|it| (it.actor, it.steps)).collect(), page.scanned_to)
         },
     );
 }
 
-fn search(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Stored]) {
+fn search(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Stored], shards: u32) {
     let expression = Expression::parse("state.count > 1").expect("the expression is valid");
     let found = matches.iter().filter(|it| it.count > 1);
     let expected: Vec<(String, Option<String>)> = found.map(|it| (it.actor.to_string(), None)).collect();
@@ -170,7 +176,10 @@ fn search(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Stored])
             let pages = pages(cluster, |cluster, node, limit| {
                 cluster.wait("a page", node.find(&query, &expression, limit))
             });
+            let evaluated: u64 = pages.iter().map(|page| page.evaluated).sum();
             let page = FoundPage::joined(pages, limit);
+            let version = query.actor_type.as_ref().map(|_| 0);
+            assert_eq!((page.evaluated, page.shards, page.type_version), (evaluated, shards, version));
             (page.actors.into_iter().map(|it| (it.actor, it.skipped)).collect(), page.scanned_to)
         },
     );
@@ -187,7 +196,7 @@ fn list_reminders(cluster: &mut WorkerCluster, query: &ReminderQuery, matches: &
         let pages = pages(cluster, |cluster, node, limit| {
             cluster.succeed("a page", asker.reminders_of(node.info().node_id, &query, limit, 5 * SECOND))
         });
-        let page = ReminderPage::joined(pages, limit);
+        let page = ReminderPage::joined(with_repeat(pages), limit);
         (page.reminders.into_iter().map(|it| (it.actor, it.name)).collect(), page.scanned_to)
     });
 }

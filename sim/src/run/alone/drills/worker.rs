@@ -259,6 +259,11 @@ impl Porter {
         self.bytes
     }
 
+    async fn fetch(&mut self, bytes: usize) -> String {
+        self.bytes = self.bytes.saturating_sub(bytes);
+        "x".repeat(bytes)
+    }
+
     /// Keeps the actor busy. Notes its begin under `number`, and its end under the next number. Returns whether all
     /// earlier runs had ended when it began.
     async fn linger(&mut self, number: u64, millis: u64, ctx: &mut Context<'_>) -> bool {

@@ -1,0 +1,217 @@
+//! Calls and requests between nodes end truthfully if answers are stale, or if the asked node is busy, cut off or dead.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::FutureExt;
+use futures::future::join_all;
+use gritmesh_actor::codec;
+use gritmesh_core::worlds::forged_answers;
+use gritmesh_core::{Client, DynamicCall, Node, NodeOptions, NodeRefusal, NodeRequestError};
+use gritmesh_runtime::frame::{FRAME_BYTES_MAX, Frames};
+use gritmesh_runtime::{ActorAddress, FailureCode, NetworkEvent, NetworkHandler, NodeId, TrafficClass};
+
+use super::bounds::{choices, finish};
+use super::letter_cluster::{call_of, encoded};
+use super::worker::{Porter, Worker};
+use super::worker_cluster::{SECOND, WorkerCluster, address};
+use crate::world::NodeIndex;
+
+/// The host of all actors, and another node that calls and asks it.
+struct Pair {
+    host: u16,
+    asked: NodeId,
+    through: u16,
+    asker: Arc<Node>,
+}
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 3, options);
+    let host = cluster.host(&porter());
+    let through = (host + 1 + cluster.rng.below(2) as u16) % 3;
+    let pair = Pair { host, asked: cluster.node(host).info().node_id, through, asker: cluster.node(through) };
+    answer_earlier_process(&mut cluster, &pair);
+    ask_about_memory(&mut cluster, &pair);
+    refuse_calls(&mut cluster, &pair);
+    flood(&mut cluster, &pair);
+    run_client(&mut cluster, &pair);
+    if cluster.rng.chance(0.4) {
+        ask_isolated_leader(&mut cluster, &pair);
+    } else {
+        ask_silent_node(&mut cluster, &pair);
+        forget_dead_node(&mut cluster, &pair);
+    }
+    finish(&cluster.sim)
+}
+
+fn porter() -> ActorAddress {
+    ActorAddress::new("porter", "p").expect("the id is valid")
+}
+
+/// Replies and redirects for an earlier process do not affect the calls that have the same slots now. The last
+/// round proves that the forged answers name the right slot, and that a malformed frame does not hide later ones.
+fn answer_earlier_process(cluster: &mut WorkerCluster, pair: &Pair) {
+    for (number, age, redirects) in [(10, 1, true), (20, 1, false), (30, 0, false)] {
+        let (asker, call) = (Arc::clone(&pair.asker), call_of(&porter(), "linger", encoded(&(number, 300))));
+        let answer = cluster.spawn(pair.through, async move { asker.call_dynamic(call).await });
+        cluster.sim.advance(SECOND / 10);
+        let bytes = forged_answers(pair.asker.info().incarnation.0 - age, redirects);
+        let (frames, _) = Frames::split(&bytes).expect("the frames are small");
+        pair.asker.handle(NetworkEvent::Received { from: pair.asked, class: TrafficClass::Calls, frames });
+        let failure = cluster.succeed("a call", answer).err().map(|it| it.code);
+        cluster.sim.advance(SECOND / 2);
+        assert_eq!(
+            (failure, cluster.journal.runs(number)),
+            ((age == 0).then_some(FailureCode::TooLarge), 1),
+            "the failure and the runs of a call after answers for the process {age} starts ago"
+        );
+    }
+}
+
+/// A node reports its own actors, and not those of the node that asks.
+fn ask_about_memory(cluster: &mut WorkerCluster, Pair { host, asked, asker, .. }: &Pair) {
+    for id in ["a", "b", "c"] {
+        cluster.add(id);
+    }
+    let report = cluster.succeed("a report", asker.report_of(*asked, SECOND));
+    assert_eq!((report.name, report.shards_led), (format!("n{host}"), 1), "the report of a leader");
+    for (actor_type, limit, expected) in
+        [(Some("porter"), usize::MAX, 1), (Some("worker"), 2, 2), (None, 4, 4)]
+    {
+        let (actors, total) = cluster.succeed("a list", asker.actors_of(*asked, actor_type, limit, SECOND));
+        let fits = actors.iter().all(|it| it.address.starts_with(actor_type.unwrap_or_default()));
+        assert!(fits && actors.len() == expected && total >= 4, "{actor_type:?}: {actors:?} of {total}");
+    }
+    for (node, expected) in [(*asked, true), (asker.info().node_id, false)] {
+        assert_eq!(cluster.wait("a request", asker.in_memory_of(node, &porter(), SECOND)), Ok(expected));
+    }
+    let node = NodeId([7; 32]);
+    let unknown = Some(NodeRequestError::Unknown { node });
+    assert_eq!(cluster.wait("a request", asker.report_of(node, SECOND)).err(), unknown);
+    assert_eq!(cluster.wait("a command", asker.forget_member(node, SECOND)).err(), unknown);
+}
+
+/// A check refuses exactly the calls that would fail. An answer that fits into no frame becomes a failure.
+fn refuse_calls(cluster: &mut WorkerCluster, Pair { asker, .. }: &Pair) {
+    for (method, arguments, expected) in [
+        ("add", encoded(&(0,)), None),
+        ("add", encoded(&("text",)), Some(FailureCode::BadArguments)),
+        ("missing", codec::encode_no_arguments(), Some(FailureCode::UnknownMethod)),
+        ("add_secretly", codec::encode_no_arguments(), Some(FailureCode::UnknownMethod)),
+    ] {
+        let call = call_of(&address("checked"), method, arguments);
+        let checked = cluster.wait("a check", asker.check_dynamic(&call)).err().map(|it| it.code);
+        let called = cluster.wait("a call", asker.call_dynamic(call)).err().map(|it| it.code);
+        assert_eq!((checked, called), (expected, expected), "the check and the call of `{method}`");
+    }
+    let call = call_of(&porter(), "fetch", encoded(&(FRAME_BYTES_MAX - 10,)));
+    let failure = cluster.wait("a call with a large answer", asker.call_dynamic(call)).err();
+    assert_eq!(failure.map(|it| it.code), Some(FailureCode::TooLarge), "a call with a large answer");
+}
+
+/// Refused and abandoned requests do not keep the room that later ones need.
+fn flood(cluster: &mut WorkerCluster, Pair { asked, asker, .. }: &Pair) {
+    let (actor, long) = (porter(), "x".repeat(17_000));
+    let ask = || asker.in_memory_of(*asked, &actor, 5 * SECOND);
+    for _ in 0..40 {
+        let answer = cluster.wait("a large request", asker.actors_of(*asked, Some(&long), 1, SECOND));
+        let is_refused =
+            matches!(answer, Err(NodeRequestError::Refused { refusal: NodeRefusal::Malformed { .. }, .. }));
+        assert!(is_refused, "a request that is too large gets {answer:?}");
+    }
+    for answer in cluster.wait("many requests", join_all((0..150).map(|_| ask()))) {
+        let is_busy = matches!(answer, Err(NodeRequestError::Refused { refusal: NodeRefusal::Busy, .. }));
+        assert!(is_busy || answer == Ok(true), "one of many requests gets {answer:?}");
+    }
+    if cluster.rng.chance(0.4) {
+        for number in 0..4_200 {
+            assert_eq!(ask().now_or_never(), None, "a request after {number} abandoned ones");
+        }
+        cluster.sim.advance(SECOND);
+    }
+    let answers = cluster.wait("requests", join_all((0..40).map(|_| ask())));
+    assert!(answers.iter().all(|answer| *answer == Ok(true)), "requests after a flood get {answers:?}");
+}
+
+/// The tasks of a client keep their pace, and end with it. Later ones do not begin.
+fn run_client(cluster: &mut WorkerCluster, Pair { asker, .. }: &Pair) {
+    let node: Arc<Node> = Arc::clone(asker);
+    let (client, ticks) = (Client::new(Arc::new(node)), Arc::new(AtomicU64::new(0)));
+    let tick = || {
+        let (own, ticks) = (client.clone(), Arc::clone(&ticks));
+        client.spawn(async move {
+            loop {
+                ticks.fetch_add(1, Ordering::Relaxed);
+                own.sleep(SECOND / 5).await;
+            }
+        });
+    };
+    assert!(client.try_actor::<Porter>("").is_err(), "a client accepts an empty id");
+    let worker = client.try_actor::<Worker>("a").expect("the id is valid");
+    assert_eq!(cluster.succeed("a call of a client", async { worker.add(0).await }), 2);
+    tick();
+    cluster.sim.advance(SECOND / 2);
+    client.end();
+    for _ in 0..2 {
+        cluster.sim.advance(SECOND / 4);
+        tick();
+    }
+    cluster.sim.advance(SECOND / 4);
+    assert_eq!(ticks.load(Ordering::Relaxed), 3, "the rounds of a client's tasks");
+}
+
+/// A leader that is cut off does not say that an outbox is empty, because a message to the receiver may still commit.
+fn ask_isolated_leader(cluster: &mut WorkerCluster, Pair { host, through, .. }: &Pair) {
+    let leader = cluster.node(*host);
+    let question = call_of(&address("a"), "$released", encoded(&("worker/gone",)));
+    let index = |answer: Vec<u8>| codec::decode::<Option<u64>>(&answer).expect("the answer is an index");
+    let answer = cluster.succeed("the question of a purge", leader.call_dynamic(question.clone()));
+    assert!(index(answer).is_some(), "an empty outbox is not reported as empty");
+    cluster.add("a");
+    cluster.sim.partition(&[&[*host], &[*through, 3 - *host - *through]]);
+    let sender = leader.actor::<Worker>("a");
+    let _sending = cluster.spawn(*host, async move { sender.forward("gone".to_owned()).await });
+    cluster.sim.advance(SECOND / 20);
+    let mut answer = cluster.spawn(*host, async move { leader.call_dynamic(question).await });
+    cluster.sim.advance(2 * SECOND);
+    if let Ok(Some(Ok(answer))) = answer.try_recv() {
+        assert_eq!(index(answer), None, "a leader without a majority reports an outbox as empty");
+    }
+}
+
+/// Without an answer, only the outcome of a change is unknown. Requests end at their timeout, or with the connection.
+fn ask_silent_node(cluster: &mut WorkerCluster, Pair { host, asked, through, asker }: &Pair) {
+    let timeout = SECOND / 20;
+    cluster.sim.world_mut().stall(NodeIndex(*host));
+    for (method, expected) in [("total", FailureCode::NoAnswer), ("add_many", FailureCode::Unknown)] {
+        let call = call_of(&address("a"), method, codec::encode_no_arguments());
+        let answer =
+            cluster.wait("a call", asker.call_dynamic(DynamicCall { timeout: Some(timeout), ..call }));
+        assert_eq!(answer.map_err(|it| it.code), Err(expected), "`{method}` on a silent node");
+    }
+    let (node, id, begun) = (Arc::clone(asker), *asked, cluster.sim.now());
+    let patient = cluster.spawn(*through, async move { node.report_of(id, 600 * SECOND).await });
+    let early = cluster.wait("a request", asker.report_of(id, timeout));
+    let took = cluster.sim.now() - begun;
+    assert!(took > timeout / 2 && took < 2 * timeout, "a request ends after {took:?}, not {timeout:?}");
+    cluster.sim.crash(*host);
+    for answer in [early, cluster.succeed("a request to a node that dies", patient)] {
+        assert!(matches!(answer, Err(NodeRequestError::NoAnswer { .. })), "a sent request gets {answer:?}");
+    }
+}
+
+/// A dead member is not asked. The command to forget it names the nodes that have not confirmed.
+fn forget_dead_node(cluster: &mut WorkerCluster, Pair { host, asked, through, asker }: &Pair) {
+    let third = 3 - *host - *through;
+    cluster
+        .until("a node counts as down", |sim| sim.running().all(|(_, it)| it.view().active().count() == 2));
+    let answer = cluster.wait("a request", asker.report_of(*asked, SECOND));
+    assert!(matches!(answer, Err(NodeRequestError::Down { .. })), "a request to a dead node gets {answer:?}");
+    cluster.sim.world_mut().stall(NodeIndex(third));
+    let unreached = cluster.succeed("a command to forget a member", asker.forget_member(*asked, SECOND / 10));
+    assert_eq!(unreached, [format!("n{third}")], "the nodes that have not confirmed");
+    cluster.sim.crash(third);
+    cluster.until("a node is alone", |_| asker.view().active().count() == 1);
+    cluster.succeed("a forced drain of the last node", asker.drain_node(asker.info().node_id, true, SECOND));
+}
