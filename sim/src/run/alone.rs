@@ -53,6 +53,12 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("deployments", 4, deployments::play),
     SmallWorld::new("activations", 3, activations::play),
     SmallWorld::new("attachments", 1, gritmesh_actor::testing::worlds::play_attachments),
+    SmallWorld::new("collections", 1, gritmesh_actor::testing::worlds::play_collections),
+    SmallWorld::new("schemas", 1, |seed| passed(gritmesh_actor::testing::worlds::play_schemas, seed)),
+    SmallWorld::new("described", 1, |seed| passed(gritmesh_actor::testing::worlds::play_guests, seed)),
+    SmallWorld::new("tested-actor", 1, |seed| {
+        passed(gritmesh_actor::testing::worlds::play_tested_actor, seed)
+    }),
     SmallWorld::new("delivery", 1, gritmesh_shard::worlds::play_delivery),
     SmallWorld::new("reminders", 2, gritmesh_shard::worlds::play_reminders),
     SmallWorld::new("histories", 1, gritmesh_shard::worlds::play_histories),

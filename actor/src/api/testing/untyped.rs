@@ -117,6 +117,13 @@ impl UntypedTestActor {
         }
     }
 
+    /// Lets another build of the type run the next calls.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn replace_type(&mut self, actor_type: Arc<dyn ActorType>) {
+        self.passivate();
+        self.actor_type = actor_type;
+    }
+
     /// The messages that the last call has sent, in order.
     pub fn sent(&self) -> Vec<Request> {
         self.host.sent()

@@ -8,19 +8,31 @@
 //! each turn. The turn must release all objects that the state has lost, and none that it still has. The actor must
 //! name exactly these remaining objects when a node asks for them.
 //!
+//! The other worlds of this package are modules below: for collections, schemas, described types and `TestActor`.
+//!
 //! **Deliberately absent.** The catalog, which has its own world. Late commits, migrations, and the limit of objects.
 
 mod album;
+mod collections;
+mod diary;
+mod guests;
 mod model;
 mod node;
+mod schemas;
+mod scripted_guest;
+mod shape_change;
 
 use std::collections::BTreeSet;
 
 use gritmesh_runtime::{Rng, Seed};
 
 use self::album::{Change, ENTRIES, Ending, Seen};
+pub use self::collections::play_collections;
+pub use self::diary::play_tested_actor;
+pub use self::guests::play_guests;
 use self::model::Model;
 use self::node::LoneNode;
+pub use self::schemas::play_schemas;
 use crate::activation::host::objects::ATTACHMENTS;
 use crate::call::codec;
 use crate::durable::migration::DELETE;

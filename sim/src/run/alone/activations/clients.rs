@@ -100,7 +100,21 @@ impl Clients {
         let now = self.host.clock().now();
         let due = now + self.host.default_deadline();
         let ticket = self.host.model.lock().calls.issue(request, Kind::Posted, Caller::Node, due);
-        if let Some(failure) = self.references[request.actor].send(request.method, ticket) {
+        let is_full = self.host.is_mailbox_full(request.actor);
+        // A new reference has no cached activation, so it must look the actor up.
+        let failure = match ticket % 2 {
+            0 => self.references[request.actor].send(request.method, ticket),
+            _ => {
+                Reference::new(Arc::<LoneHost>::clone(&self.host), request.actor).send(request.method, ticket)
+            }
+        };
+        let is_right = is_full == matches!(failure, Some(Answer::Failure(FailureCode::Overloaded, _)));
+        self.host.model.lock().findings.require(
+            is_right,
+            "a sender is misled about the mailbox",
+            &(request, &failure),
+        );
+        if let Some(failure) = failure {
             self.host.model.lock().calls.handle_answer(ticket, &failure, None, now);
         }
     }

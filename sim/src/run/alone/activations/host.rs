@@ -149,6 +149,10 @@ impl LoneHost {
         self.executor.tasks() == 0 && self.parked.lock().iter().all(VecDeque::is_empty)
     }
 
+    pub(super) fn is_mailbox_full(&self, actor: usize) -> bool {
+        self.activation(actor).is_some_and(|it| it.status().queued >= self.limits.mailbox)
+    }
+
     pub(super) fn check_mailboxes(&self) {
         for status in (0..ACTORS).filter_map(|actor| Some(self.activation(actor)?.status())) {
             let fits = status.queued <= self.limits.mailbox;

@@ -1,0 +1,143 @@
+//! Compares the schemas of two builds. A type changes at random in a state or an argument, and the findings must say
+//! what that does to the data. All other changes come from a list.
+
+use gritmesh_runtime::{Rng, Seed};
+
+use super::shape_change::{self, Side};
+use crate::api::schema::{Finding, Impact, MethodSchema, Parameter, Schema, Shape, TypeSchema};
+
+/// Each paragraph has four lines: a title, the old schema, the new schema, and the findings with parts of their texts.
+const CHANGES: &str = include_str!("schema_changes.txt");
+
+/// Checks the comparison of schemas, and panics at the first wrong finding.
+pub fn play_schemas(seed: u64) {
+    let mut rng = Seed::from_number(seed).rng();
+    for _ in 0..30 {
+        change_state(&mut rng);
+        change_argument(&mut rng);
+        change_older_form(&mut rng);
+    }
+    change_types(&mut rng);
+    CHANGES.split("\n\n").for_each(check_listed);
+}
+
+fn compare(old: TypeSchema, new: TypeSchema) -> Vec<Finding> {
+    let [old, new] = [old, new].map(|of| Schema { types: [("order".to_owned(), of)].into() });
+    old.compare(&new)
+}
+
+/// Checks the findings for the field or method `part`. Each expected finding has a condition.
+fn check_part(old: &TypeSchema, new: &TypeSchema, expected: &[(bool, Impact)]) {
+    let findings = compare(old.clone(), new.clone());
+    let found: Vec<_> = findings.iter().filter(|it| it.place == "order.part").map(|it| it.impact).collect();
+    let expected: Vec<_> = expected.iter().filter(|it| it.0).map(|it| it.1).collect();
+    assert_eq!(found, expected, "the change from {old:?} to {new:?}");
+}
+
+fn with_part(shape: Shape) -> TypeSchema {
+    TypeSchema {
+        durable: true,
+        version: 1,
+        state: [("part".to_owned(), shape)].into(),
+        ..TypeSchema::default()
+    }
+}
+
+fn change_state(rng: &mut Rng) {
+    let place = rng.below(4);
+    let (is_key, is_in_map) = (place == 0, place <= 1);
+    let [was, is] = shape_change::draw(rng, is_key);
+    let [old, mut new] = [&was, &is].map(|side| {
+        let shape = side.shape.clone();
+        with_part(match place {
+            0 => Shape::Entries(shape.into(), Shape::Text.into()),
+            1 => Shape::Entries(Shape::Text.into(), shape.into()),
+            2 => Shape::Value(shape.into()),
+            _ => shape,
+        })
+    });
+    let [is_raised, is_readable, migrates_fields, migrates_values] = [(); 4].map(|()| rng.chance(0.5));
+    (new.version, new.readable_from) = (1 + u32::from(is_raised), u32::from(is_readable));
+    new.migrates = migrates_fields;
+    new.migrated_collections.push(if is_in_map && migrates_values { "part" } else { "other" }.to_owned());
+    let is_migrated = is_raised && if is_in_map { migrates_values } else { migrates_fields && place == 3 };
+    let is_shared = !is_raised || is_readable;
+    let loads = |side: &Side| if is_key { side.is_found } else { side.is_readable };
+    let expected = if !loads(&was) && (is_key || !is_migrated) {
+        vec![(true, Impact::Breaks)]
+    } else if is_migrated {
+        vec![(is_in_map && is_shared, Impact::Note)]
+    } else {
+        vec![
+            (is_shared && is.extra.is_some(), Impact::Breaks),
+            (is_shared && !loads(&is), Impact::Waits),
+            (was.loses_field(), Impact::Note),
+        ]
+    };
+    check_part(&old, &new, &expected);
+    let findings = compare(old, new);
+    let of_type = findings.iter().find(|it| it.place == "order").map(|it| it.impact);
+    let migrates_again = (is_raised && migrates_fields).then_some(Impact::Note);
+    assert_eq!(of_type, if is_shared { migrates_again } else { Some(Impact::Waits) }, "{findings:?}");
+}
+
+fn change_argument(rng: &mut Rng) {
+    let ([was, is], is_renamed) = (shape_change::draw(rng, false), rng.chance(0.3));
+    let of = |side: &Side, is_renamed: bool| {
+        let parameters = vec![Parameter { name: "p".into(), shape: side.shape.clone(), optional: false }];
+        let (name, aliases) = if is_renamed { ("new", vec!["part".into()]) } else { ("part", Vec::new()) };
+        let method = MethodSchema { aliases, parameters, ..MethodSchema::default() };
+        TypeSchema { methods: [(name.to_owned(), method)].into(), ..TypeSchema::default() }
+    };
+    // The old build never runs the messages to a renamed method.
+    let goes_back = was.is_readable && !is_renamed;
+    let breaks = !was.is_readable || (goes_back && is.extra.is_some());
+    let expected = [(breaks, Impact::Breaks), (goes_back && !is.is_readable, Impact::Waits)];
+    check_part(&of(&was, false), &of(&is, is_renamed), &expected);
+}
+
+fn change_older_form(rng: &mut Rng) {
+    let [was, is] = shape_change::draw(rng, false);
+    let expected = [(is.loses_field(), Impact::Breaks), (!is.is_readable, Impact::Waits)];
+    let older_form = Some(with_part(is.shape).state);
+    let new =
+        TypeSchema { version: 2, readable_from: 1, migrates: true, older_form, ..with_part(Shape::Unit) };
+    check_part(&with_part(was.shape), &new, &expected);
+}
+
+/// Adds and removes whole types.
+fn change_types(rng: &mut Rng) {
+    let [old, new] = [(); 2].map(|()| {
+        let types = ["durable", "kept", "volatile"].into_iter().filter(|_| rng.chance(0.5));
+        let of = |name: &str| TypeSchema { durable: name != "volatile", ..TypeSchema::default() };
+        Schema { types: types.map(|name| (name.to_owned(), of(name))).collect() }
+    });
+    let gone: Vec<String> = old.types.keys().filter(|it| !new.types.contains_key(*it)).cloned().collect();
+    let added =
+        new.types.keys().filter(|it| !old.types.contains_key(*it)).map(|it| (Impact::Waits, it.clone()));
+    let impact = |name: &str| if name == "volatile" { Impact::Waits } else { Impact::Breaks };
+    let mut expected: Vec<_> = gone.iter().map(|name| (impact(name), name.clone())).chain(added).collect();
+    if !gone.is_empty() && gone.len() == old.types.len() {
+        expected = vec![(Impact::Breaks, gone.join(", "))];
+    }
+    let found: Vec<_> = old.compare(&new).into_iter().map(|it| (it.impact, it.place)).collect();
+    assert_eq!(found, expected, "the change from {old:?} to {new:?}");
+}
+
+fn check_listed(paragraph: &str) {
+    let lines: Vec<&str> = paragraph.lines().collect();
+    let [old, new] = [lines[1], lines[2]].map(|json| {
+        let of: TypeSchema = serde_json::from_str(json).expect("the list contains schemas");
+        TypeSchema { durable: of.durable || !json.contains("durable"), ..of }
+    });
+    let findings = compare(old, new);
+    let expected: Vec<&str> = lines[3].split("; ").filter(|it| *it != "nothing").collect();
+    let fits = |(found, expected): (&Finding, &str)| {
+        let (head, text) = expected.split_once(": ").unwrap_or((expected, ""));
+        let printed = found.to_string();
+        printed.split([' ', ':']).filter(|it| !it.is_empty()).take(2).eq(head.split(' '))
+            && printed.contains(text)
+    };
+    let is_right = findings.len() == expected.len() && findings.iter().zip(expected).all(fits);
+    assert!(is_right, "{} The findings are {findings:?}", lines[0]);
+}
