@@ -6,35 +6,52 @@
 //! **Design.** Each turn creates, copies, moves, replaces and removes a few objects: under names, in a plain field, in
 //! two maps and in a list. Some turns fail, and some delete the actor. A model says which objects the state has after
 //! each turn. The turn must release all objects that the state has lost, and none that it still has. The actor must
-//! name exactly these remaining objects when a node asks for them.
+//! name exactly these remaining objects when a node asks for them. The store fails at random moments. Some runs end
+//! at the limit of objects, and all end with a guest whose handlers are stopped.
 //!
-//! The other worlds of this package are modules below: for collections, schemas, described types and `TestActor`.
+//! The other worlds of this package are modules below: for collections, schemas, described types, migrations, the
+//! parts of calls and `TestActor`.
 //!
-//! **Deliberately absent.** The catalog, which has its own world. Late commits, migrations, and the limit of objects.
+//! **Deliberately absent.** The catalog, which has its own world. Late commits.
 
 mod album;
+mod builds;
+mod calls;
 mod collections;
 mod diary;
+mod faults;
 mod guests;
+mod migrations;
 mod model;
 mod node;
 mod schemas;
 mod scripted_guest;
 mod shape_change;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::sync::Arc;
 
-use gritmesh_runtime::{Rng, Seed};
+use gritmesh_runtime::{BoxFuture, Failure, FailureCode, Rng, Seed};
 
-use self::album::{Change, ENTRIES, Ending, Seen};
+use self::album::{Album, Change, ENTRIES, Ending, Seen};
+pub use self::calls::play_call_parts;
 pub use self::collections::play_collections;
 pub use self::diary::play_tested_actor;
+use self::faults::FAULT;
 pub use self::guests::play_guests;
+pub use self::migrations::play_migrations;
 use self::model::Model;
 use self::node::LoneNode;
 pub use self::schemas::play_schemas;
 use crate::activation::host::objects::ATTACHMENTS;
+use crate::activation::options::ActorOptions;
+use crate::api::described::access::GuestAccess;
+use crate::api::described::description::TypeDescription;
+use crate::api::described::program::{GuestCall, GuestProgram, GuestProgress};
+use crate::api::registry::Registry;
 use crate::call::codec;
+use crate::durable::attachments::ATTACHMENTS_MAX;
 use crate::durable::migration::DELETE;
 
 const TURNS: u32 = 60;
@@ -59,6 +76,15 @@ struct Script {
     own_blobs: Vec<u64>,
 }
 
+/// A guest whose handlers are all stopped.
+struct Trapping;
+
+impl GuestProgram for Trapping {
+    fn start(&self, _: GuestCall, access: GuestAccess) -> BoxFuture<GuestProgress> {
+        Box::pin(ready(GuestProgress::Ended(Err(Failure::new(FailureCode::Trapped, FAULT)), access)))
+    }
+}
+
 /// Simulates the large objects of one actor.
 ///
 /// # Errors
@@ -66,7 +92,11 @@ struct Script {
 pub fn play_attachments(seed: u64) -> Result<(), String> {
     let (rng, node) = (Seed::from_number(seed).rng(), LoneNode::new());
     let mut world = World { rng, node, model: Model::default(), last_key: 0, all_blobs: vec![ALIEN_KEY] };
-    (0..TURNS).try_for_each(|turn| world.play_turn().map_err(|wrong| format!("turn {turn}: {wrong}")))
+    (0..TURNS).try_for_each(|turn| world.play_turn().map_err(|wrong| format!("turn {turn}: {wrong}")))?;
+    if world.rng.chance(0.06) {
+        world.reach_limit().map_err(|wrong| format!("at the limit of objects: {wrong}"))?;
+    }
+    world.trap().map_err(|wrong| format!("with a guest: {wrong}"))
 }
 
 impl World {
@@ -75,18 +105,77 @@ impl World {
         if self.rng.chance(0.2) {
             self.node.unload();
         }
-        if self.rng.chance(0.03) {
-            self.node.ask::<()>(DELETE)?;
-            self.model = Model::default();
-        } else {
-            self.edit()?;
+        match self.rng.below(32) {
+            0 if self.ask_with_fault(DELETE)? => self.model = Model::default(),
+            0 => {}
+            1 => _ = self.ask_with_fault("look")?,
+            2 | 3 => _ = self.ask_with_fault(ATTACHMENTS)?,
+            _ => self.edit()?,
         }
         self.check_releases(&before)?;
         self.check_state()
     }
 
+    /// Calls a method without arguments, which must succeed unless the store fails. Returns whether it has succeeded.
+    fn ask_with_fault(&mut self, method: &'static str) -> Result<bool, String> {
+        let answer = self.node.call_with_fault(&mut self.rng, method, codec::encode_no_arguments())?;
+        Ok(answer.transpose().map_err(|failure| format!("`{method}` fails: {failure}"))?.is_some())
+    }
+
+    /// Each name and each place of a blob counts for the limit. A full actor may still replace its objects.
+    fn reach_limit(&mut self) -> Result<(), String> {
+        self.edit_if_fits(&[Change::Delete], true)?;
+        let (name, blob) =
+            (|name: &str, key| Change::Attach(name.to_owned(), key, false), self.node.take_key() + 1);
+        let mut changes = vec![Change::Create(blob, false), name("first", blob + 1)];
+        changes.extend((1..ATTACHMENTS_MAX).map(|_| Change::Push(vec![blob])));
+        self.edit_if_fits(&changes, true)?;
+        self.edit_if_fits(&[Change::Push(vec![blob])], false)?;
+        for (added, fits) in [("second", false), ("first", true)] {
+            let key = self.node.take_key() + 1;
+            self.edit_if_fits(&[name(added, key)], fits)?;
+        }
+        self.edit_if_fits(&[Change::Pop, Change::SetField(vec![blob])], true)?;
+        self.check_state()?;
+        self.edit_if_fits(&[Change::Delete], true)
+    }
+
+    /// Runs a handler without faults, which must succeed if and only if its objects fit into the actor.
+    fn edit_if_fits(&mut self, changes: &[Change], fits: bool) -> Result<(), String> {
+        let arguments = codec::encode(&(changes, Ending::Reply)).expect("a script can be encoded");
+        let (before, answer) = (self.model.keys(), self.node.call("edit", arguments));
+        if answer.is_ok() != fits {
+            return Err(format!("{:?} is answered with {answer:?}", changes.last()));
+        }
+        if fits {
+            self.model = self.model.after(changes);
+        }
+        self.check_releases(&before)
+    }
+
+    /// A handler that is stopped counts as not run. So no step records its failure as the answer to a key.
+    fn trap(&mut self) -> Result<(), String> {
+        let (name, schema) =
+            Registry::new().with::<Album>().schema().types.pop_first().expect("the type is registered");
+        let description =
+            TypeDescription { name, options: ActorOptions::DEFAULT, schema, on_error: BTreeMap::new() };
+        let mut registry = Registry::new();
+        let guest = description.into_type(Arc::new(Trapping)).expect("the description is valid");
+        registry.add(guest).expect("the registry is empty");
+        self.node.deploy(registry);
+        let arguments = codec::encode(&([Change::Pop], Ending::Reply)).expect("a script can be encoded");
+        match self.node.call_with_fault(&mut self.rng, "edit", arguments)? {
+            Some(Err(Failure { code: FailureCode::Trapped, .. })) | None => Ok(()),
+            Some(answer) => Err(format!("a stopped handler is answered with {answer:?}")),
+        }
+    }
+
     /// Runs a handler with a random script. The model changes only if the handler must succeed.
     fn edit(&mut self) -> Result<(), String> {
+        // A turn that has failed may have created fewer attachments than its script says.
+        let last_key = self.node.take_key();
+        self.last_key = last_key;
+        self.all_blobs.retain(|key| *key <= last_key);
         let mut script = Script { changes: Vec::new(), own_blobs: self.model.blobs().collect() };
         for _ in 0..=self.rng.below(4) {
             let change = self.draw_change(&mut script);
@@ -99,8 +188,13 @@ impl World {
             _ => Ending::Reply,
         };
         let arguments = codec::encode(&(&changes, ending)).expect("a script can be encoded");
-        self.node.outbox().is_full = self.rng.chance(0.1);
-        let answer = self.node.call("edit", arguments);
+        let is_full = self.rng.chance(0.1);
+        self.node.outbox().is_full = is_full;
+        let answer = match is_full {
+            true => Some(self.node.call("edit", arguments)),
+            false => self.node.call_with_fault(&mut self.rng, "edit", arguments)?,
+        };
+        let Some(answer) = answer else { return Ok(()) };
         let mut outbox = self.node.outbox();
         if std::mem::take(&mut outbox.is_full) && !outbox.released.is_empty() {
             return Err(format!("{changes:?} sends a message although the outbox is full"));

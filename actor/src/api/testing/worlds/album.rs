@@ -7,6 +7,7 @@ use gritmesh_actor_macros::{actor, handlers};
 use serde::{Deserialize, Serialize};
 
 use crate::activation::host::objects::Attachment;
+use crate::api::attachments::AttachmentError;
 use crate::api::collections::{List, Map};
 use crate::api::context::Context;
 use crate::durable::large_blob::LargeBlob;
@@ -74,7 +75,12 @@ impl Album {
     ) -> Result<(), Refusal> {
         let count = changes.len();
         for change in changes {
-            self.apply(change, ctx).await.expect("no single change fails in this world");
+            let Err(error) = self.apply(change, ctx).await else { continue };
+            if error.downcast_ref::<AttachmentError>() == Some(&AttachmentError::TooMany) {
+                return Err(Refusal(count));
+            }
+            // The handler ignores a failure of the store. The turn must fail nevertheless.
+            break;
         }
         match ending {
             Ending::Reply => Ok(()),
@@ -93,7 +99,7 @@ impl Album {
             }
         }
         values.extend(self.list.page(0, usize::MAX)?);
-        Ok((values, ctx.objects().list().expect("no read fails in this world")))
+        Ok((values, ctx.objects().list().unwrap_or_default()))
     }
 }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use gritmesh_runtime::sync::{Mutex, MutexGuard};
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Spawn};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Rng, Spawn};
 use serde::de::DeserializeOwned;
 
-use super::album::{Album, CONTENT};
+use super::album::{Album, CONTENT, attachment};
+use super::faults::{FAULT, Fault, Probe, ProbedCollection, Threads};
 use crate::activation::directory::Directory;
 use crate::activation::encoded_payload::EncodedPayload;
 use crate::activation::erased::{ActivationPhase, AnyActivation};
@@ -31,6 +32,10 @@ use crate::call::envelope::{Envelope, Payload};
 use crate::call::header::Header;
 use crate::call::invocation_source::InvocationSource;
 use crate::call::reply_to::ReplyTo;
+use crate::durable::migration::is_built_in;
+use crate::durable::version::stored_version;
+
+pub(super) type Answer = Result<Vec<u8>, Failure>;
 
 pub(super) struct LoneNode {
     host: Arc<ReleasingHost>,
@@ -53,12 +58,48 @@ impl LoneNode {
     pub(super) fn new() -> Self {
         let inner = Arc::new(TestHost::new());
         inner.store_object(CONTENT);
-        let host = Arc::new(ReleasingHost { inner, outbox: Arc::default() });
+        let threads = Threads::new(Arc::<TestHost>::clone(&inner));
+        let host = Arc::new(ReleasingHost { inner, threads, outbox: Arc::default(), probe: Arc::default() });
         Self { host, registry: Registry::new().with::<Album>(), activation: None }
     }
 
     pub(super) fn outbox(&self) -> MutexGuard<'_, Outbox> {
         self.host.outbox.lock()
+    }
+
+    pub(super) fn probe(&self) -> MutexGuard<'_, Probe> {
+        self.host.probe.lock()
+    }
+
+    pub(super) fn threads(&self) -> &Threads {
+        &self.host.threads
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.host.clock().now()
+    }
+
+    /// The version of the stored state. `None` if no plain fields are stored.
+    pub(super) fn stored_version(&self) -> Option<u32> {
+        self.host.inner.store().load().as_deref().map(stored_version)
+    }
+
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.activation.as_ref().is_some_and(|known| known.status().phase != ActivationPhase::Closing)
+    }
+
+    /// Uses up the key of one attachment, and returns it. Later attachments get the following numbers.
+    pub(super) fn take_key(&self) -> u64 {
+        let access = Arc::clone(&self.host.inner).object_access(&address(), Chain::EMPTY);
+        let access = access.expect("the node has large objects");
+        let attached = access.attach(attachment(0).id).now_or_never().and_then(Result::ok);
+        attached.and_then(|attached| attached.key.parse().ok()).expect("the object exists")
+    }
+
+    /// Replaces the code of the actor.
+    pub(super) fn deploy(&mut self, registry: Registry) {
+        self.registry = registry;
+        self.unload();
     }
 
     /// Removes the actor from memory. The next call loads it again.
@@ -73,9 +114,45 @@ impl LoneNode {
         codec::decode(&answer).map_err(|error| format!("the answer of `{method}` cannot be read: {error}"))
     }
 
-    pub(super) fn call(&mut self, method: &'static str, arguments: Vec<u8>) -> Result<Vec<u8>, Failure> {
-        let address = ActorAddress::new(<Album as Actor>::TYPE, "1").expect("the address is valid");
-        let header = Header::new(address.clone(), method.into(), Instant::MAX);
+    /// Makes a call during which the store may fail. Returns `None` if the store has failed.
+    ///
+    /// # Errors
+    /// If the call hides the failure, or if a step stores the failure as the answer.
+    pub(super) fn call_with_fault(
+        &mut self,
+        rng: &mut Rng,
+        method: &'static str,
+        arguments: Vec<u8>,
+    ) -> Result<Option<Answer>, String> {
+        let (is_planned, steps) = (rng.chance(0.3), self.probe().steps);
+        self.probe().fault = is_planned.then(|| Fault::draw(rng));
+        let key = (!is_built_in(method) && rng.chance(0.5)).then(|| rng.next_u64());
+        let answer = self.call_with_key(method, arguments, key);
+        let is_pending = self.probe().fault.take().is_some();
+        let is_reported = matches!(&answer, Err(failure) if failure.detail == FAULT);
+        if is_reported && self.probe().steps > steps {
+            return Err(format!("`{method}` makes a step although its turn has failed"));
+        }
+        if is_pending || !is_planned {
+            return Ok(Some(answer));
+        }
+        // The store may also fail in the rollback after one of these outcomes.
+        let outcomes = [FailureCode::ActorError, FailureCode::Panicked];
+        if is_reported || answer.as_ref().is_err_and(|failure| outcomes.contains(&failure.code)) {
+            return Ok(None);
+        }
+        Err(format!("the store fails, but `{method}` is answered with {answer:?}"))
+    }
+
+    pub(super) fn call(&mut self, method: &'static str, arguments: Vec<u8>) -> Answer {
+        self.call_with_key(method, arguments, None)
+    }
+
+    fn call_with_key(&mut self, method: &'static str, arguments: Vec<u8>, key: Option<u64>) -> Answer {
+        self.probe().written.clear();
+        let (address, origin) =
+            (address(), InvocationSource::of_key(key.map(|key| key.to_le_bytes().into())));
+        let header = Header::new(address.clone(), method.into(), Instant::MAX).with_origin(origin);
         let host = Arc::clone(&self.host) as Arc<dyn Host>;
         let (sender, mut answer) = oneshot::channel();
         let payload = Box::new(EncodedPayload::new(arguments, ReplyTo::Local(sender), Arc::clone(&host)));
@@ -92,9 +169,15 @@ impl LoneNode {
     }
 }
 
+fn address() -> ActorAddress {
+    ActorAddress::new(<Album as Actor>::TYPE, "1").expect("the address is valid")
+}
+
 struct ReleasingHost {
     inner: Arc<TestHost>,
+    threads: Threads,
     outbox: Arc<Mutex<Outbox>>,
+    probe: Arc<Mutex<Probe>>,
 }
 
 impl Host for ReleasingHost {
@@ -103,7 +186,7 @@ impl Host for ReleasingHost {
     }
 
     fn spawn(&self) -> &dyn Spawn {
-        self.inner.spawn()
+        &self.threads
     }
 
     fn directory(&self) -> &Directory {
@@ -146,7 +229,8 @@ impl Host for ReleasingHost {
     fn panicked(&self, _: &ActorAddress, _: &str) {}
 
     fn open(self: Arc<Self>, _: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
-        Ok(Box::new(History { store: self.inner.store().clone(), outbox: Arc::clone(&self.outbox) }))
+        let (outbox, probe) = (Arc::clone(&self.outbox), Arc::clone(&self.probe));
+        Ok(Box::new(History { store: self.inner.store().clone(), outbox, probe, broken: None }))
     }
 }
 
@@ -154,6 +238,9 @@ impl Host for ReleasingHost {
 struct History {
     store: TestStore,
     outbox: Arc<Mutex<Outbox>>,
+    probe: Arc<Mutex<Probe>>,
+    /// The failure of a commit, which all later commits of this activation get, too.
+    broken: Option<Failure>,
 }
 
 impl Persistence for History {
@@ -162,7 +249,9 @@ impl Persistence for History {
     }
 
     fn read(&self, field: &str) -> Result<Box<dyn Collection>, Failure> {
-        self.store.read(field)
+        self.probe.lock().operate(false)?;
+        let (inner, probe) = (self.store.read(field)?, Arc::clone(&self.probe));
+        Ok(Box::new(ProbedCollection { name: field.to_owned(), inner, probe }))
     }
 
     fn reminders(&self) -> Vec<ReminderInfo> {
@@ -181,6 +270,11 @@ impl Persistence for History {
     }
 
     fn commit(&mut self, step: Option<Draft>, on_commit: OnCommit) {
+        self.broken = self.broken.take().or_else(|| self.probe.lock().operate(true).err());
+        if let Some(failure) = self.broken.clone() {
+            return on_commit(Err(failure));
+        }
+        self.probe.lock().steps += u64::from(step.is_some());
         for message in step.iter().flat_map(|step| &step.sends) {
             let keys: Vec<String> =
                 codec::decode(&message.arguments).expect("the actor only releases objects");

@@ -11,7 +11,7 @@ use gritmesh_runtime::{Failure, FailureCode};
 
 use super::head::{Head, id};
 use super::model::{Model, Pending, SharedModel, Step};
-use super::script::FAULT;
+use super::script::{FAULT, pick};
 
 pub(super) fn open(shared: &SharedModel, actor: usize) -> Result<Box<dyn Persistence>, Failure> {
     let model = &mut *shared.lock();
@@ -70,7 +70,9 @@ fn outcome(model: &mut Model, actor: usize, life: u64, step: Option<Step>) -> Re
         return if fails { Err(FailureCode::NotDelivered) } else { Ok(()) };
     };
     if fails && model.rng.chance(0.6) {
-        return Err(if model.rng.chance(0.5) { FailureCode::NotDelivered } else { FailureCode::Unknown });
+        let codes =
+            [FailureCode::NotDelivered, FailureCode::Unknown, FailureCode::Overloaded, FailureCode::DiskFull];
+        return Err(pick(&mut model.rng, &codes));
     }
     model.calls.handle_commit(actor, head.version, run);
     known.committed = head;

@@ -1,0 +1,128 @@
+//! Checks the values that travel with a call on random inputs: errors, retry policies, chains and identifiers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Rng, Seed};
+
+use crate::call::caller::{Caller, Principal};
+use crate::call::chain::{CHAIN_LINKS_MAX, Chain};
+use crate::call::codec;
+use crate::call::error::{CallError, NoError};
+use crate::call::invocation_source::{InvocationSource, request_hash};
+use crate::call::retried_firing::RetriedFiring;
+use crate::call::retry_policy::{Backoff, RetryPolicy};
+
+/// Checks the parts of calls.
+///
+/// # Panics
+/// At the first broken promise.
+pub fn play_call_parts(seed: u64) {
+    let rng = &mut Seed::from_number(seed).rng();
+    check_errors(rng);
+    check_retries(rng);
+    check_chain(rng);
+    check_identifiers(rng);
+}
+
+/// A failure keeps its meaning when a typed caller gets it, and when that caller passes it on.
+fn check_errors(rng: &mut Rng) {
+    for code in FailureCode::ALL {
+        let wait_ms = if code == FailureCode::Overloaded { rng.below(3) * 700 } else { 0 };
+        let failure = Failure { retry_after_ms: wait_ms as u32, ..Failure::new(code, "the reason") };
+        let error = CallError::<NoError>::from(failure.clone());
+        assert_eq!(error.to_failure(), failure, "{error:?} is passed on");
+        assert_eq!(error.retry_after(), (wait_ms > 0).then(|| Duration::from_millis(wait_ms)), "{error:?}");
+        assert_eq!(error.is_retryable(), code.is_retryable(), "{error:?} may be retried");
+        assert_eq!(error.is_not_executed(), code.is_not_executed(), "{error:?} has not run");
+    }
+}
+
+/// The waits double up to the longest one, until the attempts or the time are used up.
+fn check_retries(rng: &mut Rng) {
+    let (attempts, shortest, longest) = (1 + rng.below(50) as u32, 1 + rng.below(9), 10 + rng.below(5_000));
+    let backoff = Backoff { min: Duration::from_millis(shortest), max: Duration::from_millis(longest) };
+    let age = rng.chance(0.5).then(|| Duration::from_secs(rng.below(50)));
+    let policy =
+        RetryPolicy { attempts, age, backoff: rng.chance(0.8).then_some(backoff), ..RetryPolicy::DEFAULT };
+    let mut wait = if policy.backoff.is_some() { shortest } else { 0 };
+    for refusals in 1..=attempts {
+        let elapsed = Duration::from_secs(u64::from(refusals));
+        let expected = (refusals < attempts && age.is_none_or(|age| elapsed < age)).then_some(wait);
+        let found = policy.next_wait_ms(refusals, elapsed).map(u64::from);
+        assert_eq!(found, expected, "the wait after refusal {refusals} with {policy:?}");
+        wait = longest.min(2 * wait);
+    }
+}
+
+/// A chain keeps its actors in order on the way to another node, and finds each of them.
+fn check_chain(rng: &mut Rng) {
+    let length = [1, 2, 5, CHAIN_LINKS_MAX - 1, CHAIN_LINKS_MAX][rng.below(5) as usize];
+    let actors: Vec<ActorAddress> = (0..length).map(address).collect();
+    let sent = actors.iter().fold(Chain::sent_by(Caller::Outside), |chain, actor| chain.then(actor.clone()));
+    for chain in [sent.to_vec().into_iter().collect::<Chain>(), sent] {
+        assert_eq!(chain.to_vec(), actors, "the actors of a chain");
+        assert_eq!(chain.is_full(), length == CHAIN_LINKS_MAX, "a chain of {length} actors is full");
+        assert_eq!(chain.caller(), Caller::Actor(address(length - 1)), "the caller of {chain:?}");
+        assert!(!chain.is_from_outside(), "the call of a handler counts as one from outside");
+        for number in 0..=length {
+            assert_eq!(chain.cycle_to(&address(number)).is_some(), number < length, "a cycle to {number}");
+        }
+    }
+    let client = principal("ann");
+    for (caller, is_outside) in
+        [(Caller::of_client(Some(client)), true), (Caller::Outside, true), (Caller::Node, false)]
+    {
+        assert_eq!(caller.is_outside(), is_outside, "{caller:?} is outside");
+        assert_eq!(Chain::sent_by(caller).is_from_outside(), is_outside, "a call is from outside");
+    }
+    for (name, is_valid) in [("x".repeat(256), true), ("x".repeat(257), false), ("a\nb".to_owned(), false)] {
+        assert_eq!(name.parse::<Principal>().is_ok(), is_valid, "the principal {name:?}");
+    }
+}
+
+/// Requests and invocations that differ in one respect have different identifiers. A retry has the same one.
+fn check_identifiers(rng: &mut Rng) {
+    let (number, clients) = (rng.below(1 << 40), [None, Some(principal("ann")), Some(principal("bob"))]);
+    let (mut requests, mut invocations) = (BTreeSet::new(), BTreeSet::new());
+    for [first, second, third, fourth] in
+        (0..16_u8).map(|bits| [1, 2, 4, 8].map(|bit| u8::from(bits & bit > 0)))
+    {
+        let (actor, name) = (address(usize::from(first)), ["pay", "post"][usize::from(second)]);
+        let (number, id) = (number + u64::from(third), [fourth; 32]);
+        let arguments = codec::encode(&(number,)).expect("a number can be encoded");
+        requests.extend(clients.iter().map(|client| request_hash(client.as_ref(), name, &arguments)));
+        let firing = |name: &str, refusals| InvocationSource::Reminder {
+            name: name.into(),
+            due_unix_ms: number,
+            set_by: id,
+            skip: false,
+            refusals,
+        };
+        let retry = RetriedFiring { reminder: name, due_unix_ms: number, delay_ms: 500 };
+        assert_eq!(RetriedFiring::read(&retry.name()), Some(retry), "the name of a retried firing");
+        assert_eq!(retry.retry_unix_ms(), number + 500, "the time of a retried firing");
+        let message = InvocationSource::Message {
+            from: address(usize::from(second)),
+            sequence: number,
+            id,
+            refusals: u32::from(fourth),
+            held_from: 1,
+            log_index: u64::from(fourth),
+            arguments: None,
+        };
+        let keyed = InvocationSource::of_key(Some(name.as_bytes().into()));
+        let origins = [firing(name, 0), firing(&retry.name(), 1), message, keyed];
+        invocations.extend(origins.map(|origin| origin.invocation(&actor, || rng.next_u64())));
+    }
+    assert_eq!(requests.len(), 12, "the hashes of three clients, two methods and two arguments");
+    assert_eq!(invocations.len(), 16 + 8 + 4, "the identifiers of firings, messages and calls with a key");
+}
+
+fn address(number: usize) -> ActorAddress {
+    ActorAddress::new("link", &number.to_string()).expect("a number is a valid id")
+}
+
+fn principal(name: &str) -> Principal {
+    name.parse().expect("the name is valid")
+}
