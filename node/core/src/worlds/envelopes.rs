@@ -202,7 +202,8 @@ fn check_answers_about_pieces(rng: &mut Rng) -> Checked {
 /// Raft messages arrive in order, in envelopes that fit into frames. Each envelope says whether the disk is full.
 fn check_log_messages(rng: &mut Rng) -> Checked {
     const SHARED_BYTES: usize = 512 * 1024;
-    let largest = pick(rng, &[100, 100, 300_000, SHARED_BYTES, FRAME_BYTES_MAX - 8, FRAME_BYTES_MAX]);
+    let large = pick(rng, &[300_000, SHARED_BYTES, FRAME_BYTES_MAX - 8, FRAME_BYTES_MAX]);
+    let largest = if rng.chance(0.15) { large } else { 100 };
     let mut messages: Vec<Vec<u8>> = (0..rng.below(5)).map(|at| vec![at as u8; 1 + at as usize]).collect();
     messages.extend([vec![8; largest], vec![9; largest.min(300_000)]]);
     rng.shuffle(&mut messages);

@@ -185,6 +185,9 @@ fn list_crowd(cluster: &mut WorkerCluster) {
         async move { worker.add_later("later".to_owned(), HOUR_MS).await }
     });
     cluster.succeed("new reminders", try_join_all(calls));
+    // Only this actor has a stored state, because reminders change no field.
+    let changed = node.tenant("crowd").actor::<Worker>("w3");
+    cluster.succeed("a call of `add`", async { changed.add(0).await });
     // A waiting message is stored like a reminder, but must not be listed as one.
     let message = call_of(&address("delayed"), "add", encoded(&(0,)));
     cluster.succeed("a message", node.send_durably(message, Duration::from_millis(HOUR_MS)));
@@ -209,15 +212,16 @@ fn list_crowd(cluster: &mut WorkerCluster) {
     assert_eq!((page.actors.len(), page.scanned_to), (count, None), "the stored actors");
     // The second expression has no truth value, so all actors are listed as skipped.
     let (text, expected, is_skipped) =
-        if cluster.rng.chance(0.5) { ("id == 'w3' && version == 0", 1, false) } else { ("id", count, true) };
+        if cluster.rng.chance(0.5) { ("version == 0", 1, false) } else { ("id", count, true) };
     let expression = Expression::parse(text).expect("the expression is valid");
     let page = cluster.succeed("a search", node.find_of(asked, &query, &expression, 1_000, timeout));
     let found = (page.actors.len(), page.evaluated as usize, page.shards, page.type_version, page.scanned_to);
     assert_eq!(found, (expected, count, 1, Some(0), None), "the search for `{text}`");
     for it in &page.actors {
+        let (steps, version) = if it.actor.ends_with("/w3") { (2, Some(0)) } else { (1, None) };
         assert_eq!(
             (it.steps, &it.node, it.version, it.skipped.is_some()),
-            (1, &name, Some(0), is_skipped),
+            (steps, &name, version, is_skipped),
             "{it:?}"
         );
     }
