@@ -59,7 +59,7 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("tested-actor", 1, |seed| {
         passed(gritmesh_actor::testing::worlds::play_tested_actor, seed)
     }),
-    SmallWorld::new("migrations", 2, gritmesh_actor::testing::worlds::play_migrations),
+    SmallWorld::new("migrations", 1, gritmesh_actor::testing::worlds::play_migrations),
     SmallWorld::new("call-parts", 1, |seed| passed(gritmesh_actor::testing::worlds::play_call_parts, seed)),
     SmallWorld::new("delivery", 1, gritmesh_shard::worlds::play_delivery),
     SmallWorld::new("reminders", 2, gritmesh_shard::worlds::play_reminders),

@@ -19,6 +19,8 @@ pub(super) struct Probe {
     pub(super) fault: Option<Fault>,
     /// The number of committed steps.
     pub(super) steps: u64,
+    /// Whether the store has confirmed to the newest call that all steps so far are committed.
+    pub(super) has_confirmed: bool,
     /// The collection and the size of each value that the newest call has written.
     pub(super) written: Vec<(String, usize)>,
 }

@@ -117,7 +117,7 @@ impl LoneNode {
     /// Makes a call during which the store may fail. Returns `None` if the store has failed.
     ///
     /// # Errors
-    /// If the call hides the failure, or if a step stores the failure as the answer.
+    /// If the call does not wait for the store or hides its failure, or if a step stores the failure as the answer.
     pub(super) fn call_with_fault(
         &mut self,
         rng: &mut Rng,
@@ -132,6 +132,9 @@ impl LoneNode {
         let is_reported = matches!(&answer, Err(failure) if failure.detail == FAULT);
         if is_reported && self.probe().steps > steps {
             return Err(format!("`{method}` makes a step although its turn has failed"));
+        }
+        if answer.is_ok() && !self.probe().has_confirmed {
+            return Err(format!("`{method}` is answered without waiting for the store"));
         }
         if is_pending || !is_planned {
             return Ok(Some(answer));
@@ -150,6 +153,7 @@ impl LoneNode {
 
     fn call_with_key(&mut self, method: &'static str, arguments: Vec<u8>, key: Option<u64>) -> Answer {
         self.probe().written.clear();
+        self.probe().has_confirmed = false;
         let (address, origin) =
             (address(), InvocationSource::of_key(key.map(|key| key.to_le_bytes().into())));
         let header = Header::new(address.clone(), method.into(), Instant::MAX).with_origin(origin);
@@ -275,6 +279,7 @@ impl Persistence for History {
             return on_commit(Err(failure));
         }
         self.probe.lock().steps += u64::from(step.is_some());
+        self.probe.lock().has_confirmed = true;
         for message in step.iter().flat_map(|step| &step.sends) {
             let keys: Vec<String> =
                 codec::decode(&message.arguments).expect("the actor only releases objects");
