@@ -161,17 +161,19 @@ fn run_client(cluster: &mut WorkerCluster, Pair { asker, .. }: &Pair) {
     assert_eq!(ticks.load(Ordering::Relaxed), 3, "the rounds of a client's tasks");
 }
 
-/// A leader that is cut off does not say that an outbox is empty, because a message to the receiver may still commit.
+/// A leader that cannot commit does not say that an outbox is empty, because another node may lead the shard by now.
 fn ask_isolated_leader(cluster: &mut WorkerCluster, Pair { host, through, .. }: &Pair) {
     let leader = cluster.node(*host);
     let question = call_of(&address("a"), "$released", encoded(&("worker/gone",)));
     let index = |answer: Vec<u8>| codec::decode::<Option<u64>>(&answer).expect("the answer is an index");
     let answer = cluster.succeed("the question of a purge", leader.call_dynamic(question.clone()));
     assert!(index(answer).is_some(), "an empty outbox is not reported as empty");
-    cluster.add("a");
+    cluster.add("b");
     cluster.sim.partition(&[&[*host], &[*through, 3 - *host - *through]]);
-    let sender = leader.actor::<Worker>("a");
-    let _sending = cluster.spawn(*host, async move { sender.forward("gone".to_owned()).await });
+    // The question waits for this step, so the lease alone cannot confirm it. A step of the sender itself would keep
+    // the question from reaching the shard.
+    let other = leader.actor::<Worker>("b");
+    let _adding = cluster.spawn(*host, async move { other.add(0).await });
     cluster.sim.advance(SECOND / 20);
     let mut answer = cluster.spawn(*host, async move { leader.call_dynamic(question).await });
     cluster.sim.advance(2 * SECOND);
