@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_actor::Actor;
 use gritmesh_core::{DiskUsage, NodeOptions, disk_tables};
 use gritmesh_runtime::{ActorAddress, Table};
@@ -10,7 +11,7 @@ use gritmesh_runtime::{ActorAddress, Table};
 use super::bounds::{choices, finish};
 use super::copy_rates::Page;
 use super::object_cluster::ObjectCluster;
-use super::repair_cluster::{rows, running, seconds, usage};
+use super::repair_cluster::{rows, running, seconds};
 use crate::cluster::Sim;
 use crate::workload::Tally;
 
@@ -40,7 +41,7 @@ struct Drill {
 }
 
 /// The sizes of the rows on the disk.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Default)]
 struct Sizes {
     kinds: BTreeMap<&'static str, u64>,
     owners: BTreeMap<Owner, u64>,
@@ -136,21 +137,19 @@ impl Drill {
         sizes
     }
 
-    /// Calls `measure` until the disk has not changed meanwhile.
-    fn at_rest<T>(&mut self, measure: impl Fn(&mut Sim) -> T) -> (Sizes, T) {
-        for _ in 0..20 {
-            self.bench.sim.advance(seconds(1));
-            let (before, measured) = (self.sizes(), measure(&mut self.bench.sim));
-            if before == self.sizes() {
-                return (before, measured);
-            }
-        }
-        panic!("the disk of an idle node changes all the time")
+    /// The disk, and the report on it. No time passes during the measurement, so it examines all its positions.
+    fn measure(&mut self) -> (Sizes, DiskUsage) {
+        // Rows reach the tables some time after their commit.
+        self.bench.sim.advance(seconds(2));
+        let node = running(&self.bench.sim, 0);
+        let mut measurement = Box::pin(node.disk_usage());
+        let report = (0..10_000).find_map(|_| measurement.as_mut().now_or_never());
+        (self.sizes(), report.expect("a measurement ends"))
     }
 
     /// Compares the report with the disk. The size of an owner may be wrong by `percent` of all comparable data.
     fn check(&mut self, percent: u64) -> DiskUsage {
-        let (sizes, report) = self.at_rest(|sim| usage(sim, 0));
+        let (sizes, report) = self.measure();
         for (kind, bytes) in &sizes.kinds {
             let reported = report.data.iter().find(|data| data.kind == *kind).map(|data| data.bytes);
             assert_eq!(reported, Some(*bytes), "the size of {kind}");
@@ -179,7 +178,7 @@ impl Drill {
 
     /// The metrics show the sums of the report for the largest tenants.
     fn check_metrics(&mut self) {
-        let (before, report) = self.at_rest(|sim| usage(sim, 0));
+        let (before, report) = self.measure();
         let node = running(&self.bench.sim, 0);
         // The first read of the metrics begins the measurement.
         drop(node.metrics_text());
