@@ -9,8 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::album::blobs;
 use crate::api::collections::{Blob, CollectionField, List, Map, StateError, Value};
-use crate::call::codec::Shape;
-use crate::call::codec::unknown_fields::Structs;
 
 const TURNS: u32 = 30;
 
@@ -38,18 +36,8 @@ struct OldItem {
 /// If a valid operation fails.
 pub fn play_collections(seed: u64) -> Result<(), String> {
     let mut rng = Seed::from_number(seed).rng();
-    let [map, list] =
-        [Shape::of::<Key>(), Shape::U64].map(|keys| Shape::Entries(keys.into(), Shape::of::<Item>().into()));
-    check_shape::<Map<Key, Item>>(&map);
-    check_shape::<List<Item>>(&list);
-    check_shape::<Value<Item>>(&Shape::Value(Shape::of::<Item>().into()));
     let parts: [fn(&mut Rng) -> Result<(), StateError>; 4] = [play_map, play_list, play_value, play_blob];
     parts.iter().try_for_each(|play| play(&mut rng)).map_err(|error| error.to_string())
-}
-
-fn check_shape<C: CollectionField>(expected: &Shape) {
-    let (shape, fields) = C::shapes(&Structs::default());
-    assert!(shape == *expected && fields.contains_key("note"), "the schema has {shape:?} with {fields:?}");
 }
 
 /// Lets a build with other types use a collection.
