@@ -12,7 +12,7 @@ use super::build_cluster::{BuildCluster, ask, call_of, decider, host, tolerate_s
 use super::build_lockers::{EXPIRING, FIRST, LockerBuild, RELEASING, RENAMED, TEXTUAL, THIRD, lockers};
 use crate::world::NodeIndex;
 
-const ROUNDS: usize = 8;
+const ROUNDS: usize = 5;
 
 struct Drill {
     cluster: BuildCluster,

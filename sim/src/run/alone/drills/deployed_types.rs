@@ -35,6 +35,13 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     cluster.sim.advance(Duration::from_secs(3));
     let [expiring, renamed, releasing] =
         [EXPIRING, RENAMED, RELEASING].map(|build| cluster.deploy(0, build.number, None));
+    // A build may run before the slowest node has loaded it.
+    for (node, build) in (0..3).flat_map(|node| [(node, &expiring), (node, &renamed), (node, &releasing)]) {
+        cluster.expect_soon("every node loads a build", |cluster| {
+            let probe = call_build(cluster, node, &build.build_id, call_of("nobody/a", "visit"));
+            probe == Err(FailureCode::UnknownType)
+        });
+    }
     let mut drill = Drill { cluster, rng, releasing, expiring, renamed };
     drill.call_directly();
     drill.describe();
