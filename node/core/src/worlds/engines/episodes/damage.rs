@@ -154,6 +154,8 @@ pub(super) fn beside_other_shard(bench: &mut Bench) {
     actor.write(bench, 1);
     for _ in 0..3 {
         neighbour.write(bench, 1);
+        // A heartbeat tells the follower to apply the entry, while the neighbour's records wait in the next batch.
+        bench.advance(ms(150));
         bench.work_on(node, Queue::Batch);
     }
     bench.release(node, Queue::Batch);
