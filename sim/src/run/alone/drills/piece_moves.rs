@@ -41,6 +41,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     sim.advance(seconds(2));
     let pieces = draw_pieces(&mut rng, 8, 1_000);
     for through in 0..3 {
+        // Uploads that begin in the same millisecond share their claims.
+        sim.advance(Duration::from_millis(2));
         store(&mut sim, through, &pieces);
     }
     let mut watch = Watch { pieces, seen: Vec::new(), kept_until: sim.now() };
