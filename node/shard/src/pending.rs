@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gritmesh_runtime::{Reads, Token};
-use gritmesh_store::{Message, ObjectId, ObjectKind};
+use gritmesh_store::{Message, ObjectId, ObjectKind, blob_of};
 
 use crate::command::{OutboxEntry, ReminderEntry};
 use crate::delivery::{PairName, PendingMessage};
@@ -175,6 +175,10 @@ impl OutboxEntry {
         let message = Message::view(&row.message)?;
         let arguments: &[u8] = match (message.content_blob(), &row.content) {
             (None, _) => message.content(),
+            // The message's id covers only the id of long arguments.
+            (Some(id), Some(content)) if !is_own && blob_of(content).0 != id => {
+                return Err(ShardStateError::Damaged { token: sender.token(), id, missing: false });
+            }
             (Some(_), Some(content)) => content,
             (Some(_), None) => return Err(ShardStateError::Malformed { what: "a message of the outbox" }),
         };

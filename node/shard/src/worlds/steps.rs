@@ -25,7 +25,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 13] = [
+const EPISODES: [(&str, Episode); 14] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -39,6 +39,7 @@ const EPISODES: [(&str, Episode); 13] = [
     ("encodings", encodings::play),
     ("copies", copies::play),
     ("failed reads", failed_reads::play),
+    ("damaged long messages", failed_reads::play_long_message),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use gritmesh_actor::{DedupResult, Draft, KeptHistory};
 use gritmesh_runtime::{ActorAddress, DiskError, KeyValue, Reads, Rng, Table};
+use gritmesh_store::{CONTENT_BYTES_MAX, ObjectId, ObjectKind};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::stock::{ITEMS, filled_shard, keyed, payment};
 use crate::fixtures::{ALL, Node, on_commit};
 use crate::worlds::draws::small_limits;
-use crate::worlds::simple_shard::{address, message, remind};
+use crate::worlds::simple_shard::{SimpleShard, address, call, message, remind};
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{
     ActorKey, Command, Commands, CutLimits, CutPlanner, FenceCommand, Histories, HistoryLimits, ReadLimits,
@@ -125,6 +126,19 @@ impl Faults<'_> {
         }
         Ok(())
     }
+}
+
+/// Long arguments are in the row of the outbox, but outside of the message.
+pub(super) fn play_long_message(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(small_limits(rng)), address("a"));
+    let sent = payment(&actor, vec![3; CONTENT_BYTES_MAX + 1]);
+    let (sender, receiver) = (ActorKey::of(&actor), ActorKey::of(&sent.to));
+    let mut history = shard.open(&actor)?;
+    shard.step(&mut *history, Draft { sends: vec![sent], ..call() })?;
+    Faults { rng, disk: &shard.replica.tables, flips_bits: true }.check("a long message", |reads| {
+        let messages = pending::pending_of_pair(&sender, &receiver, 0, 1, reads, &ReadLimits::PRODUCTION)?;
+        Ok(messages.iter().map(|it| ObjectId::of(ObjectKind::Message, &it.arguments)).collect::<Vec<_>>())
+    })
 }
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
