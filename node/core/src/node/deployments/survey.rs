@@ -116,32 +116,54 @@ pub(super) async fn unreadable(
         let (old, newer) = (old.schema(), newer.schema());
         let is_readable = (1..=old.version).contains(&newer.readable_from);
         if newer.durable && newer.version > old.version && !is_readable {
-            actors += count_newer(node, &name, old.version).await.map_err(|error| {
-                let detail = format!("the states that the build cannot read were not counted: {error}");
-                Failure::new(FailureCode::NotDelivered, detail)
-            })?;
+            actors += count_newer(node, &name, old.version).await?;
         }
     }
     Ok(actors)
 }
 
-/// Counts the actors of a type whose state has a newer version.
-async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, NodeRequestError> {
+/// Counts the actors of a type whose state has a newer version. A search misses the shards that have no leader at
+/// that moment, so it is repeated for a while.
+async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, Failure> {
+    let not_counted = |why: String| {
+        let detail = format!("the states that the build cannot read were not counted: {why}");
+        Failure::new(FailureCode::NotDelivered, detail)
+    };
+    let environment = &node.environment;
+    let deadline = environment.clock.now() + ANSWER_TIME;
+    loop {
+        let searched = search_newer(node, actor_type, version).await;
+        let (actors, shards) = searched.map_err(|error| not_counted(error.to_string()))?;
+        if shards >= node.shard_count() {
+            return Ok(actors);
+        }
+        if environment.clock.now() >= deadline {
+            return Err(not_counted("some shards have no leader, or cannot be read".to_owned()));
+        }
+        environment.spawn.sleep_until(environment.clock.now() + node.builds.limits().again).await;
+    }
+}
+
+/// Returns the number of actors whose state has a newer version, and the number of shards that were searched.
+async fn search_newer(node: &Node, actor_type: &str, version: u32) -> Result<(u64, usize), NodeRequestError> {
     stored_work::wait_for_tables(node).await;
     let expression = Expression::parse(&format!("state[\"#version\"] > {version}"));
     let expression = expression.expect("the expression is valid");
     let members: Vec<NodeId> = node.view().active().map(|(member, _)| *member).collect();
-    let mut actors = 0;
+    let (mut actors, mut shards) = (0, 0);
     for member in &members {
         let mut query = StoredQuery { actor_type: Some(actor_type.to_owned()), ..StoredQuery::default() };
+        let mut led = u32::MAX;
         loop {
             let page = node.find_of(*member, &query, &expression, PAGE, ANSWER_TIME).await?;
             actors += page.actors.len() as u64;
+            led = led.min(page.shards);
             query.after = page.scanned_to;
             if query.after.is_none() {
                 break;
             }
         }
+        shards += led as usize;
     }
-    Ok(actors)
+    Ok((actors, shards))
 }

@@ -144,7 +144,8 @@ impl Drill {
         }
     }
 
-    /// The only state that a rollback would strand is on a node that does not answer.
+    /// The only state that a rollback would strand is on a node that does not answer, or in a shard that has just lost
+    /// its leader.
     fn roll_back_in_silence(&mut self) {
         self.promote(RELEASING);
         self.promote(THIRD);
@@ -153,8 +154,14 @@ impl Drill {
         let Some(locker) = lockers.find(|locker| host(&self.cluster.sim, locker) != deciding) else { return };
         self.cluster.answer::<u64>(deciding, &locker.to_string(), "put");
         let silent = host(&self.cluster.sim, &locker);
-        self.cluster.sim.world_mut().stall(NodeIndex(silent));
+        if self.rng.chance(0.5) {
+            self.cluster.sim.world_mut().stall(NodeIndex(silent));
+        } else {
+            self.cluster.sim.crash(silent);
+            self.cluster.sim.restart(silent);
+            self.cluster.sim.advance(Duration::from_millis(self.rng.below(400)));
+        }
         let outcome = self.roll_back((silent + 1) % 3, false);
-        assert!(outcome.is_err(), "a rollback is accepted although a silent node has a newer state");
+        assert!(outcome.is_err(), "a rollback is accepted although node {silent} has a newer state");
     }
 }
