@@ -16,6 +16,7 @@ const TURNS: u32 = 30;
 const EDGES: [usize; 8] = [0, 1, 700, 65_535, 65_536, 65_537, 131_072, 140_000];
 
 type Key = (Option<i16>, String);
+type Part = fn(&mut Rng) -> Result<(), StateError>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Item {
@@ -36,7 +37,7 @@ struct OldItem {
 /// If a valid operation fails.
 pub fn play_collections(seed: u64) -> Result<(), String> {
     let mut rng = Seed::from_number(seed).rng();
-    let parts: [fn(&mut Rng) -> Result<(), StateError>; 4] = [play_map, play_list, play_value, play_blob];
+    let parts: [Part; 4] = [play_map, play_list, play_value, play_blob];
     parts.iter().try_for_each(|play| play(&mut rng)).map_err(|error| error.to_string())
 }
 
