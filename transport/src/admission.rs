@@ -147,7 +147,7 @@ async fn exchange(
         HandshakeStart { hello: ours.clone(), nonce: shared.random(), process: shared.local.process() };
     let our_nonce = greeting.nonce;
     control.send(version, &ControlMessage::HandshakeStart(Box::new(greeting))).await?;
-    let ControlMessage::HandshakeStart(theirs) = expect(control).await? else {
+    let ControlMessage::HandshakeStart(theirs) = expect_unproven(control).await? else {
         return Err(unexpected_message());
     };
     let mut theirs = *theirs;
@@ -165,14 +165,14 @@ async fn exchange(
     match side {
         Side::Dialler => {
             control.send(version, &our_proof(secrets.first())).await?;
-            let ControlMessage::Proof(proof) = expect(control).await? else {
+            let ControlMessage::Proof(proof) = expect_unproven(control).await? else {
                 return Err(unexpected_message());
             };
             let holds = secrets.first().verify(their_proof(secrets.first()), proof);
             admit(&ours, &theirs.hello, holds).map_err(refused)?;
         }
         Side::Listener => {
-            let ControlMessage::Proof(proof) = expect(control).await? else {
+            let ControlMessage::Proof(proof) = expect_unproven(control).await? else {
                 return Err(unexpected_message());
             };
             let matching = secrets.matching(proof, their_proof);
@@ -194,6 +194,16 @@ async fn expect(control: &mut ControlStream) -> Result<ControlMessage, Rejection
             Err(Rejection::Refused { by_us: false, refusal })
         }
         message => Ok(message),
+    }
+}
+
+/// Like [`expect`], before the peer's proof. A duplicate identity can stop this node, so a stranger may not claim one.
+async fn expect_unproven(control: &mut ControlStream) -> Result<ControlMessage, Rejection> {
+    match expect(control).await {
+        Err(Rejection::Refused { by_us: false, refusal: Refusal::DuplicateIdentity }) => {
+            Err(unexpected_message())
+        }
+        other => other,
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use gritmesh_runtime::NodeId;
+use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::upgrade::Version;
 use libp2p::core::{ConnectedPoint, Multiaddr, Transport};
 use libp2p::multiaddr::Protocol;
@@ -25,6 +26,7 @@ use crate::permits::Permits;
 use crate::session;
 use crate::shared::Shared;
 use crate::streams::{StreamBehaviour, StreamSwarm};
+use crate::timed_close::TimedClose;
 
 /// Capacity of the driver's command queue. Senders wait when it is full.
 pub(crate) const COMMANDS_MAX: usize = 64;
@@ -60,6 +62,7 @@ pub(crate) async fn bind(
         .authenticate(encryption)
         .multiplex(yamux)
         .timeout(options.connect_timeout)
+        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(TimedClose::new(muxer))))
         .boxed();
     let permits = Permits::new(options.pending_inbound_max() as usize);
     let transport = EvictingTransport::new(transport, permits).boxed();

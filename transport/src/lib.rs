@@ -61,6 +61,7 @@ mod shared;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod timed_close;
 mod warning_limiter;
 
 pub use eviction_queue::{EvictionQueue, subnet};

@@ -82,21 +82,35 @@ const PENDING_INBOUND_SLACK: u32 = 2;
 /// Creates the [`Streams`] of every connection, and refuses connections beyond the limits.
 pub(crate) struct StreamBehaviour {
     fresh: BTreeMap<ConnectionId, Streams>,
+    /// Limits only pending connections. For established ones, it would keep the key of every stranger forever.
     limits: connection_limits::Behaviour,
+    established: BTreeMap<ConnectionId, PeerId>,
+    established_max: usize,
 }
 
 impl StreamBehaviour {
     pub(crate) fn new(options: &Options) -> Self {
         let limits = ConnectionLimits::default()
-            .with_max_pending_incoming(Some(options.pending_inbound_max() * PENDING_INBOUND_SLACK))
-            .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER_MAX))
-            .with_max_established(Some(options.connections_max));
-        Self { fresh: BTreeMap::new(), limits: connection_limits::Behaviour::new(limits) }
+            .with_max_pending_incoming(Some(options.pending_inbound_max() * PENDING_INBOUND_SLACK));
+        Self {
+            fresh: BTreeMap::new(),
+            limits: connection_limits::Behaviour::new(limits),
+            established: BTreeMap::new(),
+            established_max: options.connections_max as usize,
+        }
     }
 
     /// Returns the streams of a new connection on the first call for this connection, and `None` later.
     pub(crate) fn take(&mut self, connection: ConnectionId) -> Option<Streams> {
         self.fresh.remove(&connection)
+    }
+
+    fn check_room(&self, peer: PeerId) -> Result<(), ConnectionDenied> {
+        let of_peer = self.established.values().filter(|other| **other == peer).count();
+        match self.established.len() < self.established_max && of_peer < CONNECTIONS_PER_PEER_MAX as usize {
+            true => Ok(()),
+            false => Err(ConnectionDenied::new("the limit of connections is reached")),
+        }
     }
 
     fn handler(&mut self, connection: ConnectionId, listens: bool) -> StreamHandler {
@@ -129,6 +143,7 @@ impl NetworkBehaviour for StreamBehaviour {
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
         self.limits.handle_established_inbound_connection(connection, peer, local, remote)?;
+        self.check_room(peer)?;
         Ok(self.handler(connection, true))
     }
 
@@ -151,12 +166,21 @@ impl NetworkBehaviour for StreamBehaviour {
         port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
         self.limits.handle_established_outbound_connection(connection, peer, address, role, port)?;
+        self.check_room(peer)?;
         Ok(self.handler(connection, false))
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match &event {
-            FromSwarm::ConnectionClosed(closed) => drop(self.fresh.remove(&closed.connection_id)),
+            FromSwarm::ConnectionEstablished(new) => {
+                self.established.insert(new.connection_id, new.peer_id);
+                return;
+            }
+            FromSwarm::ConnectionClosed(closed) => {
+                self.fresh.remove(&closed.connection_id);
+                self.established.remove(&closed.connection_id);
+                return;
+            }
             FromSwarm::DialFailure(failure) => drop(self.fresh.remove(&failure.connection_id)),
             FromSwarm::ListenFailure(failure) => drop(self.fresh.remove(&failure.connection_id)),
             _ => {}

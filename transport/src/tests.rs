@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
-use gritmesh_runtime::admission::{Hello, Secret};
+use gritmesh_runtime::admission::{Hello, Refusal, Secret};
 use gritmesh_runtime::frame::FRAME_BYTES_MAX;
 use gritmesh_runtime::{
     Network, NetworkEvent, NetworkHandler, NodeId, NodeInfo, Tag, TrafficClass, WIRE_VERSION,
 };
+use libp2p::core::upgrade::OutboundConnectionUpgrade;
 use libp2p::swarm::{Stream, SwarmEvent};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -378,4 +379,52 @@ async fn a_stream_is_opened_once_per_class() {
     assert!(second.await.unwrap().is_err());
     node.peers.send(peer.id, TrafficClass::Calls, Tag(1), b"x").unwrap();
     assert_eq!(node.peers.counters().connections, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seed_without_the_secret_cannot_report_a_duplicate_identity() {
+    let mut node = Node::start(options()).await;
+    let (mut swarm, address) = driver::bind(&Identity::generate(), &options(), 6).await.unwrap();
+    node.peers.dial(&address.to_string());
+    let connection = loop {
+        if let SwarmEvent::ConnectionEstablished { connection_id, .. } = swarm.select_next_some().await {
+            break connection_id;
+        }
+    };
+    let mut streams = swarm.behaviour_mut().take(connection).unwrap();
+    let driving = tokio::spawn(async move { while swarm.next().await.is_some() {} });
+    let mut control = ControlStream::new(streams.arrivals.recv().await.unwrap().1);
+    send(&mut control, ControlMessage::Decision(Decision::Refused(Refusal::DuplicateIdentity))).await;
+    node.expect(&["Refused", "by_us: true", "Malformed"]).await;
+    driving.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stranger_that_does_not_read_keeps_no_node_out() {
+    let node = Node::start(Options { connections_max: 1, ..options() }).await;
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(2048).unwrap();
+    let mut tcp = libp2p::tcp::tokio::TcpStream(socket.connect(node.address).await.unwrap());
+    tcp.write_all(b"\x13/multistream/1.0.0\n\x07/noise\n").await.unwrap();
+    tcp.read_exact(&mut [0; 28]).await.unwrap();
+    let noise = libp2p::noise::Config::new(&Identity::generate().keypair()).unwrap();
+    let (_, mut stranger) = noise.upgrade_outbound(tcp, "/noise").await.unwrap();
+    stranger.write_all(b"\x13/multistream/1.0.0\n\x0d/yamux/1.0.0\n").await.unwrap();
+    stranger.flush().await.unwrap();
+    stranger.read_exact(&mut [0; 34]).await.unwrap();
+    // The node answers these pings until all buffers are full, and then stops reading.
+    let pings = [0_u8, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0].repeat(5000);
+    while let Ok(Ok(())) = timeout(Duration::from_secs(2), stranger.write_all(&pings)).await {}
+
+    let mut honest = Node::start(options()).await;
+    let connecting = async {
+        loop {
+            honest.peers.dial(&node.address.to_string());
+            if honest.events.recv().await.unwrap().starts_with("Connected") {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    timeout(DEADLINE, connecting).await.expect("the stranger keeps the only place");
 }
