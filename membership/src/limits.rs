@@ -44,7 +44,7 @@ limits! {
         /// How long after its start a process gives way to another process with the same identity. If it finds such a
         /// process within this time, it stops.
         young: Duration = Duration::from_secs(30), small ["2s"];
-        /// How long a node ignores older versions of a broadcast after it has received a newer one. An older version is
+        /// How long a node ignores older versions of a broadcast after it has last received a newer one. An older version is
         /// never in flight for this long. The time is limited, because otherwise a false broadcast with the highest
         /// version would suppress all later broadcasts forever.
         version_memory: Duration = Duration::from_secs(30), small ["1s"];

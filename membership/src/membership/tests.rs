@@ -2,13 +2,14 @@
 
 use foca::State;
 use gritmesh_runtime::{ClusterId, Seed};
+use gritmesh_testkit::SimulatedWorld;
 use proptest::prelude::*;
 
 use super::cases::bench::{Bench, introduce};
 use crate::message::{Member as SwimMember, Message};
 use crate::testing::info;
-use crate::testing::world::millis;
-use crate::{Effect, Event, View};
+use crate::testing::world::{World, millis};
+use crate::{BROADCAST_BYTES_MAX, Broadcast, Effect, Event, View};
 
 fn visible(bench: &Bench) -> (View, Option<ClusterId>) {
     (bench.machine.view().clone(), bench.machine.cluster())
@@ -58,4 +59,21 @@ proptest! {
         bench.handle(Event::Received { from: info(2).node_id, body: &body });
         bench.advance(millis(500));
     }
+}
+
+/// These broadcasts are in flight for longer than a node remembers them, like 4,096 descriptors of shards on 100 nodes.
+#[test]
+fn a_flood_of_broadcasts_is_gossiped_about_once() {
+    let (mut world, bytes) = (World::settled(1, 20), vec![0; BROADCAST_BYTES_MAX]);
+    for key in 0..400 {
+        let broadcast = Broadcast { key, version: 1, bytes: &bytes };
+        world.handle(World::id(1 + (key % 20) as u16), Event::Broadcast(broadcast));
+    }
+    world.advance(millis(100_000));
+    let effects = world.nodes.values().flat_map(|node| &node.effects);
+    let received = effects.filter(|(_, effect)| matches!(effect, Effect::Broadcast { .. })).count();
+    assert!(
+        (400 * 19..400 * 21).contains(&received),
+        "19 nodes have received 400 broadcasts {received} times"
+    );
 }

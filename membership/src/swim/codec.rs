@@ -313,7 +313,15 @@ impl BroadcastHandler<Identity> for Broadcasts {
         let exchange = &mut *self.0.lock();
         let now = exchange.now;
         let remembered = |at: Instant| now - at < exchange.limits.version_memory;
-        if exchange.versions.get(&key).is_some_and(|(known, at)| *known >= version && remembered(*at)) {
+        if let Some((known, at)) = exchange.versions.get_mut(&key)
+            && *known >= version
+            && remembered(*at)
+        {
+            // Thousands of broadcasts stay in flight for longer than the memory lasts. If they counted as new again,
+            // their gossip would start over.
+            if *known == version && sender.is_some() {
+                *at = now;
+            }
             return Ok(None);
         }
         if exchange.versions.len() >= BROADCAST_KEYS_MAX && !exchange.versions.contains_key(&key) {
