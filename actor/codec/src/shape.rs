@@ -6,7 +6,8 @@ mod trace;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::DeserializeOwned;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{DeserializeOwned, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The shape of a type in its encoded form.
@@ -57,16 +58,27 @@ pub enum Shape {
 
 /// Reads the variants of an enum. Schemas of earlier releases contain only their names.
 fn variants<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Shape>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Variants {
-        Names(Vec<String>),
-        Contents(BTreeMap<String, Shape>),
+    deserializer.deserialize_any(Variants)
+}
+
+/// An untagged enum would copy its whole content at each level of nesting, and a guest chooses that content.
+struct Variants;
+
+impl<'de> Visitor<'de> for Variants {
+    type Value = BTreeMap<String, Shape>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the variants of an enum")
     }
-    Ok(match Variants::deserialize(deserializer)? {
-        Variants::Names(names) => names.into_iter().map(|name| (name, Shape::Any)).collect(),
-        Variants::Contents(contents) => contents,
-    })
+
+    fn visit_seq<A: SeqAccess<'de>>(self, names: A) -> Result<Self::Value, A::Error> {
+        let names = Vec::<String>::deserialize(SeqAccessDeserializer::new(names))?;
+        Ok(names.into_iter().map(|name| (name, Shape::Any)).collect())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, contents: A) -> Result<Self::Value, A::Error> {
+        BTreeMap::deserialize(MapAccessDeserializer::new(contents))
+    }
 }
 
 impl Shape {

@@ -154,7 +154,9 @@ impl UnknownFields {
                 field.set_value(&whole);
             }
         }
-        let is_new = |unknown: &&EncodedField| fields.iter().all(|field| field.name() != unknown.name());
+        // A guest can return tens of thousands of fields, so a search through the list would stall the node.
+        let present: BTreeSet<&str> = fields.iter().map(EncodedField::name).collect();
+        let is_new = |unknown: &&EncodedField| !present.contains(unknown.name());
         let added: Vec<EncodedField> = self.own.iter().filter(is_new).cloned().collect();
         fields.extend(added);
         // Encoding fails only with more than 65,535 fields, which do not occur in practice.

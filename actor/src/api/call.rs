@@ -23,6 +23,7 @@ use crate::api::reference::{ActorRef, check_key};
 use crate::api::typed_call::{TypedPayload, run};
 use crate::call::envelope::{Envelope, Payload};
 use crate::call::error::CallError;
+use crate::call::invocation_source::repeated_key;
 use crate::call::message::{Message, Outcome};
 use crate::durable::state::StateCell;
 use crate::durable::turn_context::{PendingCall, TurnContext};
@@ -211,8 +212,8 @@ impl RefusalRetry {
         }
         self.repeats += 1;
         let message = M::decode(&self.arguments).ok()?;
-        let key = [&self.key[..], &[0], &self.repeats.to_le_bytes()].concat();
-        Some(CallRequest { message, deadline: self.deadline, key: Some(key.into()) })
+        let key = repeated_key(&self.key, self.repeats);
+        Some(CallRequest { message, deadline: self.deadline, key: Some(key) })
     }
 }
 

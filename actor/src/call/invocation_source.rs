@@ -11,6 +11,12 @@ use crate::call::retried_firing::RetriedFiring;
 /// Maximum length of a caller's idempotency key. The key is stored with the answer.
 pub const KEY_BYTES_MAX: usize = 1_024;
 
+/// The idempotency key under which a refused call runs again, after `repeats` refusals.
+pub(crate) fn repeated_key(key: &[u8], repeats: u32) -> Arc<[u8]> {
+    let derived = [key, &[0], &repeats.to_le_bytes()].concat();
+    if derived.len() <= KEY_BYTES_MAX { derived.into() } else { blake3::hash(&derived).as_bytes()[..].into() }
+}
+
 /// Identifies a request: the first half of a BLAKE3 hash of the client, the method and the arguments.
 pub type RequestHash = [u8; 16];
 
@@ -170,6 +176,13 @@ impl InvocationSource {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_longest_key_can_be_repeated() {
+        let [first, second] = [1, 2].map(|repeats| repeated_key(&[7; KEY_BYTES_MAX], repeats));
+        assert!(first != second && first.len() <= KEY_BYTES_MAX);
+        assert_eq!(&*repeated_key(b"key", 1), b"key\0\x01\0\0\0", "stored answers have such keys");
+    }
 
     #[test]
     fn only_retries_have_the_same_identifier() {

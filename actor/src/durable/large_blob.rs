@@ -19,6 +19,10 @@ use crate::activation::host::objects::Attachment;
 /// The name of the first field, as MessagePack encodes it. Stored states contain it, so it never changes.
 const MARK: &[u8] = b"\xab$large_blob";
 
+/// More bytes than an encoded blob has. The decoder copies a string before it checks its length. Without this bound, each
+/// [`MARK`] in a client's text could make it copy the whole rest of the state.
+const ENCODED_BYTES: usize = 512;
+
 /// A large object in the state of an actor: in a plain field, or in a value of a [`Map`](crate::Map) or a
 /// [`List`](crate::List). The cluster keeps the object as long as the state contains this value.
 ///
@@ -76,7 +80,7 @@ pub(crate) fn keys_in(encoded: &[u8]) -> BTreeSet<String> {
 /// string may contain the bytes of `MARK` by chance, so this function decodes all fields of the blob. A string cannot
 /// contain all of them, because their encoding is not valid UTF-8.
 fn read_key(encoded: &[u8]) -> Option<String> {
-    let mut reader = rmp_serde::Deserializer::new(encoded);
+    let mut reader = rmp_serde::Deserializer::new(&encoded[..encoded.len().min(ENCODED_BYTES)]);
     let key = String::deserialize(&mut reader).ok()?;
     let names_id = String::deserialize(&mut reader).ok()? == "id";
     let _id = String::deserialize(&mut reader).ok()?;
@@ -181,6 +185,14 @@ mod tests {
 
     fn blob(key: &str) -> LargeBlob {
         LargeBlob { key: key.to_owned(), id: "0a".repeat(32), bytes: 7 }
+    }
+
+    #[test]
+    fn a_text_full_of_marks_does_not_stall_the_search() {
+        // Each mark is followed by the header of a string of 2 GiB. Copies of the rest would add up to 2.7 TB.
+        let text = "\u{ab}$large_blob\u{6c0}".repeat(600_000);
+        let encoded = codec::encode(&(text, blob("1"))).unwrap();
+        assert_eq!(keys_in(&encoded), BTreeSet::from(["1".to_owned()]));
     }
 
     #[test]

@@ -123,6 +123,7 @@ pub(crate) fn read(frame: &[u8]) -> Result<Vec<TypeDescription>, GuestError> {
 fn description(frame: TypeFrame) -> Result<TypeDescription, GuestError> {
     limit("methods in a type", frame.methods.len(), MEMBERS_MAX)?;
     limit("fields in a type", frame.state.len(), MEMBERS_MAX)?;
+    limit("removed fields in a type", frame.removed.len(), MEMBERS_MAX)?;
     let TypeFrame { name, durable, version, readable_from, migrates, state, removed, options, methods } =
         frame;
     let mut schema =

@@ -15,6 +15,7 @@ use crate::api::described::request::GuestMessage;
 use crate::api::described::state::DescribedState;
 use crate::api::reference::ActorRef;
 use crate::call::envelope::Envelope;
+use crate::call::invocation_source::repeated_key;
 use crate::call::reply_to::ReplyTo;
 use crate::durable::turn_context::PendingCall;
 
@@ -95,6 +96,6 @@ fn key_of_attempt(key: Option<&Arc<[u8]>>, repeats: u32) -> Option<Arc<[u8]>> {
     let key = key?;
     match repeats {
         0 => Some(Arc::clone(key)),
-        _ => Some([&key[..], &[0], &repeats.to_le_bytes()].concat().into()),
+        _ => Some(repeated_key(key, repeats)),
     }
 }

@@ -173,7 +173,8 @@ fn finish(
     if access.is_query {
         return (access.state, HandlerOutcome::Answered(answer));
     }
-    if fields.is_none() && access.state.older_version.is_some() {
+    // An actor without plain fields has none to convert, so its program need not return any.
+    if fields.is_none() && access.state.older_version.is_some() && access.state.fields().is_some() {
         let detail = "the handler has not returned the migrated state";
         return stop(access, Failure::new(FailureCode::Trapped, detail));
     }
@@ -188,6 +189,7 @@ fn finish(
     if let Some(fields) = fields {
         state.replace_fields(fields, &of.schema);
     }
+    state.older_version = None;
     let answer = if method.name == MIGRATE { migration_answer(true, of) } else { answer };
     (state, HandlerOutcome::Answered(answer))
 }

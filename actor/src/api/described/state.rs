@@ -82,13 +82,14 @@ impl DescribedState {
     }
 
     /// Replaces the plain fields. Fields that the type does not know are preserved, because a newer build may
-    /// have written them. After a migration, only the new fields remain.
+    /// have written them. After a migration, only the new fields remain. So they do in a volatile state, which no other
+    /// build has written, and whose size nothing else limits.
     pub(super) fn replace_fields(&mut self, fields: Vec<u8>, schema: &TypeSchema) {
         let is_migrated = self.older_version.take().is_some();
         let is_known = |name: &str| {
             schema.state.contains_key(name) || schema.removed.iter().any(|removed| removed == name)
         };
-        self.fields = match is_migrated || schema.state.is_empty() {
+        self.fields = match is_migrated || !schema.durable || schema.state.is_empty() {
             true => fields,
             false => UnknownFields::other_than(is_known, &self.fields).add_to(fields),
         };
@@ -118,5 +119,24 @@ fn keep_older(version: u32, stored: StoredState<'_>) -> Result<DescribedState, S
 fn visit(state: &mut DescribedState, visitor: &mut CollectionVisitor<'_>) {
     for open in &mut state.collections {
         visitor.contents(open.info, &mut open.contents);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_durable_state_keeps_undeclared_fields() {
+        for (durable, expected) in [(true, &b"\x82\xa1c\x02\xa1b\x01"[..]), (false, b"\x81\xa1c\x02")] {
+            let schema = TypeSchema {
+                durable,
+                state: [("a".to_owned(), Default::default())].into(),
+                ..Default::default()
+            };
+            let mut state = DescribedState::of(b"\x81\xa1b\x01");
+            state.replace_fields(b"\x81\xa1c\x02".to_vec(), &schema);
+            assert_eq!(state.fields().map(<[u8]>::len), Some(expected.len()));
+        }
     }
 }

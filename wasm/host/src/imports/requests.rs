@@ -24,6 +24,7 @@ pub(super) struct RangeFrame {
     #[serde(default)]
     from: ByteBuf,
     to: Option<ByteBuf>,
+    #[serde(default)]
     limit: usize,
 }
 
@@ -77,10 +78,26 @@ impl MessageFrame {
 #[serde(rename_all = "snake_case")]
 pub(super) enum OperationFrame {
     Call(CallFrame),
-    Sleep { ms: u64 },
-    ReadObject { name: String, from: u64, to: u64 },
-    WriteObject { name: String, content: ByteBuf },
-    AttachObject { name: String, id: String },
+    Sleep {
+        #[serde(default)]
+        ms: u64,
+    },
+    ReadObject {
+        name: String,
+        #[serde(default)]
+        from: u64,
+        #[serde(default)]
+        to: u64,
+    },
+    WriteObject {
+        name: String,
+        #[serde(default)]
+        content: ByteBuf,
+    },
+    AttachObject {
+        name: String,
+        id: String,
+    },
 }
 
 /// A call to another actor. It has the fields of a [`MessageFrame`] and some more.
@@ -196,5 +213,21 @@ fn misfire_policy(name: &str) -> Option<MisfirePolicy> {
         "" | "once" => Some(MisfirePolicy::Once),
         "catch_up" => Some(MisfirePolicy::CatchUp),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zero_and_empty_values_may_be_absent() {
+        for frame in [
+            &b"\x81\xabread_object\x82\xa4name\xa1a\xa2to\x64"[..],
+            b"\x81\xa5sleep\x80",
+            b"\x81\xacwrite_object\x81\xa4name\xa1a",
+        ] {
+            gritmesh_actor::codec::decode::<OperationFrame>(frame).unwrap();
+        }
     }
 }

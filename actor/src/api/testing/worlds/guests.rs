@@ -155,4 +155,14 @@ fn migrate(rng: &mut Rng, guest: &mut ScriptedGuest, base: &TypeSchema) {
     }
     guest.run(MIGRATE, script(new, None, Some(old)), Ok(encoded(&(false, 2))));
     guest.run("look", script(new, None, None), Ok(vec![ANSWER]));
+    // An actor without plain fields learns the older version, but need not return a state.
+    let without_fields = |version: Option<u32>, written: Option<Vec<u8>>| Script {
+        end: Ok(reply(written)),
+        ..Script::new(move |access| assert_eq!(access.older_version(), version))
+    };
+    guest.deploy(TypeSchema { version: 2, state: BTreeMap::new(), ..base.clone() });
+    guest.run("edit", without_fields(None, Some(encoded(&BTreeMap::<u8, u8>::new()))), Ok(vec![ANSWER]));
+    guest.deploy(TypeSchema { version: 3, migrates: true, ..base.clone() });
+    guest.run("edit", without_fields(Some(2), None), Ok(vec![ANSWER]));
+    guest.run("edit", without_fields(None, None), Ok(vec![ANSWER]));
 }
