@@ -81,10 +81,10 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Returns the message that an actor sends to release large objects. `attachments` are the keys of the attachments
-    /// that the actor's state no longer contains. `None` if the host needs no such message.
-    fn detach(&self, _actor: &ActorAddress, _attachments: Vec<String>) -> Option<Outgoing> {
-        None
+    /// Returns the messages that an actor sends to release large objects. `attachments` are the keys of the attachments
+    /// that the actor's state no longer contains. Empty if the host needs no such messages.
+    fn detach(&self, _actor: &ActorAddress, _attachments: Vec<String>) -> Vec<Outgoing> {
+        Vec::new()
     }
 
     /// Called when an actor has left memory.

@@ -157,11 +157,11 @@ impl AttachmentList {
         if self.stored.is_changed() { self.stored.flush().map(Some) } else { Ok(None) }
     }
 
-    /// Returns the message that releases the objects of removed attachments. The message is part of the step that
-    /// removes the attachments. So it is sent only after the removal is committed.
-    pub(crate) fn take_message(&mut self, host: &dyn Host, actor: &ActorAddress) -> Option<Outgoing> {
+    /// Returns the messages that release the objects of removed attachments. They are part of the step that
+    /// removes the attachments. So they are sent only after the removal is committed.
+    pub(crate) fn take_messages(&mut self, host: &dyn Host, actor: &ActorAddress) -> Vec<Outgoing> {
         let detached = std::mem::take(&mut self.detached);
-        if detached.is_empty() { None } else { host.detach(actor, detached) }
+        if detached.is_empty() { Vec::new() } else { host.detach(actor, detached) }
     }
 }
 

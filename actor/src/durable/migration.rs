@@ -167,7 +167,7 @@ fn step_of(
         attachments.keep_blobs(&blobs)?;
         let flushed = attachments.flush().map_err(SaveError::Store)?;
         collections.extend(flushed.map(|flushed| (ATTACHMENTS, flushed)));
-        sends.extend(attachments.take_message(info.host.as_ref(), &info.address));
+        sends.extend(attachments.take_messages(info.host.as_ref(), &info.address));
     }
     Ok(Draft { state, collections, sends, ..Draft::new(Cow::Borrowed(MIGRATE), InvocationSource::Call) })
 }
@@ -199,17 +199,17 @@ fn delete(
     let info = activation.details();
     let detached = AttachmentList::open(durable).and_then(|mut attachments| {
         attachments.clear()?;
-        Ok(attachments.take_message(info.host.as_ref(), &info.address))
+        Ok(attachments.take_messages(info.host.as_ref(), &info.address))
     });
     let detached = match detached {
-        Ok(message) => message,
+        Ok(messages) => messages,
         Err(failure) => {
             payload.answer(Err(failure));
             return false;
         }
     };
     let step = Draft {
-        sends: detached.into_iter().collect(),
+        sends: detached,
         reminders: cancel_all(durable.reminders()),
         deletes: true,
         ..Draft::new(Cow::Borrowed(DELETE), InvocationSource::Call)

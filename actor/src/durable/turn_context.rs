@@ -295,11 +295,11 @@ impl TurnEffects {
             let flushed = attachments.flush().map_err(SaveError::Store)?;
             self.attached = flushed.map(|flushed| (ATTACHMENTS, flushed));
         }
-        self.sends.extend(attachments.take_message(host, actor));
+        self.sends.extend(attachments.take_messages(host, actor));
         if self.sends.len() > SENDS_PER_STEP_MAX {
             let detail = format!(
-                "a handler of {actor} sends {SENDS_PER_STEP_MAX} messages and removes large objects in one step, which \
-                 needs one more message: do one of them in another step"
+                "a handler of {actor} sends many messages and removes large objects in one step, which needs more than \
+                 {SENDS_PER_STEP_MAX} messages: do one of them in another step"
             );
             return Err(SaveError::Refused(Failure::new(FailureCode::TooLarge, detail)));
         }

@@ -292,8 +292,8 @@ limits! {
         write_bytes: usize = 4 << 20, small ["1"];
         /// The maximum number of unfinished writes of pieces: while one is synced, the next one is prepared.
         writes: usize = 2, small ["1"];
-        /// The maximum number of pieces that a node has requested from other nodes and still expects. At the limit, it
-        /// requests no more, and the other nodes offer their pieces again later.
+        /// The maximum number of pieces that a node remembers having requested. At the limit, it may request
+        /// a piece from several nodes.
         expected: usize = 4096, small ["1"];
         /// How long a node waits for a piece that it has asked another node to send. After that, it asks the
         /// next node that offers the piece.
@@ -387,5 +387,7 @@ limits! {
         /// How long a request to activate a build waits for the nodes to load the build. After that, the request
         /// returns, and the nodes continue to load.
         activation: Duration = Duration::from_secs(60), small ["1s"];
+        /// The number of entries in one answer, when the nodes search for the work that needs a build.
+        page: usize = 1000, small ["1"];
     }
 }

@@ -2,8 +2,8 @@
 //! design.
 //!
 //! [`follow`] learns decisions and loads bundles, and [`rounds`] completes activations and prunes builds. [`report`]
-//! asks other nodes, and [`survey`] and [`stored_work`] find the work that needs a build. [`direct_call`] calls a given
-//! build. [`awaited`] names the decisions and builds that a starting node still lacks.
+//! asks other nodes, and [`survey`] and [`stored_work`] find the work that needs a build by a [`search`] of all shards.
+//! [`direct_call`] calls a given build. [`awaited`] names the decisions and builds that a starting node still lacks.
 
 pub(super) mod awaited;
 pub(super) mod builds_here;
@@ -12,6 +12,7 @@ mod direct_call;
 mod follow;
 mod report;
 mod rounds;
+mod search;
 mod stored_work;
 mod survey;
 #[cfg(any(test, feature = "worlds"))]

@@ -74,8 +74,8 @@ impl Host for Node {
         objects::of_actor(self, actor, chain)
     }
 
-    fn detach(&self, actor: &ActorAddress, attachments: Vec<String>) -> Option<Outgoing> {
-        objects::detach(actor, attachments)
+    fn detach(&self, actor: &ActorAddress, attachments: Vec<String>) -> Vec<Outgoing> {
+        objects::detach(actor, &attachments)
     }
 
     fn deactivated(&self, _: &ActorAddress) {

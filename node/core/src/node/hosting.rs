@@ -95,9 +95,22 @@ impl Hosting {
         self.type_of(actor).is_some_and(|of_type| of_type.why_internal(method).is_some())
     }
 
-    /// Whether this node's build can run the work.
+    /// Whether this node's build can run the work. During a ramp, one of the two builds suffices, because the work names
+    /// no actor.
     pub(super) fn can_run(&self, work: &Work) -> bool {
-        let Some(of_type) = self.actor_type(&work.actor_type) else { return false };
+        let types = self.types.current();
+        let ramping = types.ramps.get(&work.actor_type).and_then(|ramp| ramp.of_type.as_ref());
+        // A node that lacks the current build gets no calls for the type, even if it has loaded the ramping one.
+        let Some(current) = types.registry.get(&work.actor_type) else { return false };
+        ramping.into_iter().chain([current]).any(|of_type| Self::runs(&**of_type, work))
+    }
+
+    /// Whether two builds share the actors of a type.
+    pub(super) fn is_ramping(&self, actor_type: &str) -> bool {
+        self.types.current().ramps.contains_key(actor_type)
+    }
+
+    fn runs(of_type: &dyn ActorType, work: &Work) -> bool {
         match &work.arguments {
             _ if work.newer_than.is_some_and(|old| of_type.schema().version <= old) => false,
             Some(arguments) => of_type.check(&work.method, arguments).is_ok(),

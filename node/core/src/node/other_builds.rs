@@ -83,7 +83,7 @@ fn work_of(
     let (arguments, newer_than) = match failure.code {
         FailureCode::UnknownMethod => (None, None),
         FailureCode::BadArguments => (Some(short_arguments(node, header, arguments?)?), None),
-        FailureCode::NewerState => (None, Some(node.hosting.actor_type(actor_type)?.schema().version)),
+        FailureCode::NewerState => (None, Some(node.hosting.type_of(&header.address)?.schema().version)),
         _ => return None,
     };
     let method = header.method.to_string();
@@ -98,7 +98,7 @@ fn short_arguments(node: &Node, header: &Header, arguments: &[u8]) -> Option<Vec
     if arguments.len() <= limit {
         return Some(arguments.to_vec());
     }
-    let of_type = node.hosting.actor_type(header.address.actor_type())?;
+    let of_type = node.hosting.type_of(&header.address)?;
     codec::abridged(arguments)
         .filter(|short| short.len() <= limit && of_type.check(&header.method, short).is_err())
 }
@@ -191,7 +191,8 @@ pub(super) fn find_for_reminder(node: &Node, shard: ShardId, reminder: &PendingR
 /// Moves a shard to a node whose build can run the work, if this node's build cannot. If no build can, and `waits`
 /// names an actor, records that the state of this actor is unreadable.
 pub(super) fn find_for(node: &Node, shard: ShardId, work: Work, waits: Option<(ActorAddress, Failure)>) {
-    if node.hosting.can_run(&work) || !node.builds.begin_search() {
+    let runs_here = node.hosting.can_run(&work) && !node.hosting.is_ramping(&work.actor_type);
+    if runs_here || !node.builds.begin_search() {
         return;
     }
     let finding = node.machines.node();
@@ -285,6 +286,10 @@ fn may_lead(node: &Node, shard: ShardId, to: NodeId) -> bool {
 /// Finds another node whose build can run the work, if possible one with a replica of the shard. `takes_over`
 /// tells that node that it will receive the shard.
 async fn find_other(node: &Node, shard: ShardId, work: &Work, takes_over: bool, deadline: Instant) -> Other {
+    if node.hosting.is_ramping(&work.actor_type) && node.hosting.can_run(work) {
+        // One build of the ramp could run the work, but the actor belongs to the other. All nodes choose alike.
+        return Other::None;
+    }
     let clock = &node.environment.clock;
     if let Some(known) = node.builds.answer(clock.now(), shard, work, takes_over) {
         return known.map_or(Other::None, Other::Runs);

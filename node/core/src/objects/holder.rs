@@ -271,12 +271,11 @@ impl Holder {
         if self.expected.len() >= self.limits.expected {
             self.expected.retain(|_, (_, until)| *until > now);
         }
-        let is_expected = match self.expected.get(piece) {
-            Some((node, until)) => *node != from && *until > now,
-            None => self.expected.len() >= self.limits.expected,
-        };
-        if is_expected {
-            return Holding::Expects;
+        match self.expected.get(piece) {
+            Some((node, until)) if *node != from && *until > now => return Holding::Expects,
+            // Any client can fill the table, so a full one must not stop the copies. At worst, a piece is sent twice.
+            None if self.expected.len() >= self.limits.expected => return Holding::Lacks,
+            _ => {}
         }
         self.expected.insert(piece.clone(), (from, now + self.limits.expected_for));
         Holding::Lacks

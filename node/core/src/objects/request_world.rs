@@ -190,14 +190,15 @@ impl World {
         self.demand(Event::Offer { from, number, claims: claims.into(), unreadable }, &(from, number, wanted))
     }
 
-    /// A holder with room asks one peer at a time for a piece, and only for a limited number of pieces.
+    /// A holder with room asks one peer at a time for a piece, but remembers only a limited number of pieces.
     fn ask_for(&mut self, from: NodeId, piece: &Piece) -> Holding {
         self.expected.retain(|_, (_, until)| *until > self.now);
-        let is_free = self.expected.len() < self.limits.objects.expected;
-        if !self.disk.has_room() || !self.expected.get(piece).map_or(is_free, |(asked, _)| *asked == from) {
+        if !self.disk.has_room() || self.expected.get(piece).is_some_and(|(asked, _)| *asked != from) {
             return Holding::Expects;
         }
-        self.expected.insert(piece.clone(), (from, self.now + self.limits.objects.expected_for));
+        if self.expected.len() < self.limits.objects.expected || self.expected.contains_key(piece) {
+            self.expected.insert(piece.clone(), (from, self.now + self.limits.objects.expected_for));
+        }
         Holding::Lacks
     }
 

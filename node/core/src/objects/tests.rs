@@ -150,6 +150,13 @@ fn a_full_disk_and_a_full_queue_refuse_pieces() {
 }
 
 #[test]
+fn offers_that_never_send_their_pieces_do_not_stop_other_copies() {
+    let mut scenario = Scenario::new(ObjectLimits { expected: 1, ..ObjectLimits::PRODUCTION });
+    assert_eq!(scenario.offer(PEER, &[&claim(1, 1)]), [Holding::Lacks]);
+    assert_eq!(scenario.offer(OTHER, &[&claim(1, 1), &claim(2, 1)]), [Holding::Expects, Holding::Lacks]);
+}
+
+#[test]
 fn an_offered_piece_comes_from_one_node() {
     let mut scenario = Scenario::new(ObjectLimits::PRODUCTION);
     let (first, second) = (claim(1, 1), claim(2, 1));

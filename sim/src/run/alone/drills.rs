@@ -18,7 +18,9 @@ mod build_loading;
 mod build_lockers;
 mod build_pairs;
 mod build_pruning;
+mod build_ramps;
 mod build_rolling;
+mod build_searches;
 mod call_rules;
 mod copy_rates;
 mod departures;
@@ -66,7 +68,9 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("build-loading", build_loading::play),
     drill("build-pairs", build_pairs::play),
     drill("build-pruning", build_pruning::play),
+    drill("build-ramps", build_ramps::play),
     drill("build-rolling", build_rolling::play),
+    drill("build-searches", build_searches::play),
     drill("call-rules", call_rules::play),
     drill("copy-rates", copy_rates::play),
     drill("departures", departures::play),

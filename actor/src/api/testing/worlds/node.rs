@@ -222,10 +222,10 @@ impl Host for ReleasingHost {
     }
 
     /// The message is never delivered, so its receiver does not matter.
-    fn detach(&self, actor: &ActorAddress, attachments: Vec<String>) -> Option<Outgoing> {
+    fn detach(&self, actor: &ActorAddress, attachments: Vec<String>) -> Vec<Outgoing> {
         let arguments = codec::encode(&attachments).expect("texts can be encoded");
         let method = Cow::Borrowed("detach");
-        Some(Outgoing { from: actor.clone(), to: actor.clone(), method, arguments, durable: true })
+        vec![Outgoing { from: actor.clone(), to: actor.clone(), method, arguments, durable: true }]
     }
 
     fn deactivated(&self, _: &ActorAddress) {}

@@ -18,7 +18,8 @@ use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Reads, Spawn};
 use gritmesh_shard::Histories;
 
 use super::builds_here::Bundle;
-use crate::node::{DynamicCall, Node};
+use crate::admin::ActorQuery;
+use crate::node::{DynamicCall, Node, administration};
 
 /// Runs a call on the code of a build, and returns the answer.
 pub(super) async fn run(
@@ -27,6 +28,7 @@ pub(super) async fn run(
     call: DynamicCall,
 ) -> Result<Vec<u8>, Failure> {
     let DynamicCall { address, method, arguments, timeout, principal, .. } = call;
+    let deadline = node.environment.clock.now() + timeout.unwrap_or(node.options.call_timeout);
     let of_type = code(node, build, address.actor_type())?;
     if let Some(failure) = of_type.why_internal(&method) {
         return Err(failure);
@@ -40,8 +42,11 @@ pub(super) async fn run(
             return Err(Failure::new(FailureCode::BadArguments, detail));
         }
         check_leader(node, &address)?;
+        // The activation reads the tables, which lag behind the log. Any administrative query waits until they have the
+        // actor's committed steps.
+        administration::ask(node, &address, &ActorQuery::Paused, timeout).await?;
+        check_leader(node, &address)?;
     }
-    let deadline = node.environment.clock.now() + timeout.unwrap_or(node.options.call_timeout);
     let host = DirectHost::of_call(node, address.clone());
     let header = Header::new(address, Cow::Owned(method), deadline);
     let header = header.with_chain(Chain::sent_by(Caller::of_client(principal)));

@@ -30,6 +30,20 @@ pub(super) struct DeploymentReport {
     pub(super) actors: BTreeMap<String, u64>,
     /// The node's build table, if it is newer than the table of the node that asks.
     pub(super) table: Option<BuildTable>,
+    /// The shards that the node serves, in order. `None` if the node has an earlier release.
+    pub(super) served: Option<Vec<ServedShard>>,
+}
+
+/// A shard that a node serves.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ServedShard {
+    pub(super) shard: u32,
+    /// The term in which the node leads the shard.
+    pub(super) term: u64,
+    /// The index of the last log entry that is applied.
+    pub(super) applied: u64,
+    /// The index of the last log entry whose changes are in the tables on the disk.
+    pub(super) persisted: u64,
 }
 
 /// The report of this node for a node that knows the decisions up to `decision`.
@@ -39,6 +53,7 @@ pub(super) fn own(node: &Node, decision: u64) -> DeploymentReport {
         node: node.info.name.clone(),
         can_load: builds.loader.is_some(),
         actors: actors(node),
+        served: Some(served(node)),
         ..DeploymentReport::default()
     };
     for object in table.builds().map(|build| &build.build.object) {
@@ -50,6 +65,20 @@ pub(super) fn own(node: &Node, decision: u64) -> DeploymentReport {
     }
     report.table = (table.decision() > decision).then(|| (*table).clone());
     report
+}
+
+/// The shards that this node serves, in order.
+pub(super) fn served(node: &Node) -> Vec<ServedShard> {
+    // The terms are read first. So an election between the two reads never makes an old role look current.
+    let (replicas, roles) = (node.machines.replicas(), node.machines.shards_here());
+    let served = replicas.iter().filter(|replica| roles.get(&replica.shard).is_some_and(|role| role.serves));
+    let served = served.map(|replica| ServedShard {
+        shard: replica.shard.0,
+        term: replica.status.term,
+        applied: replica.status.applied,
+        persisted: replica.persisted,
+    });
+    served.collect()
 }
 
 /// Counts the actors in memory that run deployed code.

@@ -7,36 +7,34 @@
 //! state looks like any other until the newer code loads it.
 
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use gritmesh_actor::ActorType;
 use gritmesh_actor::schema::{Impact, Schema, TypeSchema};
-use gritmesh_runtime::{FailureCode, NodeId};
+use gritmesh_runtime::FailureCode;
 
-use super::report::members;
+use super::search::{Search, SearchError};
 use crate::deployments::LoadedBuild;
-use crate::expression::Expression;
 use crate::node::Node;
-use crate::requests::NodeRequestError;
-use crate::status::{FoundStatus, ReminderQuery, StoredQuery};
-
-/// Timeout for a node's answer about its work.
-pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
-
-/// The size of the pages in which work and actors are read.
-pub(super) const PAGE: usize = 1000;
 
 /// For each type of a replaced build, describes the first stored state and the first reminder that need this build.
-pub(super) async fn find(node: &Node, old: &LoadedBuild) -> Result<Vec<String>, NodeRequestError> {
-    let members: Vec<NodeId> = members(&node.view()).map(|(member, _)| *member).collect();
+pub(super) async fn find(
+    node: &Node,
+    search: &Search<'_>,
+    old: &LoadedBuild,
+) -> Result<Vec<String>, SearchError> {
     let mut reasons = Vec::new();
     for old in old.types.iter().filter(|old| old.info().durable) {
-        let newer = node.hosting.actor_type(old.info().name);
+        let (name, newer) = (old.info().name, node.hosting.actor_type(old.info().name));
         if let Some(versions) = lost_versions(old.schema(), newer.as_ref().map(|newer| newer.schema())) {
-            reasons.extend(find_state(node, &members, old.info().name, versions).await?);
+            let (_, first) = search.states(name, versions, 1).await?;
+            reasons.extend(first.map(|actor| format!("the current code cannot read the state of {actor}")));
         }
         if has_more_methods(&**old, newer.as_deref()) {
-            reasons.extend(find_reminder(node, &members, &**old, newer.as_deref()).await?);
+            let found = search.reminder(name, |it| is_only_in(&**old, newer.as_deref(), &it.method)).await?;
+            reasons.extend(found.map(|found| {
+                let (name, actor, method) = (found.name, found.actor, found.method);
+                format!("reminder `{name}` of {actor} will call `{method}`, and the current code lacks this method")
+            }));
         }
     }
     Ok(reasons)
@@ -75,76 +73,6 @@ fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeIn
     };
     let findings = of_state(old).compare(&of_state(newer));
     findings.iter().any(|finding| finding.impact == Impact::Breaks).then_some(0..=old.version)
-}
-
-async fn find_state(
-    node: &Node,
-    members: &[NodeId],
-    actor_type: &str,
-    versions: RangeInclusive<u32>,
-) -> Result<Option<String>, NodeRequestError> {
-    wait_for_tables(node).await;
-    let expression = format!("version >= {} && version <= {}", versions.start(), versions.end());
-    let expression = Expression::parse(&expression).expect("the expression is valid");
-    // A page also lists actors for which the node could not evaluate the expression, so versions are checked again.
-    let matches = |found: &&FoundStatus| found.version.is_none_or(|version| versions.contains(&version));
-    for member in members {
-        let mut query = StoredQuery { actor_type: Some(actor_type.to_owned()), ..StoredQuery::default() };
-        loop {
-            let page = node.find_of(*member, &query, &expression, PAGE, ANSWER_TIME).await?;
-            if let Some(found) = page.actors.iter().find(matches) {
-                return Ok(Some(format!("the current code cannot read the state of {}", found.actor)));
-            }
-            query.after = page.scanned_to;
-            if query.after.is_none() {
-                break;
-            }
-        }
-    }
-    why_incomplete(node, members).await
-}
-
-/// Waits until the tables, which lag behind the log, contain the steps that are committed now. A search of the stored
-/// states would miss these steps before.
-pub(super) async fn wait_for_tables(node: &Node) {
-    let written_by = node.environment.clock.now() + node.options.tables_lag();
-    node.environment.spawn.sleep_until(written_by).await;
-}
-
-/// Returns a reason to keep the build if some shard has no leader, because the search has then missed the shard's
-/// actors.
-async fn why_incomplete(node: &Node, members: &[NodeId]) -> Result<Option<String>, NodeRequestError> {
-    let mut shards = 0;
-    for member in members {
-        shards += node.stored_of(*member, &StoredQuery::default(), 1, ANSWER_TIME).await?.shards as usize;
-    }
-    Ok((shards < node.shard_count()).then(|| "the work in shards without a leader is not known".to_owned()))
-}
-
-async fn find_reminder(
-    node: &Node,
-    members: &[NodeId],
-    old: &dyn ActorType,
-    newer: Option<&dyn ActorType>,
-) -> Result<Option<String>, NodeRequestError> {
-    for member in members {
-        let mut query =
-            ReminderQuery { actor_type: Some(old.info().name.to_owned()), ..ReminderQuery::default() };
-        loop {
-            let page = node.reminders_of(*member, &query, PAGE, ANSWER_TIME).await?;
-            if let Some(found) = page.reminders.iter().find(|found| is_only_in(old, newer, &found.method)) {
-                let (name, actor, method) = (&found.name, &found.actor, &found.method);
-                return Ok(Some(format!(
-                    "reminder `{name}` of {actor} will call `{method}`, and the current code lacks this method"
-                )));
-            }
-            query.after = page.scanned_to;
-            if query.after.is_none() {
-                break;
-            }
-        }
-    }
-    why_incomplete(node, members).await
 }
 
 #[cfg(test)]

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 
 use gritmesh_deployment::{BuildState, DeployedBuild};
-use gritmesh_runtime::{Failure, FailureCode, NodeId};
+use gritmesh_runtime::{Failure, FailureCode};
 
 use super::builds_here::Bundle;
 use super::follow::loaded;
-use super::report::{DeploymentReport, ask_all, members, own};
-use super::stored_work::{self, ANSWER_TIME, PAGE, is_only_in};
+use super::report::{DeploymentReport, ask_all, own};
+use super::search::{ANSWER_TIME, Search, SearchError};
+use super::stored_work::{self, is_only_in};
 use crate::deployments::LoadedBuild;
-use crate::expression::Expression;
 use crate::node::Node;
-use crate::requests::NodeRequestError;
-use crate::status::{StoredQuery, StuckKind, StuckQuery, StuckStatus};
+use crate::status::{StuckKind, StuckStatus};
 
 /// The reasons why a build is still needed. Empty if the build can be pruned.
 pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<String> {
@@ -39,13 +38,10 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
         reasons.extend(why_not_known(node, object, &reports));
         return reasons;
     };
-    let mut work = stuck_work(node, &loaded).await;
-    // The search for stored work may read many actors. Skip it if stuck work is already a reason to keep the build.
-    // Also skip it if the build has never run, because then it has stored nothing.
-    let has_run = matches!(build.build.state, BuildState::Draining | BuildState::Drained);
-    if has_run && work.as_ref().is_ok_and(Vec::is_empty) {
-        work = stored_work::find(node, &loaded).await;
-    }
+    // An operator can make a replaced build inactive, so an inactive build may have run.
+    let may_have_run =
+        matches!(build.build.state, BuildState::Draining | BuildState::Drained | BuildState::Inactive);
+    let work = waiting_work(node, &loaded, may_have_run).await;
     reasons.extend(work.unwrap_or_else(|error| vec![format!("the waiting work is not known: {error}")]));
     reasons
 }
@@ -67,34 +63,47 @@ fn why_not_known(node: &Node, object: &str, reports: &[DeploymentReport]) -> Opt
 }
 
 /// The waiting work that this build can do, but the code that has replaced the build cannot.
-async fn stuck_work(node: &Node, old: &LoadedBuild) -> Result<Vec<String>, NodeRequestError> {
+async fn waiting_work(
+    node: &Node,
+    old: &LoadedBuild,
+    may_have_run: bool,
+) -> Result<Vec<String>, SearchError> {
+    let search = Search::begin(node).await?;
+    let mut work = stuck_work(node, &search, old).await?;
+    // The search for stored work may read many actors. Skip it if stuck work is already a reason to keep the build.
+    // Also skip it if the build has never run, because then it has stored nothing.
+    if may_have_run && work.is_empty() {
+        work = stored_work::find(node, &search, old).await?;
+    }
+    if work.is_empty() {
+        search.end().await?;
+    }
+    Ok(work)
+}
+
+/// Describes stuck work that only the old build can do.
+async fn stuck_work(node: &Node, search: &Search<'_>, old: &LoadedBuild) -> Result<Vec<String>, SearchError> {
     let mut reasons = Vec::new();
-    let members: Vec<NodeId> = members(&node.view()).map(|(member, _)| *member).collect();
     for of_type in &old.types {
-        let name = of_type.info().name.to_string();
-        let newer = node.hosting.actor_type(&name);
-        let needs_old = |stuck: &&StuckStatus| match &stuck.method {
+        let newer = node.hosting.actor_type(of_type.info().name);
+        let needs_old = |stuck: &StuckStatus| match &stuck.method {
             _ if stuck.kind == StuckKind::Unreadable => true,
             Some(method) => is_only_in(&**of_type, newer.as_deref(), method),
             None => false,
         };
-        let query = StuckQuery { actor_type: Some(name.clone()), ..StuckQuery::default() };
-        for member in &members {
-            let page = node.stuck_of(*member, &query, PAGE, ANSWER_TIME).await?;
-            let found = page.stuck.iter().filter(needs_old);
-            reasons.extend(found.map(|stuck| match &stuck.method {
-                Some(method) => {
-                    format!("`{method}` of {} waits, and the current code lacks this method", stuck.actor)
-                }
-                None => format!("the current code cannot read the state of {}", stuck.actor),
-            }));
-        }
+        let found = search.stuck(of_type.info().name, needs_old).await?;
+        reasons.extend(found.into_iter().map(|stuck| match &stuck.method {
+            Some(method) => {
+                format!("`{method}` of {} waits, and the current code lacks this method", stuck.actor)
+            }
+            None => format!("the current code cannot read the state of {}", stuck.actor),
+        }));
     }
     Ok(reasons)
 }
 
-/// Counts the actors whose state the `newer` build has written in a version that the `earlier` build cannot read. If
-/// `earlier` is `None`, checks the code that ran the actors before the newer build took them over.
+/// Counts the actors whose state the `newer` build has written in a version that the `earlier` build cannot read. For
+/// a type that `earlier` lacks, checks the code that ran the actors before the newer build took them over.
 pub(super) async fn unreadable(
     node: &Arc<Node>,
     earlier: Option<&DeployedBuild>,
@@ -105,10 +114,13 @@ pub(super) async fn unreadable(
         // No state can have a newer version. So `earlier` need not be loaded, which takes time if it was pruned.
         return Ok(0);
     }
-    let earlier = match earlier {
+    let mut earlier = match earlier {
         Some(earlier) => loaded(node, &earlier.build.object).await?.types.clone(),
-        None => newer.names().iter().filter_map(|name| node.hosting.actor_type(name)).collect(),
+        None => Vec::new(),
     };
+    let mut taken_over = newer.names();
+    taken_over.retain(|name| earlier.iter().all(|old| old.info().name != name));
+    earlier.extend(taken_over.iter().filter_map(|name| node.hosting.actor_type(name)));
     let mut actors = 0;
     for old in &earlier {
         let name = old.info().name.to_string();
@@ -122,48 +134,27 @@ pub(super) async fn unreadable(
     Ok(actors)
 }
 
-/// Counts the actors of a type whose state has a newer version. A search misses the shards that have no leader at
-/// that moment, so it is repeated for a while.
+/// Counts the actors of a type whose state has a newer version. An election or a hand-over spoils a search, so it is
+/// repeated for a while.
 async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, Failure> {
-    let not_counted = |why: String| {
-        let detail = format!("the states that the build cannot read were not counted: {why}");
-        Failure::new(FailureCode::NotDelivered, detail)
-    };
     let environment = &node.environment;
     let deadline = environment.clock.now() + ANSWER_TIME;
     loop {
-        let searched = search_newer(node, actor_type, version).await;
-        let (actors, shards) = searched.map_err(|error| not_counted(error.to_string()))?;
-        if shards >= node.shard_count() {
-            return Ok(actors);
-        }
-        if environment.clock.now() >= deadline {
-            return Err(not_counted("some shards have no leader, or cannot be read".to_owned()));
+        match search_newer(node, actor_type, version).await {
+            Ok(actors) => return Ok(actors),
+            Err(error) if environment.clock.now() >= deadline => {
+                let detail = format!("the states that the build cannot read were not counted: {error}");
+                return Err(Failure::new(FailureCode::NotDelivered, detail));
+            }
+            Err(error) => tracing::debug!(%error, "the search for newer states is repeated"),
         }
         environment.spawn.sleep_until(environment.clock.now() + node.builds.limits().again).await;
     }
 }
 
-/// Returns the number of actors whose state has a newer version, and the number of shards that were searched.
-async fn search_newer(node: &Node, actor_type: &str, version: u32) -> Result<(u64, usize), NodeRequestError> {
-    stored_work::wait_for_tables(node).await;
-    let expression = Expression::parse(&format!("state[\"#version\"] > {version}"));
-    let expression = expression.expect("the expression is valid");
-    let members: Vec<NodeId> = node.view().active().map(|(member, _)| *member).collect();
-    let (mut actors, mut shards) = (0, 0);
-    for member in &members {
-        let mut query = StoredQuery { actor_type: Some(actor_type.to_owned()), ..StoredQuery::default() };
-        let mut led = u32::MAX;
-        loop {
-            let page = node.find_of(*member, &query, &expression, PAGE, ANSWER_TIME).await?;
-            actors += page.actors.len() as u64;
-            led = led.min(page.shards);
-            query.after = page.scanned_to;
-            if query.after.is_none() {
-                break;
-            }
-        }
-        shards += led as usize;
-    }
-    Ok((actors, shards))
+async fn search_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, SearchError> {
+    let search = Search::begin(node).await?;
+    let (actors, _) = search.states(actor_type, version + 1..=u32::MAX, u64::MAX).await?;
+    search.end().await?;
+    Ok(actors)
 }

@@ -40,6 +40,10 @@ use crate::objects::{CATALOG_ID, Catalog, LargeObjectError};
 /// The method of the catalog that removes attachments.
 const DETACH: &str = "detach";
 
+/// The number of attachments that one step of the catalog changes. In a large catalog, each rewrites several nodes of
+/// three maps, and all these nodes must fit into the step's pack.
+const KEYS_AT_ONCE: usize = 8;
+
 /// The large objects of an actor's tenant, for a handler of the actor. `chain` contains the actors that wait for the
 /// handler. `None` if the address is invalid.
 pub(in crate::node) fn of_actor(
@@ -51,11 +55,22 @@ pub(in crate::node) fn of_actor(
     Some(Arc::new(ActorObjects { objects, actor: actor.clone() }))
 }
 
-/// The message with which an actor tells the catalog of its tenant that it has removed attachments.
-pub(in crate::node) fn detach(actor: &ActorAddress, keys: Vec<String>) -> Option<Outgoing> {
-    let to = ActorAddress::in_tenant(actor.tenant(), Catalog::TYPE, CATALOG_ID).ok()?;
-    let arguments = codec::encode(&(keys,)).expect("texts can be encoded");
-    Some(Outgoing { from: actor.clone(), to, method: Cow::Borrowed(DETACH), arguments, durable: true })
+/// The messages with which an actor tells the catalog of its tenant that it has removed attachments.
+pub(in crate::node) fn detach(actor: &ActorAddress, keys: &[String]) -> Vec<Outgoing> {
+    let Ok(to) = ActorAddress::in_tenant(actor.tenant(), Catalog::TYPE, CATALOG_ID) else {
+        return Vec::new();
+    };
+    let message = |keys: &[String]| {
+        let arguments = codec::encode(&(keys,)).expect("texts can be encoded");
+        Outgoing {
+            from: actor.clone(),
+            to: to.clone(),
+            method: Cow::Borrowed(DETACH),
+            arguments,
+            durable: true,
+        }
+    };
+    keys.chunks(KEYS_AT_ONCE).map(message).collect()
 }
 
 struct ActorObjects {
@@ -155,12 +170,12 @@ async fn review(node: &Node, tenant: &str) -> Option<()> {
         for group in of_actors.chunks(limits.window.max(1)) {
             let answers = join_all(group.iter().map(|(actor, _)| keys_of(node, actor.clone()))).await;
             let Compared { confirmed, gone } = compare(group, answers);
-            if !confirmed.is_empty() {
+            for keys in confirmed.chunks(KEYS_AT_ONCE) {
                 // Ignore a failure and go on: a full disk refuses `confirm`, but accepts `detach`, which frees space.
-                drop(catalog.confirm(confirmed).await);
+                drop(catalog.confirm(keys.to_vec()).await);
             }
-            if !gone.is_empty() {
-                catalog.detach(gone).await.ok()?;
+            for keys in gone.chunks(KEYS_AT_ONCE) {
+                catalog.detach(keys.to_vec()).await.ok()?;
             }
         }
     }
@@ -221,7 +236,7 @@ mod tests {
     fn the_catalog_understands_the_message_of_an_actor() {
         let types = Registry::new().with::<Catalog>();
         let actor = "acme:film/a".parse().unwrap();
-        let message = detach(&actor, vec!["1".to_owned()]).unwrap();
+        let message = detach(&actor, &["1".to_owned()]).remove(0);
         assert_eq!(message.to.to_string(), "acme:gritmesh.catalog/objects");
         let catalog = types.get(message.to.actor_type()).unwrap();
         assert_eq!(catalog.check(&message.method, &message.arguments), Ok(()));

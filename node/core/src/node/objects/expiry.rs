@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use gritmesh_runtime::FailureCode;
 use gritmesh_store::exchange::{Claim, UploadId};
 
 use super::attachments;
@@ -96,6 +97,21 @@ async fn expire(
 ) -> Option<BTreeSet<UploadId>> {
     let before_ms = catalog.time().await.ok()?.saturating_sub(kept_ms);
     let old = uploads.iter().filter(|upload| upload.begun().0 < before_ms);
-    let names = catalog.expire(old.map(ToString::to_string).collect(), before_ms).await.ok()?;
-    Some(names.iter().filter_map(|name| name.parse().ok()).collect())
+    let old: Vec<String> = old.map(ToString::to_string).collect();
+    let (mut rest, mut at_once, mut expired) = (&old[..], old.len(), BTreeSet::new());
+    while !rest.is_empty() {
+        let (asked, later) = rest.split_at(at_once.min(rest.len()));
+        match catalog.expire(asked.to_vec(), before_ms).await {
+            Ok(names) => {
+                expired.extend(names.iter().filter_map(|name| name.parse::<UploadId>().ok()));
+                rest = later;
+            }
+            // Each expired object rewrites nodes of two maps. In a large catalog, many of them exceed one step.
+            Err(error) if error.code() == FailureCode::TooLarge && asked.len() > 1 => {
+                at_once = asked.len() / 2
+            }
+            Err(_) => return None,
+        }
+    }
+    Some(expired)
 }

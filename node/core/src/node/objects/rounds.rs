@@ -30,7 +30,7 @@ use crate::admin::yield_once;
 use crate::disk_tables;
 use crate::node::cluster_view::shards;
 use crate::node::{Node, copies, counts};
-use crate::objects::{Catalog, ClaimPage, Event, claim_page, claims_after, read_claim};
+use crate::objects::{Catalog, ClaimPage, Event, PieceCache, claim_page, claims_after, read_claim};
 use crate::watcher::ObjectMark;
 
 /// The state of the garbage collection in one round.
@@ -72,6 +72,8 @@ pub(in crate::node) fn start(node: &Arc<Node>) {
             let is_settled = now >= changed + limits.settled_after;
             let is_complete = run(&weak, holders, is_settled).await;
             if let Some(node) = weak.upgrade() {
+                // Nothing tells this node when a cached piece expires on its holders.
+                *node.transfers.cache.lock() = PieceCache::new(limits.cache_bytes);
                 node.transfers.copies.confirmation.lock().end_round(is_complete.then_some(holders));
             }
             due = clock.now()

@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use gritmesh_actor::{Actor, Registry, codec};
 use gritmesh_core::{
-    Build, BuildLoader, BuildState, DEPLOYMENT_TENANT, DeploymentActor, DeploymentRequest, DynamicCall,
-    LoadedBuild, Node, NodeOptions,
+    Build, BuildLoader, BuildState, BuildTable, DEPLOYMENT_TENANT, DeployedBuild, DeploymentActor,
+    DeploymentEvent, DeploymentRequest, DeploymentSurvey, DynamicCall, LoadedBuild, Node, NodeOptions,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 use parking_lot::Mutex;
@@ -67,6 +67,24 @@ pub(super) fn host(sim: &Sim, actor: &ActorAddress) -> u16 {
 /// The address of the deployment actor.
 pub(super) fn decider() -> ActorAddress {
     ActorAddress::in_tenant(DEPLOYMENT_TENANT, DeploymentActor::TYPE, "builds").expect("the address is valid")
+}
+
+/// A ramping build, which tells which actors belong to a ramp of this size.
+pub(super) fn share_of(percent: u8) -> DeployedBuild {
+    let mut table = BuildTable::default();
+    let request = DeploymentRequest::Activate {
+        name: "cluster".to_owned(),
+        version: "4".to_owned(),
+        object: String::new(),
+        types: vec!["cart".to_owned()],
+        schema: String::new(),
+        ramp: Some(percent),
+        if_current: None,
+        take_over: false,
+    };
+    let event = DeploymentEvent::Requested(request, DeploymentSurvey::default());
+    table.handle(0, event).expect("the request is valid");
+    table.builds().next().expect("the table has the build").clone()
 }
 
 /// Stops a node, which must end well before the simulator would force it.

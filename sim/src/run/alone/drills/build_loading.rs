@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{
-    Build, BuildState, BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey, NodeOptions,
-};
+use gritmesh_core::{Build, BuildState, DeploymentRequest, NodeOptions};
 use gritmesh_runtime::{FailureCode, Rng};
 
 use super::bounds::{choices, finish};
-use super::build_cluster::{BuildCluster, Defect, ask, leader, tolerate_stalls};
+use super::build_cluster::{BuildCluster, Defect, ask, leader, share_of, tolerate_stalls};
 use crate::world::NodeIndex;
 
 const DEFECTS: [Defect; 3] = [
@@ -141,20 +139,7 @@ impl Drill {
     fn ramp(&mut self, current: u64) {
         let (percent, refusing) = (30 + self.rng.below(60) as u8, usize::from(self.rng.chance(0.8)));
         self.activate(4, Some(percent), refusing);
-        let mut table = BuildTable::default();
-        let request = DeploymentRequest::Activate {
-            name: "cluster".to_owned(),
-            version: "4".to_owned(),
-            object: String::new(),
-            types: vec!["cart".to_owned()],
-            schema: String::new(),
-            ramp: Some(percent),
-            if_current: None,
-            take_over: false,
-        };
-        let event = DeploymentEvent::Requested(request, DeploymentSurvey::default());
-        table.handle(0, event).expect("the request is valid");
-        let share = table.builds().next().expect("the table has the build");
+        let share = share_of(percent);
         self.check_carts(|cart| if share.is_in_ramp(cart) { 4 } else { current });
         let asked = self.nodes()[0];
         let (request, expected) = if self.rng.chance(0.5) {

@@ -40,6 +40,7 @@ macro_rules! locker {
                 code: $code,
                 uses: u64,
                 releases: u64,
+                content: String,
             }
 
             #[handlers(crate = gritmesh_actor)]
@@ -56,6 +57,11 @@ macro_rules! locker {
                     ctx.remind("hold", later, ctx.this::<Self>().$release()).expect("the reminder is valid");
                     self.uses += 1;
                     $build
+                }
+
+                /// Makes the state too large for the expressions of operators.
+                fn fill(&mut self) {
+                    self.content = "x".repeat(300_000);
                 }
 
                 async fn notify_receiver(&mut self, ctx: &mut Context<'_>) -> Result<(), CallError> {

@@ -225,6 +225,15 @@ impl Drill {
         let returned = self.roll_back(true).expect("a forced rollback is accepted");
         assert_eq!((&*returned.version, returned.state), ("1", BuildState::Current), "after a rollback");
         self.check_kept(&versioned, "cannot read the state of cart/new");
+        if self.rng.chance(0.5) {
+            let ramp = DeploymentRequest::Ramp { build: versioned.build_id.clone(), percent: 0 };
+            let state = self.cluster.decide(node, ramp).map(|build| build.state);
+            assert_eq!(state, Ok(BuildState::Inactive), "a replaced build with a share of zero");
+            assert!(
+                self.prune(&versioned, false).is_err(),
+                "an inactive build is pruned in spite of its states"
+            );
+        }
         versioned
     }
 

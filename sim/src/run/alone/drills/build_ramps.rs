@@ -1,0 +1,57 @@
+//! During a ramp, two builds with different methods share the actors of a type.
+
+use std::time::Duration;
+
+use gritmesh_actor::codec;
+use gritmesh_core::NodeOptions;
+use gritmesh_runtime::FailureCode;
+
+use super::bounds::{choices, finish};
+use super::build_cluster::{BuildCluster, Defect, ask, call, call_of, host, share_of};
+use super::build_lockers::{EXPIRING, RELEASING};
+
+const PERCENT: u8 = 50;
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let mut cluster = BuildCluster::start(seed, 3, NodeOptions { shards: 1, ..NodeOptions::default() });
+    // The shard stops moving.
+    cluster.sim.advance(Duration::from_secs(3));
+    let earlier = cluster.deploy(0, RELEASING.number, None);
+    let (share, first) = (share_of(PERCENT), rng.below(1_000));
+    let [inside, outside] = [true, false].map(|is_inside| {
+        let id = (first..).map(|id| id.to_string()).find(|id| share.is_in_ramp(id) == is_inside);
+        format!("locker/{}", id.expect("both shares have actors"))
+    });
+    let old_leader = host(&cluster.sim, &call_of(&inside, "put").address);
+    if rng.chance(0.5) {
+        let defect = Defect::Fails(FailureCode::BadArguments);
+        cluster.loads.lock().defects.insert((old_leader, EXPIRING.number), defect);
+    }
+    let asked = (old_leader + 1 + rng.below(2) as u16) % 3;
+    cluster.deploy(asked, EXPIRING.number, Some(PERCENT));
+    cluster.sim.advance(Duration::from_secs(1));
+
+    // Only the ramping build has this method. The first leader may be unable to load that build.
+    cluster.answer::<()>(asked, &inside, "expire");
+
+    // A direct query sees the step that has just been acknowledged.
+    let query = call_of(&inside, "releases");
+    let place = cluster.sim.node(asked).and_then(|node| node.locate(&query.address));
+    let leads =
+        place.and_then(|place| place.name[1..].parse().ok()).expect("a call has just found the leader");
+    let answer = ask(&mut cluster.sim, leads, |node| async move {
+        node.deployments().call(&earlier.build_id, query).await
+    });
+    assert_eq!(answer.map(|it| codec::decode::<u64>(&it).ok()), Ok(Some(1)), "a direct query after a step");
+
+    for (locker, method) in [(&inside, "release"), (&outside, "expire")] {
+        let code = call(&mut cluster.sim, asked, call_of(locker, method)).err().map(|failure| failure.code);
+        assert_eq!(
+            code,
+            Some(FailureCode::UnknownMethod),
+            "`{method}` of {locker}, which only the other build has"
+        );
+    }
+    finish(&cluster.sim)
+}
