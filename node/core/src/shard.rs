@@ -94,10 +94,10 @@ pub(crate) struct Shard {
 impl Shard {
     /// Restores the shard from the disk, if its replica is there.
     pub(crate) fn restore(id: ShardId, now: Instant, options: &Options) -> Result<Option<Self>, ShardError> {
-        let level = supported_level(id, options)?;
-        let setup = options.replica_setup(id);
+        let (level, setup) = (supported_level(id, options)?, options.replica_setup(id));
         let Some(stored) = Stored::read(&*options.disk, id, &*setup.codec)? else { return Ok(None) };
-        Ok(Some(Self::new(id, level, Replica::restore(setup, stored, now), options)))
+        let shard = Self::new(id, level, Replica::restore(setup, stored, now), options);
+        Ok(Some(Self { time: ShardTime::restored(id, &*options.disk), ..shard }))
     }
 
     /// Creates a shard of a new cluster.

@@ -1,8 +1,7 @@
 //! The work of a shard at the end of a batch: it proposes queued commands, applies committed entries, and moves
 //! towards its target placement.
 //!
-//! Commands that arrive during a disk write are proposed after that write. So the slower the disk is, the
-//! more commands share a sync, a frame and a log entry.
+//! Commands that arrive during a disk write are proposed after it. So a slower disk has more commands in each sync.
 
 use std::collections::BTreeMap;
 
@@ -224,6 +223,7 @@ impl Shard {
     /// Advances the shard's clock. Must be called every second.
     pub(crate) fn advance_time(&mut self, wall_ms: u64, context: &mut Context<'_>) {
         let (kept, disk) = (context.shared.options.answers_kept, &context.shared.options.disk);
+        self.time.resume(context.now, || self.replica.status().leader.is_some());
         let note = self.time.store_if_due(context.now, self.id, wall_ms, kept, || disk.has_room());
         context.shared.writer.write_soon(context.now, self.id, note);
         self.raise_level(context);

@@ -37,7 +37,7 @@ pub(crate) mod world;
 use std::time::Duration;
 
 use bytes::Bytes;
-use gritmesh_runtime::{Change, Instant, Reads, ShardId, Table};
+use gritmesh_runtime::{Change, DiskError, Instant, Reads, ShardId, Table};
 use gritmesh_shard::{Command, IdempotencyRow, StepCommand, date_letter};
 
 /// The tolerance for the time that an actor stamps on an answer, in milliseconds. The leader replaces the stamp only if
@@ -69,13 +69,26 @@ const KEY: &[u8] = b"time/";
 pub(super) struct ShardTime {
     /// The last known time, and when it was set. `None` until it is first needed.
     known: Option<(Instant, u64)>,
-    /// The last time written to the disk; 0 if none was.
+    /// The time on the disk; 0 if there is none, or if it is unreadable.
     stored_ms: u64,
     /// When the shard's clock started from the wall clock, because no time was stored.
     begun: Option<Instant>,
 }
 
 impl ShardTime {
+    /// The clock after a restart, which stands still. If the stored time is unreadable, [`Self::at`] reads it again.
+    pub(super) fn restored(shard: ShardId, disk: &dyn Reads) -> Self {
+        Self { stored_ms: read(shard, disk).ok().flatten().unwrap_or(0), ..Self::default() }
+    }
+
+    /// Lets the clock run from the stored time, once the shard has a leader and can be called. A follower may get no
+    /// answer for weeks, and would otherwise lead with a clock that is weeks behind.
+    pub(super) fn resume(&mut self, now: Instant, has_leader: impl FnOnce() -> bool) {
+        if self.known.is_none() && self.stored_ms != 0 && has_leader() {
+            self.known = Some((now, self.stored_ms));
+        }
+    }
+
     /// Advances the time to `now`. `wall_ms` is the wall clock.
     fn advance(&mut self, now: Instant, wall_ms: u64) -> Option<u64> {
         let (since, last) = self.known?;
@@ -89,7 +102,7 @@ impl ShardTime {
     }
 
     /// Adopts the time of the answer in a committed step, unless this leader stamped the answer (`own`). If no
-    /// time is stored yet, returns a change that stores the time. The caller must write it with the step.
+    /// time is stored yet, or a later one, returns a change that stores the time. The caller must write it with the step.
     #[must_use]
     pub(super) fn adopt_committed(
         &mut self,
@@ -102,7 +115,9 @@ impl ShardTime {
         if !own || self.known.is_none() {
             self.known = Some((now, time));
         }
-        (self.stored_ms == 0).then(|| self.store(shard, time))
+        // After a restart from a later time, the answer would expire too early.
+        let is_set_back = time.saturating_add(NEAR_MS) < self.stored_ms;
+        (self.stored_ms == 0 || is_set_back).then(|| self.store(shard, time))
     }
 
     /// Adopts the time of a snapshot from the leader, which has replaced the shard's state.
@@ -161,12 +176,10 @@ impl ShardTime {
     /// stored time is unreadable.
     pub(super) fn at(&mut self, now: Instant, shard: ShardId, wall_ms: u64, disk: &dyn Reads) -> Option<u64> {
         if self.known.is_none() {
-            let stored = disk.get(Table::NODE, &key(shard));
-            let stored = stored.inspect_err(|error| {
+            let stored = read(shard, disk).inspect_err(|error| {
                 tracing::warn!(%shard, %error, "the stored time of a shard cannot be read: its answers do not expire");
             });
             let stored = stored.ok()?;
-            let stored = stored.and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
             self.known = Some((now, stored.unwrap_or(wall_ms)));
             self.stored_ms = stored.unwrap_or(0);
             self.begun = stored.is_none().then_some(now);
@@ -203,6 +216,12 @@ impl ShardTime {
 
 fn pause_ms(answers_kept: Duration) -> u64 {
     u64::try_from((answers_kept / STORES).as_millis()).map_or(UNSTORED_MS, |pause| pause.min(UNSTORED_MS))
+}
+
+/// The shard's stored time, if there is one.
+fn read(shard: ShardId, disk: &dyn Reads) -> Result<Option<u64>, DiskError> {
+    let stored = disk.get(Table::NODE, &key(shard))?;
+    Ok(stored.and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes))
 }
 
 /// The key of the shard's stored time.

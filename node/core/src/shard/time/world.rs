@@ -4,7 +4,8 @@
 //!
 //! * A clock follows the monotonic clock, but stands still while the wall clock is behind.
 //! * A replica continues from the time of each answer of another leader, whether that time is ahead or behind.
-//! * A restart continues from the stored time. A replica with answers has one, and it is recent.
+//! * A restart continues from the stored time as soon as the shard has a leader.
+//! * A replica with answers has a stored time. It is recent, and not later than an answer that it has just applied.
 //! * A leader stamps answers with the time of its clock.
 //! * Only a clock that has started from the wall clock is doubted, and only for a while.
 
@@ -66,6 +67,7 @@ impl World {
             5..=8 => replica.apply(now_ms, log)?,
             9 | 10 => replica.tick(now_ms, *kept, rng.chance(0.8))?,
             11 => replica.restart(rng.chance(0.3)),
+            13 => replica.resume(now_ms, rng.chance(0.5)),
             12 => replica.install(now_ms, log)?,
             _ => replica.check_reading(now_ms, *kept)?,
         }
@@ -149,7 +151,10 @@ impl Replica {
         }
         let change = self.clock.adopt_committed(instant(now_ms), SHARD, step, is_own);
         self.write(change, *time);
-        require(self.stored_ms.is_some(), || "a replica has an answer, but no stored time".into())
+        let stored_ms = self.stored_ms;
+        require(stored_ms.is_some_and(|stored_ms| stored_ms <= time + NEAR_MS), || {
+            format!("a replica has an answer of the time {time}, but the stored time {stored_ms:?}")
+        })
     }
 
     /// Installs a snapshot of the whole log.
@@ -187,12 +192,18 @@ impl Replica {
     }
 
     fn restart(&mut self, damages: bool) {
-        (self.clock, self.expected, self.begun_ms) = (ShardTime::default(), None, None);
         self.own.clear();
         if damages && self.stored_ms.is_some() {
             self.disk.damage(|_, _| true);
             self.is_damaged = true;
         }
+        (self.clock, self.expected, self.begun_ms) = (ShardTime::restored(SHARD, &self.disk), None, None);
+    }
+
+    fn resume(&mut self, now_ms: u64, has_leader: bool) {
+        self.clock.resume(instant(now_ms), || has_leader);
+        let stored_ms = self.stored_ms.filter(|_| has_leader && !self.is_damaged);
+        self.expected = self.expected.or_else(|| stored_ms.map(|time| (now_ms, time)));
     }
 
     /// Writes a change, which must contain `time`. A later restart shows whether it does.
