@@ -325,7 +325,7 @@ impl Engine {
             }
             Vec::new()
         });
-        self.shared.recovery.handle_read(now, read, rows.len());
+        self.shared.recovery.handle_read(now, read, &rows);
         if let Some(outputs) = self.shards.get_mut(&shard).and_then(Shard::outputs_mut) {
             outputs.handle_loaded(&read.pair, rows, &mut Context { now, shared: &mut self.shared, out });
         }

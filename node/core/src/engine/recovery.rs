@@ -156,9 +156,9 @@ impl RecoveryTurns {
     }
 
     /// Records the messages that a read has returned.
-    pub(super) fn handle_read(&mut self, now: Instant, read: &OutboxRead, messages: usize) {
-        self.spend(messages);
-        let end = read.from_sequence.saturating_add(messages as u64);
+    pub(super) fn handle_read(&mut self, now: Instant, read: &OutboxRead, messages: &[PendingMessage]) {
+        self.spend(messages.iter().map(|message| rows_worth(message.arguments.len())).sum());
+        let end = read.from_sequence.saturating_add(messages.len() as u64);
         self.window.handle_read(now, &read.pair, read.from_sequence..end);
     }
 

@@ -14,6 +14,8 @@ pub(crate) struct RoutedCall {
     pub(crate) relayed: bool,
     /// The peer that sent the call, if it is not from this node.
     pub(crate) from: Option<Caller>,
+    /// If an administrative call waits for the disk: the last entry that its shard's log had when the wait began.
+    pub(crate) awaited: Option<u64>,
 }
 
 /// Identifies a call that a peer sent to this node.
@@ -27,6 +29,6 @@ pub(crate) struct Caller {
 impl From<Envelope> for RoutedCall {
     /// Converts a call from this node.
     fn from(envelope: Envelope) -> Self {
-        Self { envelope, attempts: 0, hops: 0, relayed: false, from: None }
+        Self { envelope, attempts: 0, hops: 0, relayed: false, from: None, awaited: None }
     }
 }

@@ -35,7 +35,7 @@ use super::options::{Options, engine_of_shard};
 use super::routed_call::{Caller, RoutedCall};
 use super::routes::Routes;
 use crate::admin::is_administrative;
-use crate::shard::{Admission, Shards};
+use crate::shard::{Admission, Shard, Shards};
 use crate::wire::ShardLocation;
 use parked::{Parked, Reason};
 use pending::Pending;
@@ -91,7 +91,7 @@ impl Router {
 
     fn deliver(
         &mut self,
-        call: RoutedCall,
+        mut call: RoutedCall,
         (shard, version): (ShardId, Version),
         routes: &Routes,
         shards: &mut Shards,
@@ -103,7 +103,7 @@ impl Router {
             return context.out.push(Effect::Pass { call, shard });
         }
         let here = shards.get_mut(&shard);
-        let admission = here.map_or(Admission::Elsewhere, |here| here.admit(&call.envelope.header, context));
+        let admission = here.map_or(Admission::Elsewhere, |here| admit(here, &mut call, context));
         match admission {
             Admission::Unpersisted => self.park(call, Reason::Unpersisted(shard), context),
             Admission::Deliver if is_administrative(&call.envelope.header.method) => {
@@ -281,6 +281,19 @@ impl Router {
     pub(super) const fn parked(&self) -> usize {
         self.parked.len()
     }
+}
+
+/// Asks a shard whether it takes a call now. An actor that keeps writing always has steps that are not on the disk. So an
+/// administrative call waits only for the steps that were in the log when it arrived.
+fn admit(shard: &mut Shard, call: &mut RoutedCall, context: &mut Context<'_>) -> Admission {
+    let admission = shard.admit(&call.envelope.header, context);
+    if admission != Admission::Unpersisted || !is_administrative(&call.envelope.header.method) {
+        return admission;
+    }
+    let report = shard.report(None);
+    let has_waited = call.awaited.is_some_and(|awaited| awaited <= report.persisted);
+    call.awaited.get_or_insert(report.status.last);
+    if has_waited { Admission::Deliver } else { admission }
 }
 
 fn count_attempt(call: RoutedCall) -> RoutedCall {

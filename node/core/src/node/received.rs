@@ -136,6 +136,7 @@ fn route(node: &Node, call: &ArchivedCall, header: Header, (caller, reply_to): (
         hops: call.hops,
         relayed: call.relayed,
         from: Some(caller),
+        awaited: None,
     };
     let version = Version { term: call.term.to_native(), epoch: Epoch(call.epoch.to_native()) };
     Event::Received { call: routed, shard: ShardId(call.shard.to_native()), version }

@@ -10,6 +10,7 @@
 //! **Deliberately absent.** Other engines. The one replica here has no followers, and the model asks it whether it
 //! admits calls.
 
+mod call;
 mod draws;
 mod model;
 mod observer;
@@ -217,10 +218,10 @@ impl World {
         let (now, served, mut out) = (self.model.now, self.model.serves(), Effects::new());
         self.engine.handle(now, event, &mut out);
         // An event changes the replica before the router acts, so the router has seen the replica as it is now.
-        self.model.admission = self.admission();
+        self.observe_replica();
         predict(&mut self.model);
         self.engine.flush(now, &mut out);
-        self.model.admission = self.admission();
+        self.observe_replica();
         if self.model.serves() && !served {
             self.model.handle_routing_change();
         }
@@ -234,13 +235,17 @@ impl World {
         self.check_waiting()
     }
 
-    /// What the replica does with a call to the actor whose rows change.
-    fn admission(&mut self) -> Admission {
+    /// Tells the model what the replica does with a call to the actor whose rows change, and how far its log is.
+    fn observe_replica(&mut self) {
         let Self { engine: Engine { shards, shared, .. }, model, .. } = self;
         let mut out = Effects::new();
         let mut context = Context { now: model.now, shared, out: &mut out };
-        let replica = shards.get_mut(&model.home);
-        replica.map_or(Admission::Elsewhere, |replica| replica.admit(&model.written, &mut context))
+        model.admission = Admission::Elsewhere;
+        if let Some(replica) = shards.get_mut(&model.home) {
+            let report = replica.report(None);
+            model.admission = replica.admit(&model.written, &mut context);
+            model.entries = (report.status.last, report.persisted);
+        }
     }
 
     fn check_waiting(&self) -> Checked {

@@ -252,3 +252,27 @@ fn large_reminders_are_read_in_many_turns() {
     assert!(is_reading(&world), "20 MB take more than two slices");
     read_all(&mut world);
 }
+
+#[test]
+fn large_messages_are_read_in_many_slices() {
+    const LARGE: usize = 16;
+    let mut world = World::alone(1);
+    for number in 0..LARGE {
+        let mut writer = world.writer(0, &format!("s{number}"));
+        let (from, to) = (writer.address.clone(), address("receiver"));
+        let sent = Outgoing { from, to, method: "m".into(), arguments: vec![0; 900_000], durable: true };
+        let (commit, _) =
+            writer.draft(Draft { sends: vec![sent], ..Draft::new("pay".into(), InvocationSource::Call) });
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::Commit(commit))]);
+    }
+    world.advance_ms(1_000);
+    world.take(0);
+    world.crash(0);
+    world.restart(0);
+    let sent_in_steps = (0..500).map(|_| {
+        world.advance_ms(10);
+        world.take(0).iter().filter(|seen| matches!(seen, Seen::Message(_))).count()
+    });
+    let sent: Vec<usize> = sent_in_steps.filter(|sent| *sent > 0).collect();
+    assert!(sent.iter().sum::<usize>() >= LARGE && sent[0] <= 9, "large messages in each step: {sent:?}");
+}

@@ -733,7 +733,8 @@ impl World {
         let envelope = self.envelope(1000, one_way, "t/x", "m");
         let from = Caller { peer: OTHER, slot: 77, incarnation: Incarnation(1) };
         let version = Version { term, epoch: Epoch(1) };
-        let call = RoutedCall { envelope, attempts: 0, hops, relayed: false, from: Some(from) };
+        let call =
+            RoutedCall { envelope, attempts: 0, hops, relayed: false, from: Some(from), awaited: None };
         self.seen(0, Event::Received { call, shard: ZERO, version })
     }
 
@@ -742,7 +743,8 @@ impl World {
         let envelope = self.envelope(1000, false, "t/x", "m");
         let from = Caller { peer: OTHER, slot: 77, incarnation: Incarnation(1) };
         let version = Version { term, epoch: Epoch(1) };
-        let call = RoutedCall { envelope, attempts: 0, hops: 1, relayed: true, from: Some(from) };
+        let call =
+            RoutedCall { envelope, attempts: 0, hops: 1, relayed: true, from: Some(from), awaited: None };
         self.seen(0, Event::Received { call, shard: ZERO, version })
     }
 }

@@ -1,7 +1,8 @@
 //! A confirmed pause stops a type, a method or an actor on all nodes, also if actors are busy. No work is lost by it.
 
-use futures::future::join;
+use futures::future::{join, join_all};
 use gritmesh_actor::CallError;
+use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::{NodeOptions, StuckKind, StuckQuery};
 
 use super::bounds::{choices, finish};
@@ -34,11 +35,28 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     for scope in &scopes[..2] {
         pause_and_resume(&mut cluster, *scope);
     }
+    pause_writing_actor(&mut cluster);
     lose_command(&mut cluster, true);
     if cluster.rng.chance(0.5) {
         lose_command(&mut cluster, false);
     }
     finish(&cluster.sim)
+}
+
+/// An actor always has steps that are not on the disk yet, because its calls overlap. It can still be paused.
+fn pause_writing_actor(cluster: &mut WorkerCluster) {
+    cluster.add("hot");
+    let writers = (0..12).map(|number| {
+        let worker = cluster.node(number % 3).actor::<Worker>("hot");
+        cluster.spawn(number % 3, async move { while worker.add(0).await.is_ok() {} })
+    });
+    let writers: Vec<_> = writers.collect();
+    cluster.sim.advance(SECOND / 20);
+    let (node, hot) = (cluster.any_node(), address("hot"));
+    let pause = ActorCommand::Pause { reason: "a drill".to_owned() };
+    cluster.succeed("the pause of an actor that keeps writing", node.administer(&hot, pause));
+    cluster.wait("the writers of a paused actor", join_all(writers));
+    cluster.set_paused("hot", false);
 }
 
 /// A leader fails with the command that pauses or resumes its shard. The operator repeats the command only if it has

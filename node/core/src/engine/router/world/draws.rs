@@ -12,7 +12,8 @@ use gritmesh_shard::FIRST_LEVEL;
 use gritmesh_sharding::{Hosting, ReplicaOptions, Routing, RoutingMember, Shard, ShardTable, Version};
 use gritmesh_testkit::{MemoryDisk, pick};
 
-use super::model::{Arguments, Call, ME, TYPES};
+use super::call::{Arguments, Call};
+use super::model::{ME, TYPES};
 use crate::engine::{Caller, Options, Routes};
 use crate::limits::NodeLimits;
 use crate::options::Sabotage;
@@ -115,7 +116,7 @@ impl Draws {
         let bytes = if rng.chance(0.002) { frame::FRAME_BYTES_MAX } else { pick(rng, &[0, 10, 10, 20]) };
         let arguments = Arguments { bytes, failure: rng.chance(0.03).then_some(FailureCode::ActorError) };
         let header = self.add_cause(header);
-        Call { id, header, arguments, attempts: 0, hops: 0, relayed: false, from: None }
+        Call { id, header, arguments, attempts: 0, hops: 0, relayed: false, from: None, awaited: None }
     }
 
     fn add_cause(&mut self, header: Header) -> Header {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::{Envelope, Header, InvocationSource, Payload, Recipient};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, NodeId, ShardId, frame};
+use gritmesh_actor::{Header, InvocationSource};
+use gritmesh_runtime::{ActorAddress, FailureCode, Instant, NodeId, ShardId, frame};
 use gritmesh_sharding::Version;
 
-use crate::engine::{Caller, Options, RoutedCall, Routes};
+use super::call::Call;
+use crate::engine::{Caller, Options, Routes};
 use crate::limits::NodeLimits;
 use crate::shard::Admission;
 use crate::wire::ShardLocation;
@@ -47,62 +48,6 @@ pub(super) enum Outcome {
     Took(Duration),
 }
 
-#[derive(Clone)]
-pub(super) struct Call {
-    pub(super) id: usize,
-    pub(super) header: Header,
-    pub(super) arguments: Arguments,
-    pub(super) attempts: u32,
-    pub(super) hops: u8,
-    pub(super) relayed: bool,
-    pub(super) from: Option<Caller>,
-}
-
-impl Call {
-    pub(super) fn routed(&self) -> RoutedCall {
-        let envelope: Envelope = Envelope { header: self.header.clone(), payload: Box::new(self.arguments) };
-        RoutedCall {
-            envelope,
-            attempts: self.attempts,
-            hops: self.hops,
-            relayed: self.relayed,
-            from: self.from,
-        }
-    }
-
-    fn retried(self) -> Self {
-        Self { attempts: self.attempts + 1, ..self }
-    }
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Arguments {
-    pub(super) bytes: usize,
-    /// The failure of the attempt to encode them.
-    pub(super) failure: Option<FailureCode>,
-}
-
-impl Payload for Arguments {
-    fn encode(&self) -> Result<Vec<u8>, Failure> {
-        match self.failure {
-            Some(code) => Err(Failure::new(code, "the arguments cannot be encoded")),
-            None => Ok(vec![0; self.bytes]),
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    fn deliver(self: Box<Self>, _: Header, _: Arc<dyn Recipient>) {
-        unreachable!("an engine delivers through effects");
-    }
-
-    fn answer(self: Box<Self>, _: Result<Vec<u8>, Failure>) {
-        unreachable!("an engine answers through effects");
-    }
-}
-
 /// What a parked call waits for.
 #[derive(Clone, Copy, PartialEq)]
 enum Awaited {
@@ -132,6 +77,8 @@ pub(super) struct Model {
     pub(super) written: Header,
     /// What the replica does with that call.
     pub(super) admission: Admission,
+    /// The last entry of the replica's log, and the last one whose changes are in its tables.
+    pub(super) entries: (u64, u64),
     /// The effects that the current event must have.
     pub(super) outcomes: Vec<Outcome>,
     /// The greatest number of slots that were needed at the same time.
@@ -152,6 +99,7 @@ impl Model {
             home: ShardId(options.index.into()),
             written: Header::new(written, "m".into(), Instant::MAX),
             admission: Admission::Elsewhere,
+            entries: (0, 0),
             outcomes: Vec::new(),
             most_in_flight: 0,
             engines: options.engines,
@@ -199,6 +147,10 @@ impl Model {
 
     fn deliver(&mut self, call: Call, shard: ShardId, leader: NodeId) {
         let Call { id, attempts, hops, relayed, .. } = call;
+        let ((last, persisted), is_administrative) = (self.entries, call.header.method.starts_with('$'));
+        let is_unpersisted = self.admission == Admission::Unpersisted
+            && call.header.address == self.written.address
+            && call.awaited.is_none_or(|awaited| awaited > persisted);
         if shard.0 as usize % self.engines != self.home.0 as usize {
             self.outcomes.push(Outcome::Passed { id, shard, attempts, hops, relayed });
         } else if shard != self.home || self.admission == Admission::Elsewhere {
@@ -208,9 +160,11 @@ impl Model {
             self.outcomes.push(Outcome::DeliveredAsNonLeader(id, shard));
         } else if !self.serves() {
             self.park(call, Awaited::Retry);
-        } else if self.admission == Admission::Unpersisted && call.header.address == self.written.address {
-            self.park(call, Awaited::Disk);
-        } else if call.header.method.starts_with('$') {
+        } else if is_unpersisted {
+            // An administrative call waits only for the entries that exist now.
+            let awaited = call.awaited.or_else(|| is_administrative.then_some(last));
+            self.park(Call { awaited, ..call }, Awaited::Disk);
+        } else if is_administrative {
             self.outcomes.push(Outcome::Administered(id, shard));
         } else {
             self.outcomes.push(Outcome::Delivered(id));

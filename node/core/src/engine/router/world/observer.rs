@@ -8,7 +8,8 @@ use gritmesh_runtime::{ActorAddress, Epoch, FailureCode, NodeId, Rng, ShardId};
 use gritmesh_sharding::Version;
 use gritmesh_testkit::{Checked, pick, require};
 
-use super::model::{Call, Outcome};
+use super::call::Call;
+use super::model::Outcome;
 use crate::engine::slot::{engine_of, index_of};
 use crate::engine::{Effect, Metric, Options, Outbound, Report, RoutedCall, Run};
 use crate::wire::{ArchivedWireMessage, Origin, WireMessage, held_from, refused_for, sender};
