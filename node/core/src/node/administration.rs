@@ -110,7 +110,7 @@ fn execute(
             return Ok(None);
         }
         ActorCommand::Send { key, delay_ms, method, arguments } => {
-            let arrived_ns = outside::unix_ns(&*node.environment.clock);
+            let arrived_ns = node.ticker.arrive(outside::unix_ns(&*node.environment.clock));
             let message = OutsideMessage { arrived_ns, key, delay_ms, method, arguments };
             return outside::keep_command(node, shard, address, message);
         }

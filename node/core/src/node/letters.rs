@@ -50,8 +50,10 @@ pub(super) async fn replay(
     attempt: u32,
 ) -> Result<Vec<u8>, Failure> {
     let request = u128::from_be_bytes(request_hash(None, &sent.method, &sent.arguments));
+    let has_own_key = sent.key.is_some();
     let key = sent.key.unwrap_or_else(|| format!("{ANSWER_KEY}{}\0{attempt}\0{request:x}", letter.id));
     let sender = sender_of(letter)?;
+    let may_have_copies = sender.is_none() && !has_own_key;
     let call = DynamicCall {
         address: receiver.clone(),
         method: sent.method,
@@ -70,14 +72,36 @@ pub(super) async fn replay(
     // A query makes no step, so the letter must be deleted separately. The same holds for a call that gets a recorded
     // answer. That happens if the client has sent the message twice, and both copies have become dead letters.
     if makes_no_step || answer.is_replayed {
-        let deletion = ActorCommand::DropLetter { sender, sequence: letter.sequence };
-        if let Err(failure) = administration::command(node, receiver, &deletion, None).await
-            && failure.code != FailureCode::NotFound
-        {
-            return Err(failure);
-        }
+        drop_letter(node, receiver, sender, letter.sequence).await?;
+    }
+    if may_have_copies && let Err(error) = drop_copies(node, receiver, letter).await {
+        tracing::warn!(%error, %receiver, "a replayed message from outside may still have another dead letter");
     }
     Ok(result)
+}
+
+/// Deletes the other letters of a message that a client has sent twice. The client's key cannot keep their replays from
+/// running the message again, because a refusal is recorded under it.
+async fn drop_copies(node: &Node, receiver: &ActorAddress, letter: &LetterStatus) -> Result<(), Failure> {
+    let letters: Vec<LetterStatus> = node.ask_about(receiver, ActorQuery::Letters, None).await?;
+    for copy in letters.iter().filter(|it| it.sender == letter.sender && it.id == letter.id) {
+        drop_letter(node, receiver, None, copy.sequence).await?;
+    }
+    Ok(())
+}
+
+/// Deletes a letter, unless it is gone already.
+async fn drop_letter(
+    node: &Node,
+    receiver: &ActorAddress,
+    sender: Option<ActorAddress>,
+    sequence: u64,
+) -> Result<(), Failure> {
+    match administration::command(node, receiver, &ActorCommand::DropLetter { sender, sequence }, None).await
+    {
+        Err(failure) if failure.code != FailureCode::NotFound => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 fn sender_of(letter: &LetterStatus) -> Result<Option<ActorAddress>, Failure> {

@@ -103,7 +103,7 @@ pub(super) fn check_waiting(
     Err(Failure::new(FailureCode::BadArguments, detail))
 }
 
-/// The current time in nanoseconds since 1970. It never goes back unless the wall clock jumps.
+/// The current time in nanoseconds since 1970. It goes back if the wall clock is corrected.
 pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
     const NS_PER_MS: u64 = 1_000_000;
     loop {

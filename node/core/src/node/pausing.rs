@@ -106,6 +106,9 @@ pub(super) async fn change(
         failures.extend(join_all(changes).await.into_iter().filter_map(Result::err));
     }
     let count = failures.len();
+    // The code may only say that nothing has changed if no shard has stored anything.
+    let is_unchanged =
+        count == markers.len() && !pauses.is_empty() && failures.iter().all(|it| it.code.is_not_executed());
     match failures.into_iter().next() {
         None => Ok(was_paused),
         Some(first) => {
@@ -114,7 +117,7 @@ pub(super) async fn change(
                 markers.len(),
                 first.detail
             );
-            Err(Failure { detail, ..first })
+            Err(Failure::new(if is_unchanged { first.code } else { FailureCode::Unknown }, detail))
         }
     }
 }

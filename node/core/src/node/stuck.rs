@@ -328,9 +328,13 @@ fn failure_of(message: &WaitingMessage) -> &Failure {
 /// no longer stored.
 fn method_of(node: &Node, message: &WaitingMessage) -> Option<String> {
     let (sender, receiver) = (ActorKey::of(&message.pair.sender), ActorKey::of(&message.pair.receiver));
-    let (disk, limits) = (&*node.environment.disk, &node.options.limits.shard.read);
-    let rows = pending_of_pair(&sender, &receiver, message.sequence, 1, disk, limits).ok()?;
-    rows.first().filter(|row| row.sequence == message.sequence).map(|row| row.method.to_string())
+    let read = |reads: &dyn Reads| {
+        let limits = &node.options.limits.shard.read;
+        let rows = pending_of_pair(&sender, &receiver, message.sequence, 1, reads, limits).ok()?;
+        rows.first().filter(|row| row.sequence == message.sequence).map(|row| row.method.to_string())
+    };
+    // A new message may not be in the tables yet.
+    read(&*node.environment.disk).or_else(|| read(&NewestRows::of(node, disk_tables::OUTBOX)))
 }
 
 impl Found {

@@ -24,12 +24,32 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut offices = LetterCluster::start(seed, if rng.chance(0.5) { 1 } else { 3 }, options);
     skip_one_sender(&mut offices, &mut rng)?;
     skip_from_outside(&mut offices, &mut rng)?;
+    replay_copies_after_refusal(&mut offices)?;
     if rng.chance(0.5) {
         wait_for_room(&mut offices, &mut rng)?;
     } else {
         skip_again(&mut offices, &mut rng)?;
     }
+    list_new_message(&mut offices)?;
     finish(&offices.sim)
+}
+
+/// A message is listed with its method as soon as it is stuck, even before the tables have it.
+fn list_new_message(offices: &mut LetterCluster) -> Result<(), String> {
+    let to = office("unopened");
+    offices.forward(&office("hasty"), &to, "stamp", "form")?;
+    for _ in 0..1_000 {
+        for node in (0..offices.sim.len()).map(|number| offices.node(number)).collect::<Vec<_>>() {
+            let query = StuckQuery::default();
+            let listing = node.stuck_of(node.info().node_id, &query, 100, Duration::from_secs(5));
+            let Ok(Ok(page)) = offices.sim.block_on(listing) else { continue };
+            if let Some(stuck) = page.stuck.iter().find(|it| it.actor == to.to_string()) {
+                return same("the method of a new stuck message", &stuck.method.as_deref(), &Some("stamp"));
+            }
+        }
+        offices.sim.advance(Duration::from_millis(10));
+    }
+    Err("a refused message is not listed".to_owned())
 }
 
 fn pause(offices: &mut LetterCluster, actor: &ActorAddress) -> Result<(), String> {
@@ -165,6 +185,35 @@ fn skip_from_outside(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), S
     }
     offices.await_letters(&to, 0)?;
     same("the forms of two copies", &offices.filed(&to)?, &vec![("copy".to_owned(), "outside".to_owned())])
+}
+
+/// The first replay of one of two copies is refused, which uses up the client's key. The message still runs once.
+fn replay_copies_after_refusal(offices: &mut LetterCluster) -> Result<(), String> {
+    let to = office("closed");
+    pause(offices, &to)?;
+    for count in [1, 2] {
+        offices.send(call_of(&to, "stamp", encoded(&("copy",))), "copy")?;
+        skip_stuck(offices, &to, count)?;
+    }
+    offices.command(&to, &ActorCommand::Resume)?;
+    let first = offices.letters(&to)?.remove(0);
+    let message = offices.message(&to, &first)?;
+    same(
+        "a replay in a closed office",
+        &offices.replay(&to, (&first, &message), 1),
+        &Err(FailureCode::ActorError),
+    )?;
+    offices.open(&to)?;
+    // A query reads the tables, which get the refusal a moment later.
+    offices.sim.advance(ATTEMPTS);
+    let message = offices.message(&to, &first)?;
+    same("the second attempt", &offices.replay(&to, (&first, &message), 2), &Ok(()))?;
+    offices.sim.advance(ATTEMPTS);
+    for letter in offices.letters(&to)? {
+        let message = offices.message(&to, &letter)?;
+        same("the replay of a copy", &offices.replay(&to, (&letter, &message), 1), &Ok(()))?;
+    }
+    same("the forms after a refused replay", &offices.filed(&to)?.len(), &1)
 }
 
 /// Makes more letters than the receiver has room for. The last message waits until a letter is dropped.
