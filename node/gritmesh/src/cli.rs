@@ -233,7 +233,7 @@ fn run(
             Ok(())
         }
     };
-    match done {
+    match done.and_then(|()| output.check_written()) {
         Ok(()) => ExitCode::SUCCESS,
         // Programs get the error as the node has sent it.
         Err(failed) if output.is_json() => output.failed(&failed),

@@ -32,7 +32,7 @@ pub use networks::IpNetwork;
 pub use range::RangeError;
 pub(crate) use range::{check_bundle_limits, check_secrets};
 pub use secrets::SecretString;
-pub(crate) use secrets::{lines, secret_lines};
+pub(crate) use secrets::{REDACTED, lines, secret_lines};
 pub use settings::{Limits, Settings, Timeouts};
 pub(crate) use units::parse_duration;
 pub use units::{Size, SizeError};

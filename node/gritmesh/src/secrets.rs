@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use gritmesh_runtime::admission::Secrets;
 use gritmesh_transport::listens_on_loopback;
 
-use crate::config::{SecretString, Settings, check_secrets, lines};
+use crate::config::{REDACTED, SecretString, Settings, check_secrets, lines};
 use crate::start_error::StartError;
 
 /// Reads the secrets, one from each line.
@@ -14,6 +14,9 @@ pub(crate) fn read_secrets(settings: &Settings) -> Result<Vec<String>, StartErro
     for place in &settings.secret {
         let text = reveal("secret", place)?.unwrap_or_default();
         secrets.extend(lines(&text).map(str::to_owned));
+    }
+    if secrets.iter().any(|secret| secret == REDACTED) {
+        return Err(StartError::SecretPlaceholder);
     }
     check_secrets(secrets.iter().map(String::as_str))?;
     Ok(secrets)

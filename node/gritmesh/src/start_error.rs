@@ -85,6 +85,11 @@ pub enum StartError {
         /// The error of the operating system.
         source: io::Error,
     },
+    /// The secret is the text that `--dump-config` prints in its place, which everybody knows.
+    #[error(
+        "the secret is the placeholder that `--dump-config` prints: replace it by the secret of the cluster"
+    )]
+    SecretPlaceholder,
     /// The token has a character that no HTTP header can carry.
     #[error(
         "the token has an invalid character: use letters, digits and punctuation for `--token`, without spaces"

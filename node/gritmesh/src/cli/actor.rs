@@ -26,6 +26,9 @@ const PAGE_STEPS: usize = 1000;
 /// Maximum number of steps to search for a step that the user names by its number or by the beginning of its id.
 const SEARCH_STEPS: usize = 100_000;
 
+/// The number of messages after which a node ends the list of an outbox.
+const OUTBOX_LISTED: usize = 1000;
+
 /// Number of digits of a step's id that tables show.
 const ID_DIGITS: usize = 12;
 const ID_DIGITS_ALL: usize = 64;
@@ -241,7 +244,10 @@ fn outbox(arguments: &SubjectArguments, output: &Output) -> Result<(), CommandEr
         [receiver, sequence, id, method, message["arguments"].to_string()]
     };
     output.table(["receiver", "number", "id", "method", "arguments"], messages.iter().map(row).collect());
-    output.note(&format!("{} messages are not acknowledged yet", messages.len()));
+    output.note(&match messages.len() {
+        OUTBOX_LISTED.. => format!("these are the first {OUTBOX_LISTED} messages by receiver: more may wait"),
+        all => format!("{all} messages are not acknowledged yet"),
+    });
     Ok(())
 }
 

@@ -85,7 +85,14 @@ fn decide(
 ) -> Result<(), CommandError> {
     let client = connection.client_with_timeout(DECISION_TIME_MAX)?;
     let mut progress = LoadProgress::new(output);
-    let decided = client.post(path, order).and_then(|value| until_loaded(&client, value, &mut progress));
+    let decided = client.post(path, order).and_then(|value| {
+        // The decision is made, so the error must not invite a retry: a second rollback would cancel the first, or go
+        // further back.
+        until_loaded(&client, value, &mut progress).map_err(|api_error| match api_error.is_retryable() {
+            true => ApiError::new("unknown_outcome", format!("it was decided, but: {}", api_error.detail())),
+            false => api_error,
+        })
+    });
     drop(progress);
     let hint = "the cluster may have done it; look at `deploy ls` before you retry";
     let value = decided.map_err(|api_error| hint_if_unknown(api_error.into(), hint))?;
@@ -148,6 +155,11 @@ fn until_loaded(
         match state {
             BuildState::Fetching | BuildState::Verifying => {}
             BuildState::Failed => return Err(ApiError::new("build_failed", detail)),
+            // A condition can fail while the build loads. With a share of zero, the build has no detail.
+            BuildState::Inactive if !detail.is_empty() => {
+                let detail = format!("{build_id} is loaded, but runs no actors: {detail}");
+                return Err(ApiError::new("deployment_refused", detail));
+            }
             _ => return Ok(value),
         }
         if Instant::now() >= end {

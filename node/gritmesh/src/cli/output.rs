@@ -1,8 +1,9 @@
 //! Output of commands, and their errors.
 
 use std::error::Error;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use comfy_table::Table;
@@ -115,40 +116,61 @@ pub(super) fn one_line(error: &dyn Error) -> String {
 }
 
 /// Writes results and messages.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Output {
     format: Format,
     /// The format of lines on standard error.
     log_format: LogFormat,
+    /// The first error of standard output.
+    unwritten: OnceLock<std::io::Error>,
 }
 
 impl Output {
     pub(super) const fn new(format: Format, log_format: LogFormat) -> Self {
-        Self { format, log_format }
+        Self { format, log_format, unwritten: OnceLock::new() }
     }
 
-    pub(super) fn is_json(self) -> bool {
+    pub(super) fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
-    /// Prints lines of the result. Ignores errors, because they mean that the reader has closed the pipe.
-    pub(super) fn line(self, text: &str) {
-        let _ = writeln!(std::io::stdout().lock(), "{}", printable(text));
+    /// Prints lines of the result.
+    pub(super) fn line(&self, text: &str) {
+        self.print(&printable(text));
+    }
+
+    /// The command continues after an error, because its work may be half done. A closed pipe is no error: the reader has
+    /// seen enough.
+    fn print(&self, line: &str) {
+        if let Err(error) = writeln!(std::io::stdout().lock(), "{line}")
+            && error.kind() != ErrorKind::BrokenPipe
+        {
+            self.unwritten.get_or_init(|| error);
+        }
+    }
+
+    /// Fails if a part of the result is lost, for example because standard output is a file on a full disk.
+    pub(super) fn check_written(&self) -> Result<(), CommandError> {
+        self.unwritten.get().map_or(Ok(()), |error| {
+            Err(CommandError::Broken(format!(
+                "the command is done, but its result cannot be written: {error}"
+            )))
+        })
     }
 
     /// Prints a line on standard error.
-    pub(super) fn note(self, text: &str) {
+    pub(super) fn note(&self, text: &str) {
         self.log("INFO", text, text);
     }
 
     /// Reports an error.
-    pub(super) fn error(self, reason: &str) {
+    pub(super) fn error(&self, reason: &str) {
         self.log("ERROR", reason, &format!("error: {}", one_row(reason)));
     }
 
     /// Prints a line on standard error. If logs are in JSON, the line has the format of a log line, but the log filter
     /// never hides it.
-    fn log(self, level: &str, message: &str, plain: &str) {
+    fn log(&self, level: &str, message: &str, plain: &str) {
         let line = match self.log_format {
             LogFormat::Pretty => printable(plain),
             LogFormat::Json => {
@@ -164,12 +186,12 @@ impl Output {
     }
 
     /// Prints a value as indented JSON, which is readable for people, too.
-    pub(super) fn json(self, value: &Value) {
-        let _ = writeln!(std::io::stdout().lock(), "{}", printable_json(&format!("{value:#}")));
+    pub(super) fn json(&self, value: &Value) {
+        self.print(&printable_json(&format!("{value:#}")));
     }
 
     /// Prints the result of a command: the value for programs, or the text for people.
-    pub(super) fn answer(self, value: &Value, text: &str) {
+    pub(super) fn answer(&self, value: &Value, text: &str) {
         match self.is_json() {
             true => self.json(value),
             false => self.line(text),
@@ -177,12 +199,12 @@ impl Output {
     }
 
     /// Prints a value as one line of JSON, for output that may have several values.
-    pub(super) fn json_line(self, value: &Value) {
-        let _ = writeln!(std::io::stdout().lock(), "{}", printable_json(&value.to_string()));
+    pub(super) fn json_line(&self, value: &Value) {
+        self.print(&printable_json(&value.to_string()));
     }
 
     /// Prints rows under a header.
-    pub(super) fn table<const N: usize>(self, header: [&str; N], rows: Vec<[String; N]>) {
+    pub(super) fn table<const N: usize>(&self, header: [&str; N], rows: Vec<[String; N]>) {
         let mut table = Table::new();
         table.load_style(NOTHING).set_header(header.map(str::to_uppercase));
         for row in rows {
@@ -192,7 +214,7 @@ impl Output {
     }
 
     /// Reports why a command failed, and returns its exit code.
-    pub(super) fn failed(self, failed: &CommandError) -> ExitCode {
+    pub(super) fn failed(&self, failed: &CommandError) -> ExitCode {
         if self.is_json() {
             self.json_line(&failed.document());
         }

@@ -1,3 +1,6 @@
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+
 use super::*;
 use crate::cli::arguments::MessageArguments;
 use crate::config::SecretString;
@@ -154,4 +157,40 @@ fn a_ref_needs_a_name() {
     let words = ["gritmesh", "grit", "ref", "set", "", "0a"];
     let error = command("gritmesh", &[]).try_get_matches_from(words).unwrap_err();
     assert!(error.to_string().contains("cannot be empty"), "{error}");
+}
+
+/// Serves every request with the same document. Returns the address.
+fn serve(document: serde_json::Value) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, body) = (listener.local_addr().unwrap().to_string(), document.to_string());
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let (mut stream, mut length) = (BufReader::new(stream.unwrap()), 0);
+            for line in stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()) {
+                if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
+                    length = value.trim().parse().unwrap();
+                }
+            }
+            stream.read_exact(&mut vec![0; length]).unwrap();
+            let head = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}", body.len());
+            write!(stream.get_mut(), "{head}\r\n\r\n{body}").unwrap();
+        }
+    });
+    address
+}
+
+#[test]
+fn a_push_fails_if_its_build_is_refused_after_the_load() {
+    let folder = tempfile::tempdir().unwrap();
+    let module = folder.path().join("cart.wasm");
+    std::fs::write(&module, b"\0asm\x01\0\0\0").unwrap();
+    for (detail, exit) in [("", 0), ("another build is current", 1)] {
+        let node = serve(serde_json::json!({
+            "upload": "u", "missing": [], "build_id": "cart-3-1", "hash": "h", "state": "inactive",
+            "ramp_percent": 100, "types": ["cart"], "activated_unix_ms": 1, "detail": detail,
+        }));
+        let words = ["gritmesh", "deploy", "push", module.to_str().unwrap(), "--node", &node];
+        let app = App::new(|builder: NodeBuilder| builder);
+        assert_eq!(app.run(words.into_iter().map(OsString::from)), ExitCode::from(exit), "{detail}");
+    }
 }

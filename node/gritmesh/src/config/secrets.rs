@@ -8,6 +8,9 @@ use serde::de::{Deserializer, SeqAccess, Visitor};
 /// Maximum size of a file with secrets. It is at least twice the size of all secrets that a node can have.
 const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
+/// What is printed in the place of a secret text. It is long enough for a secret, so printed settings can be loaded again.
+pub(crate) const REDACTED: &str = "<redacted: put it here>";
+
 /// A secret text, which is never printed. The value is empty, the text itself, or `@FILE` for the content of
 /// a file.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -56,8 +59,7 @@ impl SecretString {
         match self.0.as_str() {
             "" => "",
             file if file.starts_with('@') => file,
-            // The placeholder has at least the minimum length of a secret, so the printed settings can be loaded again.
-            _ => "<redacted: put it here>",
+            _ => REDACTED,
         }
     }
 }

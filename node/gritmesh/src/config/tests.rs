@@ -238,6 +238,14 @@ fn printed_settings_can_be_read_back() {
 }
 
 #[test]
+fn the_placeholder_of_a_dump_is_no_secret() {
+    let settings = Settings { secret: secret_lines("a real secret of the cluster"), ..Settings::default() };
+    let file = toml(&settings.to_toml());
+    let loaded = Layers::new().file(Some(file.path())).load().unwrap();
+    assert!(matches!(read_secrets(&loaded), Err(crate::start_error::StartError::SecretPlaceholder)));
+}
+
+#[test]
 fn secrets_are_not_printed() {
     let settings = Settings { secret: vec![SecretString::new("hunter2")], ..Settings::default() };
     for shown in [settings.to_toml(), format!("{settings:?}")] {

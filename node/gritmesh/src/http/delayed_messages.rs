@@ -40,7 +40,8 @@ impl DelayedMessages {
         delay: Duration,
         call: DynamicCall,
     ) -> Result<(), Problem> {
-        let kib = call.arguments.len() / 1024 + 1;
+        // A node that lacks the type accepts any name of a method.
+        let kib = (call.arguments.len() + call.method.len()) / 1024 + 1;
         let reservation = Reservation::from(&self.budget, call.address.tenant(), kib)?;
         let core: Weak<gritmesh_core::Node> = Arc::downgrade(core);
         let mut timers = self.timers.lock();

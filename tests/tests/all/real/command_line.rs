@@ -202,3 +202,12 @@ fn a_node_behind_a_proxy_is_asked_by_https() {
     assert!(refused.stderr.contains("certificate"), "{refused:?}");
     assert_eq!(cluster.add_one(0, "counter/a"), 6);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_result_that_cannot_be_written_is_a_failure() {
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let finished = Command::new(gritmesh()).args(["secret", "new"]).stdout(full).output().unwrap();
+    assert_eq!(finished.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&finished.stderr).contains("cannot be written"), "{finished:?}");
+}
