@@ -48,6 +48,11 @@ impl Identity {
         }
     }
 
+    /// Whether `data_dir` contains a key file, valid or not.
+    pub fn is_stored_in(data_dir: &Path) -> bool {
+        fs::symlink_metadata(data_dir.join(FILE_NAME)).is_ok()
+    }
+
     /// Creates a new identity without storing it.
     pub fn generate() -> Self {
         Self { pair: ed25519::Keypair::generate() }

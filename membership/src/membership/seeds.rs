@@ -169,11 +169,18 @@ impl Seeds {
     }
 
     /// Whether `holds` is true for a majority of the seed nodes. This node always counts towards the majority, but only
-    /// once, even if a seed address turned out to be its own. A host name counts if `holds` is true for any of its
-    /// addresses.
+    /// once, however many seeds lead to it. A host name counts if `holds` is true for any of its addresses.
     pub(super) fn majority(&self, mut holds: impl FnMut(SocketAddr) -> bool) -> bool {
-        let is_other = |seed: &&Seed| !matches!(seed.state, SeedState::Own | SeedState::LedBack { .. });
-        let others = || self.list.iter().filter(is_other);
+        let is_own =
+            |name: &Name| !name.resolved.is_empty() && name.addresses().all(|at| self.own.contains(&at));
+        let is_other = |seed: &&Seed| {
+            !matches!(seed.state, SeedState::Own | SeedState::LedBack { .. })
+                && !matches!(&seed.kind, Kind::Name(name) if is_own(name))
+        };
+        let others = || {
+            let mut seen = BTreeSet::new();
+            self.list.iter().filter(move |seed| seen.insert(seed.text.clone())).filter(is_other)
+        };
         let agreeing = others().filter(|seed| match &seed.kind {
             Kind::Address(address) => holds(*address),
             Kind::Name(name) => name.addresses().any(&mut holds),

@@ -1,7 +1,7 @@
 //! Starts a node in several steps. If one step fails, everything that the earlier steps started is stopped.
 //!
 //! ```text
-//! check the settings ─► lock and open the disk ─► identity ─► read the records ─► write the incarnation
+//! check the settings ─► lock and open the disk ─► read the records ─► write the incarnation ─► identity
 //!      ─► listen for HTTP and peers ─► create the node ─► run its network ─► serve HTTP
 //! ```
 //!
@@ -9,10 +9,13 @@
 //!
 //! The new incarnation is on disk before other nodes learn of this start. Otherwise a node could start twice
 //! with the same incarnation, and other nodes would take the second run for the first.
+//!
+//! The first incarnation is on disk before the key is created. So a key beside a database without an incarnation
+//! means that the database was lost, and never that a first start was interrupted.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use futures::channel::oneshot;
@@ -22,8 +25,8 @@ use gritmesh_core::{Catalog, DeploymentActor, NodeOptions, StoredRecords, stored
 use gritmesh_runtime::admission::Hello;
 use gritmesh_runtime::tokio::{SystemClock, TokioSpawn};
 use gritmesh_runtime::{
-    Batch, Disk, DiskError, Environment, NetworkEvent, NetworkHandler, NodeId, NodeInfo, Seed, TypesDigest,
-    WIRE_VERSION,
+    Batch, Change, Disk, DiskError, Environment, NetworkEvent, NetworkHandler, NodeId, NodeInfo, Seed,
+    TypesDigest, WIRE_VERSION,
 };
 use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
 use gritmesh_transport::{self as transport, Identity, ListenError, Peers};
@@ -64,9 +67,8 @@ pub(crate) async fn start(
     }
 
     let disk = open(settings.data.clone(), files).await?;
-    let identity = Identity::load_or_create(&settings.data)?;
     let start = stored_records(&*disk)?;
-    write_start(&*disk, &start, identity.node_id()).await?;
+    let identity = record_start(&*disk, &settings.data, &start).await?;
 
     let web = match http {
         Some(address) => Some(bind_http(address).await?),
@@ -197,10 +199,28 @@ async fn open(directory: PathBuf, files: Files) -> Result<Arc<RocksDisk>, OpenEr
     opened.await.expect("opening a disk does not panic, and the task is never aborted").map(Arc::new)
 }
 
-async fn write_start(disk: &dyn Disk, start: &StoredRecords, node: NodeId) -> Result<(), DiskError> {
-    let mut records = vec![gritmesh_core::incarnation(start.incarnation)];
+/// Stores the new incarnation, and returns the node's identity.
+async fn record_start(disk: &dyn Disk, data: &Path, start: &StoredRecords) -> Result<Identity, StartError> {
+    refuse_key_without_database(data, start)?;
+    write_synced(disk, gritmesh_core::incarnation(start.incarnation)).await?;
+    let identity = Identity::load_or_create(data)?;
+    claim_disk(disk, start, identity.node_id()).await?;
+    Ok(identity)
+}
+
+/// Under its old id, a node without its database would count as a copy of replicas that it no longer has.
+fn refuse_key_without_database(directory: &Path, start: &StoredRecords) -> Result<(), StartError> {
+    let is_empty = start.incarnation.0 == 1 && start.cluster.is_none();
+    if is_empty && Identity::is_stored_in(directory) {
+        return Err(StartError::KeyWithoutDatabase { directory: directory.to_owned() });
+    }
+    Ok(())
+}
+
+/// Records that the disk belongs to this node, unless it has an owner already.
+async fn claim_disk(disk: &dyn Disk, start: &StoredRecords, node: NodeId) -> Result<(), DiskError> {
     match start.owner {
-        None => records.push(gritmesh_core::owner(node)),
+        None => write_synced(disk, gritmesh_core::owner(node)).await?,
         Some(owner) if owner == node => {}
         Some(owner) => tracing::error!(
             owner = %owner.short(),
@@ -209,10 +229,14 @@ async fn write_start(disk: &dyn Disk, start: &StoredRecords, node: NodeId) -> Re
              restore it from a backup, or start with an empty directory"
         ),
     }
+    Ok(())
+}
+
+async fn write_synced(disk: &dyn Disk, record: Change) -> Result<(), DiskError> {
     let (written, wait) = oneshot::channel();
     // The result of `send` is ignored: this function awaits the channel's receiver below, so the receiver exists.
     let done = Box::new(move |result| drop(written.send(result)));
-    disk.write(Batch::synced(records).into(), done);
+    disk.write(Batch::synced(vec![record]).into(), done);
     wait.await.unwrap_or(Err(DiskError::Closed))
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use gritmesh_actor::RegistryError;
 use gritmesh_core::RecordError;
@@ -28,6 +29,16 @@ pub enum StartError {
     /// The node has no usable key.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The node's key exists, but the database that belongs to it is lost.
+    #[error(
+        "the data directory {} has a key, but its database is empty or missing: delete `identity.key` to start as a \
+         new node",
+        directory.display()
+    )]
+    KeyWithoutDatabase {
+        /// The data directory.
+        directory: PathBuf,
+    },
     /// An address does not parse.
     #[error("`{text}` is not an address to listen on: give `--{setting}` as HOST:PORT")]
     Address {

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::layout::{DATABASE, IDENTITY};
+use crate::layout::{DATABASE, IDENTITY, KEPT_FOLDERS};
 use crate::legacy::Legacy;
 use crate::open_error::OpenError;
 use crate::permissions;
@@ -41,9 +41,10 @@ fn foreign_file(directory: &Path) -> io::Result<Option<String>> {
     if directory.join(IDENTITY).is_file() || Legacy::is_in(directory) {
         return Ok(None);
     }
+    let is_kept = |name: &str| KEPT_FOLDERS.contains(&name) && directory.join(name).is_dir();
     // A first start that was interrupted leaves the database's folder without a database, so this folder is
     // allowed.
-    first_name(directory, |name| name != LOST_AND_FOUND && name != DATABASE)
+    first_name(directory, |name| name != LOST_AND_FOUND && name != DATABASE && !is_kept(name))
 }
 
 /// Finds a data file in a database folder that lacks the file [`CURRENT`]. RocksDB would consider such a folder empty,

@@ -6,6 +6,9 @@ pub(crate) const DATABASE: &str = "database";
 /// The file with the node's key, next to the database's folder.
 pub(crate) const IDENTITY: &str = "identity.key";
 
+/// The folders with the secrets of bundles and with compiled modules. An operator may put them into a new directory.
+pub(crate) const KEPT_FOLDERS: [&str; 2] = ["secrets", "modules"];
+
 /// The format of the records that this version writes. Increase it for every change that older versions would
 /// misread.
 pub(crate) const FORMAT: u32 = 1;

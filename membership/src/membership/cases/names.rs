@@ -1,4 +1,4 @@
-//! Cases in which the only seed is a name that resolves to all nodes.
+//! Cases in which the seeds are names: one that resolves to all nodes, or one for each node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,6 +20,9 @@ cases! {
     the_founder_waits_until_the_addresses_are_stable,
     the_name_must_have_the_expected_number_of_addresses,
     nodes_must_answer_again_once_the_addresses_are_stable,
+    the_first_of_several_names_founds_only_with_a_majority,
+    the_first_of_several_names_joins_the_cluster_of_the_others,
+    several_names_of_this_node_count_once,
 }
 
 /// Node `number`, whose only seed is a name.
@@ -138,4 +141,57 @@ fn nodes_must_answer_again_once_the_addresses_are_stable(seed: &Seed) {
     assert!(sent(&effects).iter().any(asks));
     answer(&mut bench, 2, None);
     assert!(founds(&run(&mut bench, Duration::from_secs(1), &[1, 2])));
+}
+
+/// Node 1, whose seeds are these names. Each comes with the node to which it resolves.
+fn listed(seed: &Seed, names: &[(&str, u16)]) -> Bench {
+    let seeds = names.iter().map(|(name, _)| (*name).to_owned()).collect();
+    let start =
+        Start { info: info(1), types: Vec::new(), cluster: None, seeds, own_addresses: vec![address(1)] };
+    Bench::started(seed, Options::default(), start)
+}
+
+/// Runs the machine for ten seconds, and returns whether it founds a cluster. The nodes in `answering` keep
+/// reporting that they have none.
+fn founds_with(bench: &mut Bench, names: &[(&str, u16)], answering: &[u16]) -> bool {
+    let mut effects = Vec::new();
+    for &number in answering {
+        effects.extend(bench.handle(Event::Connected(&hello(number, None))));
+    }
+    for _ in 0..20 {
+        for &(name, number) in names {
+            effects.extend(bench.handle(Event::Resolved { name, addresses: &[info(number).peer_address] }));
+        }
+        for &number in answering {
+            effects.extend(answer(bench, number, None));
+        }
+        effects.extend(bench.advance(millis(500)));
+    }
+    founds(&effects)
+}
+
+const THREE: [(&str, u16); 3] = [("a:7946", 1), ("b:7946", 2), ("c:7946", 3)];
+
+fn the_first_of_several_names_founds_only_with_a_majority(seed: &Seed) {
+    let mut bench = listed(seed, &THREE);
+    assert!(!founds_with(&mut bench, &THREE[..1], &[]), "names without addresses count as seeds");
+    assert!(!founds_with(&mut bench, &THREE, &[]), "the other seeds may have a cluster");
+    assert!(!founds_with(&mut bench, &THREE, &[4]), "node 4 is no seed");
+    assert!(founds_with(&mut bench, &THREE, &[3]));
+}
+
+fn the_first_of_several_names_joins_the_cluster_of_the_others(seed: &Seed) {
+    let mut bench = listed(seed, &THREE);
+    assert!(!founds_with(&mut bench, &THREE, &[]));
+    let mut effects = bench.handle(Event::Connected(&hello(2, Some(CLUSTER))));
+    effects.extend(answer(&mut bench, 2, Some(CLUSTER)));
+    assert!(effects.contains(&Effect::PersistCluster { cluster: CLUSTER, founded: false }));
+}
+
+fn several_names_of_this_node_count_once(seed: &Seed) {
+    let names = [("a:7946", 1), ("alias:7946", 1), ("a:7946", 1), ("b:7946", 2)];
+    assert!(founds_with(&mut listed(seed, &names[..3]), &names[..3], &[]), "there is no other seed");
+    let mut bench = listed(seed, &names);
+    assert!(!founds_with(&mut bench, &names, &[]), "one of two nodes is no majority");
+    assert!(founds_with(&mut bench, &names, &[2]));
 }

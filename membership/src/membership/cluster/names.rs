@@ -12,6 +12,9 @@
 //! [`Options::expect`](crate::Options::expect) addresses, and since then every other node behind the name has
 //! answered that it has no cluster. An address that has been missing from the name for `found_after` no
 //! longer counts.
+//!
+//! If the list has further seeds, a majority of the list must also have answered that it has no cluster. The name
+//! may belong to this node alone, and if its disk was replaced, only the other seeds know its former cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -58,7 +61,7 @@ impl Cluster {
     }
 
     /// Founds a cluster if the first seed address is a host name, this node has the lowest address of that
-    /// name, and all other nodes behind the name have answered that they have no cluster.
+    /// name, and all other nodes behind the name and a majority of the seeds have answered that they have no cluster.
     fn found_by_name(&mut self, context: &mut Context) {
         if !matches!(self.state, ClusterState::Searching) {
             return;
@@ -74,7 +77,8 @@ impl Cluster {
             let says = |peer: &Peer| peer.cluster.is_none() && recent(peer.reported_none);
             peers.values().any(|peer| peer.address == *address && says(peer))
         };
-        if others.iter().all(reported_none) {
+        let has_majority = self.seeds.majority(|address| reported_none(&address));
+        if has_majority && others.iter().all(reported_none) {
             self.found_now(context);
         }
     }

@@ -59,6 +59,21 @@ fn a_new_file_system_and_an_interrupted_first_start_are_accepted() {
 }
 
 #[test]
+fn the_folders_that_an_operator_keeps_are_accepted() {
+    for kept in ["secrets", "modules"] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(kept);
+        fs::write(&path, "").unwrap();
+        assert!(matches!(refusal(folder.path()), OpenError::Foreign { .. }), "a node has no such file");
+        fs::remove_file(&path).unwrap();
+        fs::create_dir(&path).unwrap();
+        fs::write(path.join("content"), "").unwrap();
+        drop(open(folder.path()));
+        assert_eq!(names(&path), ["content"]);
+    }
+}
+
+#[test]
 fn a_database_of_another_program_is_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let database = folder.path().join("database");

@@ -208,6 +208,24 @@ fn a_lost_key_is_named_with_the_remedy() {
     assert!(!node.process().stderr().contains("identity.key"));
 }
 
+/// Under its old id, the node would count as a copy of replicas that it no longer has.
+#[test]
+fn a_key_without_its_database_is_refused() {
+    let mut cluster = Cluster::start(1);
+    cluster.nodes[0].kill();
+    let data = cluster.nodes[0].data.clone();
+    fs::remove_dir_all(data.join("database")).unwrap();
+    // The first start finds no database, and the second finds the empty one that the first has created.
+    for _ in 0..2 {
+        let line =
+            refusal(cluster.folder.path(), ["--data", "node-1", "--listen", "127.0.0.1:0", "--http", "off"]);
+        assert_says(&line, &["node-1", "delete `identity.key`", "new node"]);
+    }
+    fs::remove_file(data.join("identity.key")).unwrap();
+    cluster.nodes[0].start();
+    cluster.until_whole();
+}
+
 /// If the command line is wrong, the output also shows the usage. The first line names the error.
 #[test]
 fn wrong_arguments_are_named() {
