@@ -16,7 +16,8 @@
 //! Each part owns its state: [`consensus`] wraps the library and knows the members. [`outbox`] holds messages
 //! back until the writes that they depend on are durable. [`lease`] manages leader leases. [`offers`] and
 //! [`installation`] are the two ends of a snapshot transfer. [`hibernation`] stops the heartbeats of idle
-//! shards. [`removal`] detects the end of membership. [`message`] and [`record`] are the encodings.
+//! shards. [`full_followers`] keeps entries away from full disks. [`removal`] detects the end of membership.
+//! [`message`] and [`record`] are the encodings.
 //!
 //! The caller must read the clock for `now` *after* the event that it reports: a follower's promise to a leader
 //! begins when the leader's message arrives, not earlier.
@@ -28,6 +29,7 @@ mod bytes;
 mod codec;
 mod consensus;
 mod exchange;
+mod full_followers;
 mod hibernation;
 mod inspection;
 mod installation;
@@ -55,6 +57,7 @@ use gritmesh_runtime::{Instant, NodeId, ShardId};
 
 pub use codec::{CommandReadError, LogCodec, WholeCommands};
 use consensus::Consensus;
+use full_followers::FullFollowers;
 use hibernation::{Hibernation, tick_after};
 pub use inspection::KeptCommands;
 use installation::Installation;
@@ -62,7 +65,6 @@ use lease::Lease;
 pub use limits::ReplicaLimits;
 pub use member::{Config, MEMBERS_MAX, MemberRole, ReplicaId, ShardMember};
 use member::{Reconfiguration, ReconfigureStep};
-use message::HeartbeatRound;
 pub use message::{MessageError, MessageHeader};
 use offers::Offers;
 pub use options::{COMMAND_BYTES_MAX, ReplicaOptions, ReplicaSetup};
@@ -78,7 +80,7 @@ pub use status::{
     FollowerStatus, InstallError, ProposeError, ReconfigureError, Reconfigured, ReplicaStatus, TransferError,
 };
 pub use tombstone::Tombstone;
-use transfer::LastTransfer;
+use transfer::{IncomingTransfer, LastTransfer};
 
 /// One shard's replicated log on one node.
 pub struct Replica {
@@ -90,10 +92,8 @@ pub struct Replica {
     hibernation: Hibernation,
     proposals: Proposals,
     last_transfer: LastTransfer,
-    /// The leadership transfer that made this replica start its last election.
-    accepted_transfer: Option<HeartbeatRound>,
-    /// A leadership transfer to this replica. It waits until this replica's whole log is durable and applied.
-    pending_transfer: Option<(message::Message, u64)>,
+    incoming_transfer: IncomingTransfer,
+    full_followers: FullFollowers,
     /// The latest time that a caller has passed in.
     now: Instant,
     next_tick: Instant,
@@ -146,8 +146,8 @@ impl Replica {
             hibernation: Hibernation::new(now),
             proposals: Proposals::default(),
             last_transfer: LastTransfer::default(),
-            accepted_transfer: None,
-            pending_transfer: None,
+            incoming_transfer: IncomingTransfer::default(),
+            full_followers: FullFollowers::default(),
             now,
             next_tick: tick_after(now, setup.options.tick),
             announced: Role::Follower { leader: None },
@@ -305,6 +305,11 @@ impl Replica {
         self.consensus.leads() && !self.consensus.members().quarantined().is_empty()
     }
 
+    /// Whether this replica leads, and sends entries to full voters because those with room do not keep up.
+    pub const fn needs_full_followers(&self) -> bool {
+        self.full_followers.is_majority_overdue()
+    }
+
     /// Whether the voter on `node` answers this leader and has caught up. If not, a leadership transfer to it
     /// would fail and leave the shard without a leader for a while. This call wakes a hibernating voter,
     /// which may then answer soon.
@@ -312,6 +317,7 @@ impl Replica {
         self.observe_time(now);
         let voter = possible_transferees(&self.consensus).find(|it| it.node == node).map(|it| it.replica);
         let Some(replica) = voter.filter(|_| self.consensus.leads()) else { return false };
+        self.full_followers.prepare_transfer(self.now, replica);
         if !self.lease.is_answered_by(self.now, replica) {
             self.wake(now);
             return false;

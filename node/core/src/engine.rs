@@ -69,7 +69,7 @@ pub(crate) use routes::Routes;
 
 use crate::machine::Machine;
 use crate::shard::advance::Frames;
-use crate::shard::{Shard, ShardError, ShardEvent, Shards, expiry, log_persisted};
+use crate::shard::{Shard, ShardError, ShardEvent, Shards, expiry, log_persisted, refuse_queued};
 use crate::watcher::Mark;
 use crate::wire::LogMessages;
 use context::{Context, Shared};
@@ -233,7 +233,7 @@ impl Engine {
         match self.shared.writer.handle_completed(now, result) {
             Completed::Durable(durable) => self.durable(now, durable, out),
             Completed::Postponed => {}
-            Completed::Full => self.shards.values_mut().for_each(|shard| shard.refuse_queued(out)),
+            Completed::Full => refuse_queued(&mut self.shards, out),
             Completed::Failed(error) => self.halt(now, format!("the disk failed: {error}"), out),
         }
     }

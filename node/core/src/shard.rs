@@ -28,6 +28,7 @@ mod error;
 mod event;
 pub(crate) mod expiry;
 mod expiry_scan;
+mod full_disks;
 pub(crate) mod key_ranges;
 mod outcome;
 pub(crate) mod outputs;
@@ -49,7 +50,7 @@ use gritmesh_sharding::{Config, Replica, ReplicaId, ReplicaStatus, Stored};
 
 pub(crate) use commits::{Commit, not_led, notify};
 pub(crate) use error::ShardError;
-pub(crate) use event::{DueCut, ShardEvent, callback, log_persisted};
+pub(crate) use event::{DueCut, ShardEvent, callback, log_persisted, refuse_queued};
 pub(crate) use outputs::Outputs;
 pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;
@@ -140,6 +141,7 @@ impl Shard {
 
     /// Handles a Raft message.
     pub(crate) fn handle_message(&mut self, from: NodeId, message: &[u8], context: &mut Context<'_>) {
+        self.replica.set_disk_full(from, context.shared.full_peers.contains(context.now, from));
         if self.replica.handle_message(context.now, from, message).is_err() {
             context.out.push(Effect::Count(Metric::MalformedConsensus));
         }
@@ -173,7 +175,8 @@ impl Shard {
             self.time.stamp_answer(now, self.id, &mut commit.command, &*options.disk);
             self.time.date_letter(now, self.id, &mut commit.command, &*options.disk);
         }
-        let room = context.shared.lacks_room(now, &self.config, commit.frees_space);
+        let Self { replica, config, rebalancer, .. } = self;
+        let room = full_disks::refusal(replica, config, rebalancer, commit.frees_space, context);
         if let Some(failure) = self.refusal(context).or(room) {
             return notify(commit.on_commit, Err(failure), context.out);
         }
@@ -207,11 +210,6 @@ impl Shard {
             return Some(not_led(self.id));
         }
         self.commits.why_full(context.shared.options.limits.engine.waiting)
-    }
-
-    /// Refuses the changes that are not proposed yet, because the disk is full.
-    pub(crate) fn refuse_queued(&mut self, out: &mut Effects) {
-        self.commits.refuse_queued(out);
     }
 
     /// Handles the end of an eviction: the actors that were in memory at its start have been removed.

@@ -6,7 +6,6 @@
 //! module.
 
 use gritmesh_runtime::{Instant, NodeId};
-use raft::StateRole;
 use raft::prelude::{Message as RaftMessage, MessageType};
 
 use super::hibernation::{Hibernation, tick_after};
@@ -54,7 +53,7 @@ impl Replica {
             // The leader will replace the quarantined replica. The message also wakes a hibernating leader.
             Body::Quarantined => self.dirty |= self.consensus.members_mut().note_quarantined(sender),
             Body::Vote { transfer, .. } => self.handle_vote_request(message, transfer),
-            Body::TimeoutNow { round } => self.handle_timeout_now(message, round),
+            Body::TimeoutNow { round } => self.handle_timeout_now((message, round)),
             Body::HeartbeatAnswer { round, hibernating, .. } => {
                 self.handle_heartbeat_answer(message, round, hibernating)
             }
@@ -122,29 +121,25 @@ impl Replica {
         }
     }
 
-    /// Handles `TimeoutNow`, the last message of a leadership transfer: this replica starts an election. It ignores the
-    /// message if it has seen a heartbeat round newer than `round`.
-    fn handle_timeout_now(&mut self, message: Message, round: u64) {
-        let raft = self.consensus.raft();
-        let of_leader = message.term == raft.term && raft.leader_id == message.header.from.0;
-        let transfer = HeartbeatRound { term: message.term, round };
-        let accepted = self.lease.accepts(Some(transfer)) && self.lease.may_vote(self.now, Some(transfer));
-        if !of_leader || raft.state != StateRole::Follower || !accepted {
-            return;
-        }
-        if !self.is_persisted() || raft.raft_log.committed > raft.raft_log.applied {
-            // The transfer waits, because the last entries are not yet durable or not yet applied. The `raft`
-            // library allows no election while a configuration change is unapplied.
-            self.pending_transfer = Some((message, round));
-            return;
-        }
-        self.accepted_transfer = Some(transfer);
-        self.consensus.step(message, false);
+    fn handle_timeout_now(&mut self, message: (Message, u64)) {
+        let (now, is_persisted) = (self.now, self.is_persisted());
+        self.incoming_transfer.handle_timeout_now(
+            now,
+            message,
+            is_persisted,
+            &self.lease,
+            &mut self.consensus,
+        );
+    }
+
+    /// Records whether the disk of a node is full. The caller reports this before each message of the node.
+    pub fn set_disk_full(&mut self, node: NodeId, is_full: bool) {
+        self.full_followers.set_full(node, is_full, &self.consensus);
     }
 
     fn handle_heartbeat_answer(&mut self, message: Message, round: u64, hibernating: bool) {
         let (from, term) = (message.header.from, message.term);
-        self.consensus.step(message, false);
+        self.full_followers.handle_heartbeat_answer(message, &mut self.consensus);
         if !self.consensus.leads() || self.consensus.raft().term != term {
             return;
         }
@@ -179,10 +174,11 @@ impl Replica {
             return self.removal.take_unreported().then(|| Progress { removed: true, ..progress });
         }
         self.flush();
-        if let Some((message, round)) = self.pending_transfer.take() {
-            self.handle_timeout_now(message, round);
+        if let Some(message) = self.incoming_transfer.take_pending() {
+            self.handle_timeout_now(message);
         }
         self.consensus.act_for_quarantined();
+        self.full_followers.update(self.now, &mut self.consensus);
         let ready = self.consensus.has_ready();
         if !ready && !self.dirty && self.outbox.is_empty() && !self.has_unreported() {
             return None;
@@ -281,7 +277,7 @@ impl Replica {
             hibernating: self.hibernation.is_hibernating(),
             hibernate: leads && !self.hibernation.is_awake(),
             min_matched: consensus.min_matched(),
-            transfer: self.accepted_transfer,
+            transfer: self.incoming_transfer.accepted(),
             config: consensus.log().offered().map(|meta| &meta.config),
             bytes_max: consensus.setup().limits.message_bytes,
         };

@@ -53,6 +53,11 @@ impl MessageHeader {
         self.is_from_leader() && destroyed.is_none_or(is_new)
     }
 
+    /// Whether the message may add entries to the receiver's log.
+    pub fn is_append(&self) -> bool {
+        body::is_append(self.kind)
+    }
+
     /// Whether only leaders send this kind of message.
     pub(super) fn is_from_leader(&self) -> bool {
         body::is_from_leader(self.kind)

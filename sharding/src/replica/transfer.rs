@@ -1,4 +1,5 @@
-//! Gives the target of a leadership transfer enough time to win its election, and avoids repeating a failed transfer.
+//! The two ends of a leadership transfer. The leader gives the target enough time to win its election, and avoids
+//! repeating a failed transfer.
 //!
 //! The `raft` library gives up a transfer one election timeout after its start. If the target catches up late, the
 //! leader sends `TimeoutNow` just before that deadline. The leader would then accept commands again, and lose them
@@ -10,10 +11,13 @@
 //! and stops the shard for an election timeout. So the next target must have the entries that the last transfer needed.
 
 use gritmesh_runtime::Instant;
+use raft::StateRole;
 use raft::prelude::MessageType;
 
 use super::consensus::Consensus;
+use super::lease::Lease;
 use super::member::ReplicaId;
+use super::message::{HeartbeatRound, Message};
 
 /// The last leadership transfer that this replica has begun.
 #[derive(Debug, Default)]
@@ -51,5 +55,52 @@ impl LastTransfer {
             let most = (consensus.setup().options.election_ticks as usize).saturating_sub(2);
             consensus.call(|raw| raw.raft.election_elapsed = raw.raft.election_elapsed.min(most));
         }
+    }
+}
+
+/// Leadership transfers to this replica.
+#[derive(Default)]
+pub(super) struct IncomingTransfer {
+    /// The transfer that made this replica start its last election.
+    accepted: Option<HeartbeatRound>,
+    /// A `TimeoutNow` message and its heartbeat round. It waits until the whole log is durable and applied.
+    pending: Option<(Message, u64)>,
+}
+
+impl IncomingTransfer {
+    pub(super) const fn accepted(&self) -> Option<HeartbeatRound> {
+        self.accepted
+    }
+
+    /// Handles `TimeoutNow`, the last message of a transfer: this replica starts an election. It ignores the message if
+    /// it has seen a heartbeat round newer than `round`.
+    pub(super) fn handle_timeout_now(
+        &mut self,
+        now: Instant,
+        (message, round): (Message, u64),
+        is_persisted: bool,
+        lease: &Lease,
+        consensus: &mut Consensus,
+    ) {
+        let raft = consensus.raft();
+        let of_leader = message.term == raft.term && raft.leader_id == message.header.from.0;
+        let transfer = HeartbeatRound { term: message.term, round };
+        let accepted = lease.accepts(Some(transfer)) && lease.may_vote(now, Some(transfer));
+        if !of_leader || raft.state != StateRole::Follower || !accepted {
+            return;
+        }
+        if !is_persisted || raft.raft_log.committed > raft.raft_log.applied {
+            // The transfer waits, because the last entries are not yet durable or not yet applied. The `raft`
+            // library allows no election while a configuration change is unapplied.
+            self.pending = Some((message, round));
+            return;
+        }
+        self.accepted = Some(transfer);
+        consensus.step(message, false);
+    }
+
+    /// Takes the message that waits, so that the caller can handle it again.
+    pub(super) const fn take_pending(&mut self) -> Option<(Message, u64)> {
+        self.pending.take()
     }
 }

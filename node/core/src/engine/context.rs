@@ -138,6 +138,13 @@ impl Shared {
             .then(|| disk_full("the shard's replicas with free disks are no majority"))
     }
 
+    /// Whether followers accept entries. A leader that needs a full follower sends it all missed entries, which must
+    /// not use up the part of the reserve that the node needs to vote and to restart. Leaders repeat dropped entries.
+    pub(super) fn has_room_for_entries(&self) -> bool {
+        let disk = &self.options.disk;
+        disk.has_room() || disk.space().is_none_or(|space| space.free_bytes >= space.reserve_bytes / 16 * 9)
+    }
+
     /// Returns a number that this engine has not used yet, to identify a snapshot stream or the plan of a cut.
     pub(crate) const fn next_number(&mut self) -> u64 {
         self.numbers += 1;

@@ -34,6 +34,10 @@ impl FullPeers {
         }
     }
 
+    pub(crate) fn contains(&self, now: Instant, peer: NodeId) -> bool {
+        self.until.get(&peer).is_some_and(|until| *until > now)
+    }
+
     /// Whether too few voters have free disk space to form a majority. In a joint configuration, a commit needs
     /// majorities of the new and of the old voters.
     pub(super) fn lack_majority(&self, now: Instant, config: &Config) -> bool {
@@ -46,7 +50,7 @@ impl FullPeers {
         let (mut voters, mut full) = (0, 0);
         for voter in among {
             voters += 1;
-            full += usize::from(self.until.get(&voter.node).is_some_and(|until| *until > now));
+            full += usize::from(self.contains(now, voter.node));
         }
         full > 0 && voters - full <= voters / 2
     }

@@ -83,11 +83,15 @@ impl Engine {
     ) {
         self.shared.full_peers.update(now, from, messages.iter().any(Vec::is_empty));
         self.shared.returned_peers.handle_contact(now, from);
+        let takes_entries = self.shared.has_room_for_entries();
         for message in messages.iter().filter(|message| !message.is_empty()) {
             let Ok(header) = MessageHeader::read(message) else {
                 out.push(Effect::Count(Metric::MalformedConsensus));
                 continue;
             };
+            if header.is_append() && !takes_entries {
+                continue;
+            }
             let id = header.shard;
             if !self.shared.options.serves(id) || !self.find_or_join(now, from, (&header, message), out) {
                 continue;

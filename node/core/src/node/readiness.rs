@@ -187,7 +187,11 @@ fn has_settled(node: &Node) -> bool {
     // If this node's build cannot run the calls or messages of a shard, another node may keep the shard although
     // placement assigns it to this node. This node does not wait for that shard.
     let now = node.environment.clock.now();
-    let is_kept = |it: &Move| it.missing == Missing::Handover && node.builds.is_kept_elsewhere(now, it.shard);
+    // Nor does any leader hand a shard to a node whose disk is full.
+    let is_full = || !node.environment.disk.has_room();
+    let is_kept = |it: &Move| {
+        it.missing == Missing::Handover && (node.builds.is_kept_elsewhere(now, it.shard) || is_full())
+    };
     node.lifecycle.has_settled(|| {
         node.machines.peek_control(|control| control.placement().is_settled(is_kept))
             && lagging_replicas(node) == 0

@@ -178,6 +178,11 @@ pub(crate) fn log_persisted(shards: &mut Shards, numbers: Vec<(ShardId, u64)>, c
     }
 }
 
+/// Refuses the changes that are not proposed yet, because the disk has refused a batch.
+pub(crate) fn refuse_queued(shards: &mut Shards, out: &mut Effects) {
+    shards.values_mut().for_each(|shard| shard.commits.refuse_queued(out));
+}
+
 /// Handles the outcome of a reminder. `end` is the command that removes or replaces a message from outside.
 fn handle_fired(
     shard: &mut Shard,

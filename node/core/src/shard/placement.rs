@@ -28,12 +28,21 @@ pub(super) struct Rebalancer {
     wait: Option<(&'static str, Option<Instant>)>,
     /// The node that should lead because of its build, and when this request expires.
     successor: Option<(NodeId, Instant)>,
+    /// Until when a voter with free disk space should take over, because this node has refused a change.
+    seeks_room_until: Instant,
 }
 
 impl Rebalancer {
     /// Creates a rebalancer without a target.
     pub(super) const fn new() -> Self {
-        Self { target: None, repeated_at: Instant::ZERO, learner_since: None, wait: None, successor: None }
+        Self {
+            target: None,
+            repeated_at: Instant::ZERO,
+            learner_since: None,
+            wait: None,
+            successor: None,
+            seeks_room_until: Instant::ZERO,
+        }
     }
 
     pub(super) fn set(&mut self, now: Instant, target: TargetPlacement) {
@@ -55,6 +64,15 @@ impl Rebalancer {
         self.successor.take_if(|(node, _)| is_able(*node)).map(|(node, _)| node)
     }
 
+    /// Records that a voter with free disk space should lead, if one becomes able to do so before `until`.
+    pub(super) const fn seek_room(&mut self, until: Instant) {
+        self.seeks_room_until = until;
+    }
+
+    pub(super) fn seeks_room(&self, now: Instant) -> bool {
+        now < self.seeks_room_until
+    }
+
     /// Records what the move waits for. Returns true once, when it has waited for the same thing for `patience`.
     pub(super) fn handle_wait(&mut self, now: Instant, waits_for: &'static str, patience: Duration) -> bool {
         self.wait.take_if(|(before, _)| *before != waits_for);
@@ -64,7 +82,7 @@ impl Rebalancer {
 
     /// Forgets the target placement, because the shard has reached it.
     pub(super) fn handle_arrival(&mut self) {
-        *self = Self { successor: self.successor, ..Self::new() };
+        *self = Self { successor: self.successor, seeks_room_until: self.seeks_room_until, ..Self::new() };
     }
 
     pub(super) fn clear(&mut self) {
@@ -140,10 +158,13 @@ impl TargetPlacement {
     }
 
     /// The nodes that may take over the leadership, best first. The target's leader comes first. If this node must give
-    /// up the shard, the target's other voters follow.
-    pub(super) fn successors(&self, me: NodeId) -> impl Iterator<Item = NodeId> {
+    /// up the shard, the target's other voters follow. Only then may a node with a full disk lead, as the last choice.
+    pub(super) fn successors(&self, me: NodeId, is_full: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
         let others = self.voters.iter().filter(move |node| **node != me && self.is_urgent);
-        std::iter::once(&self.leader).chain(others).copied()
+        let mut nodes: Vec<NodeId> = std::iter::once(&self.leader).chain(others).copied().collect();
+        nodes.retain(|node| self.is_urgent || !is_full(*node));
+        nodes.sort_by_key(|node| is_full(*node));
+        nodes
     }
 }
 

@@ -5,8 +5,8 @@
 use gritmesh_runtime::{Instant, NodeId};
 use gritmesh_sharding::{Config, Reconfigured, Replica};
 
-use super::Shard;
 use super::placement::{Goal, Rebalancer, TargetPlacement};
+use super::{Shard, full_disks};
 use crate::engine::context::Context;
 use crate::engine::effect::{Effect, Report};
 
@@ -33,10 +33,15 @@ pub(super) fn rebalance(shard: &mut Shard, context: &mut Context<'_>) {
         return;
     }
     let Shard { replica, config, rebalancer, .. } = shard;
+    let with_room = full_disks::successor(replica, config, rebalancer, context);
     let (now, me) = (context.now, context.shared.options.me);
-    let action = match rebalancer.take_successor(now, |node| replica.can_transfer_to(now, node)) {
+    let is_full = |node| context.shared.full_peers.contains(now, node);
+    let for_build = || rebalancer.take_successor(now, |node| replica.can_transfer_to(now, node));
+    let action = match with_room.or_else(for_build) {
         Some(successor) => Action::HandOver(successor),
-        None if !replica.has_quarantined_members() => pursue_goal(now, me, rebalancer, replica, config),
+        None if !replica.has_quarantined_members() => {
+            pursue_goal(now, me, is_full, rebalancer, replica, config)
+        }
         None if context.shared.options.sabotage.keeps_lost_replicas() => Action::None,
         None => remove_lost(now, replica, config),
     };
@@ -74,13 +79,14 @@ pub(super) fn wake_if_unlisted(shard: &mut Shard, context: &mut Context<'_>) {
 fn pursue_goal(
     now: Instant,
     me: NodeId,
+    is_full: impl Fn(NodeId) -> bool,
     rebalancer: &mut Rebalancer,
     replica: &mut Replica,
     config: &Config,
 ) -> Action {
     let action = match rebalancer.goal(now, config) {
         Goal::Stay => Action::None,
-        Goal::Reach(target) => approach(now, me, target, replica, config),
+        Goal::Reach(target) => approach(now, me, is_full, target, replica, config),
         Goal::AskForTarget => Action::AskForTarget,
         Goal::RemoveLearner => keep_voters(now, replica, config),
     };
@@ -95,6 +101,7 @@ fn pursue_goal(
 fn approach(
     now: Instant,
     me: NodeId,
+    is_full: impl Fn(NodeId) -> bool,
     target: &TargetPlacement,
     replica: &mut Replica,
     config: &Config,
@@ -116,8 +123,10 @@ fn approach(
     if target.wants_other_leader(me, config) {
         // An unreachable or lagging node is never chosen as the next leader, because the shard would not be served
         // until the transfer timed out.
-        let successor = target.successors(me).find(|node| replica.can_transfer_to(now, *node));
-        return successor.map_or(Action::Wait("the next leader to answer and catch up"), Action::HandOver);
+        let successor =
+            target.successors(me, is_full).into_iter().find(|node| replica.can_transfer_to(now, *node));
+        return successor
+            .map_or(Action::Wait("the next leader to answer, catch up and have room"), Action::HandOver);
     }
     if target.has_voters_of(config) { Action::Arrived } else { Action::None }
 }
@@ -196,7 +205,7 @@ mod tests {
         fn after(&mut self, pause: Duration) -> Vec<MemberRole> {
             self.now += pause;
             let config = self.replica.status().config;
-            pursue_goal(self.now, ME, &mut self.rebalancer, &mut self.replica, &config);
+            pursue_goal(self.now, ME, |_| false, &mut self.rebalancer, &mut self.replica, &config);
             self.settle();
             self.replica.status().config.members.iter().map(|member| member.role).collect()
         }
@@ -208,7 +217,8 @@ mod tests {
         bench.replica.reconfigure(bench.now, &[ME, OTHER]).unwrap();
         bench.settle();
         let config = bench.replica.status().config;
-        let mut action = || pursue_goal(bench.now, ME, &mut bench.rebalancer, &mut bench.replica, &config);
+        let mut action =
+            || pursue_goal(bench.now, ME, |_| false, &mut bench.rebalancer, &mut bench.replica, &config);
         assert_eq!([action(), action()], [Action::AskForTarget, Action::None]);
     }
 

@@ -128,6 +128,10 @@ pub(super) fn is_from_leader(kind: u8) -> bool {
     matches!(kind, APPEND | HEARTBEAT | SNAPSHOT)
 }
 
+pub(super) fn is_append(kind: u8) -> bool {
+    kind == APPEND
+}
+
 pub(super) fn is_from_candidate(kind: u8) -> bool {
     kind == VOTE
 }

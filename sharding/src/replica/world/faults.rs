@@ -47,6 +47,12 @@ impl World {
         }
     }
 
+    /// The nodes take turns: each reports a full disk for two seconds, and overlaps with the next one for half of that.
+    pub(super) fn reports_full_disk(&self, at: usize) -> bool {
+        let turn = (self.time() / (1_000 * MILLI)) as usize + at;
+        self.plan.full_disks && self.plan.chaos && turn % self.nodes.len() < 2
+    }
+
     /// May crash a node that is about to write a new term or vote, so that the write may be lost.
     pub(super) fn maybe_crash_while_voting(&mut self, at: usize) {
         // Before the first commit, a crash could lose the whole shard: its records may not be on disk yet.

@@ -42,6 +42,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     let limits = ReplicaLimits { hibernate_after, ..limits };
     let plan = Plan {
         floods,
+        full_disks: seed % 5 == 4,
         wakes: hibernates,
         // Bursts are smaller with small messages, a short log or a high latency. Otherwise no follower could catch up.
         burst: match (is_narrow, latency > Duration::ZERO) {

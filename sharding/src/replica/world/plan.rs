@@ -18,6 +18,8 @@ pub(in crate::replica) struct Plan {
     pub(in crate::replica) idles: bool,
     /// Whether isolated leaders get many commands at once.
     pub(in crate::replica) floods: bool,
+    /// Whether nodes report full disks while there are faults.
+    pub(in crate::replica) full_disks: bool,
     /// Whether requests wake the replicas, as on a real node. There are none in the periods without proposals.
     pub(in crate::replica) wakes: bool,
     /// Maximum number of commands that are proposed in one burst.
@@ -46,6 +48,7 @@ impl Default for Plan {
             proposals: true,
             idles: false,
             floods: false,
+            full_disks: false,
             wakes: false,
             burst: 3,
             drift_ppm: 500,

@@ -36,7 +36,9 @@ impl World {
             }
             self.nodes[to].replica = Some(Replica::join(self.setup(to), header.to, now));
         }
+        let is_full = self.reports_full_disk(from);
         let replica = self.nodes[to].replica.as_mut().expect("the replica was just checked or created");
+        replica.set_disk_full(node(from), is_full);
         let result = replica.handle_message(now, node(from), bytes);
         if let Err(error) = result
             && error != MessageError::Misdirected

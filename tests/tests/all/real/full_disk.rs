@@ -37,7 +37,7 @@ impl Mount {
     /// Fills the file system until only `mib` are free.
     fn leave(&self, mib: u64) {
         let mut ballast = File::options().create(true).append(true).open(self.ballast()).unwrap();
-        while free_mib(self.0.path()) > mib {
+        while free_kib(self.0.path()) / 1024 > mib {
             ballast.write_all(&vec![1; MIB as usize]).unwrap();
         }
     }
@@ -50,11 +50,11 @@ impl Drop for Mount {
     }
 }
 
-fn free_mib(path: &Path) -> u64 {
+fn free_kib(path: &Path) -> u64 {
     let output = Command::new("stat").args(["-f", "-c", "%a %S"]).arg(path).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let numbers: Vec<u64> = text.split_whitespace().map(|word| word.parse().unwrap()).collect();
-    numbers[0] * numbers[1] / MIB
+    numbers[0] * numbers[1] / 1024
 }
 
 #[test]
@@ -109,6 +109,45 @@ fn a_disk_that_the_node_fills_refuses_changes_at_once_and_nothing_hangs() {
     assert_eq!(web.call("counter/a", "add", &json!([1])), Ok(json!(sum + 1)), "at once");
     until("the node says so", || (web.metric("gritmesh_disk_full") as u64 == 0).then_some(()));
     cluster.nodes[0].process().logs("the disk has free space again");
+    cluster.nodes[0].kill();
+}
+
+#[test]
+fn one_full_node_of_three_keeps_its_reserve_and_the_cluster_accepts_changes() {
+    let Some(mount) = Mount::new(300) else { return };
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.nodes[0].data = mount.0.path().join("node");
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    cluster.until_whole();
+    let actors: Vec<String> = (0..12).map(|number| format!("counter/{number}")).collect();
+    let led =
+        (0..).map(|number| format!("counter/led-{number}")).find(|it| cluster.host_of(it) == 0).unwrap();
+    let actors = [actors, vec![led.clone()]].concat();
+    mount.leave(120);
+    let web = cluster.nodes[1].web.clone();
+    // The node learns of the ballast with its next write.
+    let mut keys = (0..).map(|number| format!("probe-{number}"));
+    until("a change is refused", || {
+        let refused = web.keyed(&led, "add", &json!([0]), &keys.next().unwrap()).err();
+        refused.map(|code| assert_eq!(code, "disk_full"))
+    });
+    let add = |actor: &str, round: u64| {
+        let key = format!("{round}-{}", "k".repeat(1_000));
+        assert_eq!(until("a change is accepted", || web.keyed(actor, "add", &json!([1]), &key).ok()), round);
+    };
+    actors.iter().for_each(|actor| add(actor, 1));
+    let free = || free_kib(mount.0.path());
+    let before = free();
+    (2..=60).for_each(|round| actors.iter().for_each(|actor| add(actor, round)));
+    // The keys of these changes alone have 750 KiB.
+    assert!(free() + 250 > before, "the full node has used {} KiB of its reserve", before - free());
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.until_whole();
+    fs::remove_file(mount.ballast()).unwrap();
+    until("the node leads again", || (cluster.host_of(&led) == 0).then_some(()));
+    cluster.nodes[2].kill();
+    actors.iter().for_each(|actor| add(actor, 61));
     cluster.nodes[0].kill();
 }
 

@@ -33,6 +33,7 @@ use bench::Bench;
 
 const EPISODES: &[fn(&mut Bench)] = &[
     disks::full_replicas,
+    disks::one_full_node,
     disks::refused_batch,
     disks::failed_batch,
     transfers::disturbed,

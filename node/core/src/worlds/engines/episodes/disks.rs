@@ -4,6 +4,7 @@ use gritmesh_runtime::{DiskError, DiskSpace, FailureCode};
 use gritmesh_shard::{ActorKey, Command};
 use gritmesh_testkit::pick;
 
+use super::super::conditions::node_id;
 use super::bench::{Bench, ms};
 use super::ending::finish;
 use super::site::Queue;
@@ -26,15 +27,26 @@ pub(super) fn full_replicas(bench: &mut Bench) {
         bench.advance(ms(300));
         let has_room = !full[0] && 2 * full.iter().filter(|is_full| !**is_full).count() > voters;
         let expected = |is_taken: bool| Some(if is_taken { Ok(()) } else { Err(FailureCode::DiskFull) });
-        assert_eq!(try_step(bench, 0).get(), expected(has_room), "a step with the full disks {full:?}");
         assert_eq!(observe(bench, 0).get(), Some(Ok(())), "a read with the full disks {full:?}");
         let command = Command::Resume { actor: ActorKey::of(&new_address(bench, true)) };
+        // A refusal may move the shard, and the next round needs it on the first node.
+        let with_room = full.iter().filter(|is_full| !**is_full).count();
+        let moves = full[0] && 2 * with_room > voters;
         let freeing = propose(bench, 0, command, true).get();
         assert_eq!(
             freeing,
             expected(free_bytes >= 500),
             "a deletion with {free_bytes} of 800 reserved bytes"
         );
+        if !moves || free_bytes >= 500 {
+            assert_eq!(try_step(bench, 0).get(), expected(has_room), "a step with the full disks {full:?}");
+        }
+        bench.advance(bench.limits.engine.hand_over);
+        assert_eq!(bench.serves(0), !moves, "whether the shard stays, with the full disks {full:?}");
+        if moves {
+            bench.disk(0).set_full(false);
+            bench.wait("the shard returns to a node that has room again", 10_000, Bench::is_placed);
+        }
     }
     // A hibernating shard sends nothing that would withdraw the reports, so they must expire.
     bench.set_target(&[]);
@@ -43,6 +55,71 @@ pub(super) fn full_replicas(bench: &mut Bench) {
     bench.advance(bench.limits.engine.full_heard_for + ms(500));
     fill(bench, 0, 1);
     finish(bench, &[0, 1, 2]);
+}
+
+/// One full node of three keeps its reserve, and the shard accepts steps, unless it needs that node.
+pub(super) fn one_full_node(bench: &mut Bench) {
+    bench.limits.replica.kept_entries = pick(&mut bench.rng, &[4, 4_096]);
+    bench.limits.replica.cut_entries = 1;
+    bench.found(3);
+    let full = pick(&mut bench.rng, &[0, 1, 2]);
+    bench.disk(full).set_full(true);
+    bench.tell_shard(0, ShardEvent::CheckLeadership);
+    let pause = ms(pick(&mut bench.rng, &[300, 4_000]));
+    bench.advance(pause);
+    if full == 0 {
+        assert_eq!(try_step(bench, 0).get(), Some(Err(FailureCode::DiskFull)), "a step on a full leader");
+    }
+    let leader = |bench: &Bench| (0..3).find(|node| *node != full && bench.serves(*node));
+    bench.wait("a node with room serves the shard", 1_000, |bench| leader(bench).is_some());
+    let leader = leader(bench).expect("the shard is served");
+    let last = |bench: &Bench, node| bench.replica(node).map(|replica| replica.status.last);
+    fill(bench, leader, 1);
+    let kept = last(bench, full);
+    for _ in 0..4 {
+        fill(bench, leader, 2);
+        bench.advance(pause);
+    }
+    assert_eq!(last(bench, full), kept, "a full follower gets entries although the others are a majority");
+    assert!(bench.replica(full).is_some_and(|it| it.pull.is_none()), "a full follower fetches a snapshot");
+    if bench.limits.replica.kept_entries > 4 {
+        match bench.rng.chance(0.7) {
+            true => needs_full_node(bench, leader, full),
+            false => leads_for_its_build(bench, leader, full),
+        }
+    }
+    finish(bench, &[0, 1, 2]);
+}
+
+/// A full node takes over a shard whose calls need its build.
+fn leads_for_its_build(bench: &mut Bench, leader: usize, full: usize) {
+    bench.set_target(&[]);
+    bench.tell_shard(leader, ShardEvent::HandOver { to: node_id(full) });
+    bench.wait("a full node leads for its build", 2_000, |bench| bench.serves(full));
+}
+
+/// The only follower with room fails. The step in flight and deletions use the full follower, but no new steps.
+fn needs_full_node(bench: &mut Bench, leader: usize, full: usize) {
+    let other = 3 - leader - full;
+    let space = |free_bytes| Some(DiskSpace { free_bytes, reserve_bytes: 800 });
+    match bench.rng.chance(0.5) {
+        true => bench.isolated.extend([other]),
+        false => bench.hold(other, Queue::Batch),
+    }
+    *bench.sites[full].disk.space.lock() = space(449);
+    let step = try_step(bench, leader);
+    bench.advance(ms(1_000));
+    assert_eq!(step.get(), None, "a follower uses the part of its reserve that it needs to restart");
+    *bench.sites[full].disk.space.lock() = space(450);
+    bench.wait("a full follower helps to commit the step in flight", 1_000, |_| step.is_ok());
+    let refused = try_step(bench, leader).get();
+    assert_eq!(refused, Some(Err(FailureCode::DiskFull)), "a step that needs a full follower");
+    let command = Command::Resume { actor: ActorKey::of(&new_address(bench, true)) };
+    assert!(propose(bench, leader, command, true).is_ok(), "a deletion that needs a full follower fails");
+    bench.isolated.clear();
+    bench.release(other, Queue::Batch);
+    bench.advance(ms(1_000));
+    fill(bench, leader, 1);
 }
 
 /// Makes one step whose batch is in flight, and one that waits behind it. The batch then fails.

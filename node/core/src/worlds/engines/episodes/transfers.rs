@@ -141,8 +141,9 @@ pub(super) fn onto_full_disk(bench: &mut Bench) {
     let follower = leave_behind(bench, 8);
     let answers = |bench: &Bench| bench.rows(follower, disk_tables::IDEMPOTENCY_RECORD).len();
     let before = answers(bench);
-    bench.disk(follower).set_full(true);
+    // A leader offers no snapshot to a follower that is full already.
     fetch(bench, follower, 1);
+    bench.disk(follower).set_full(true);
     let pause = ms(pick(&mut bench.rng, &[100, 1_200, 5_000]));
     bench.advance(pause);
     assert_eq!(answers(bench), before, "the rows of a snapshot use the reserve of a full disk");
