@@ -20,7 +20,9 @@ mod repeated_fields;
 mod rewrite;
 mod shape;
 pub mod unknown_fields;
+mod unsigned;
 mod value;
+pub mod wrapper;
 
 use std::borrow::Cow;
 

@@ -99,6 +99,11 @@ mod tests {
     }
 
     #[test]
+    fn a_float_keeps_its_last_digit() {
+        assert_eq!(read_json(b"94.52706955539223").unwrap().to_string(), "94.52706955539223");
+    }
+
+    #[test]
     fn invalid_json_is_refused_as_invalid_json() {
         for json in ["", "{", "[1", "-", "1e", "\"\\", "18446744073709551616x", "\u{feff}1"] {
             let error = read_json(json.as_bytes()).unwrap_err().to_string();

@@ -48,6 +48,7 @@ fn check_stored(arguments: &ActorArguments, input: &DeriveInput) -> syn::Result<
     if !arguments.volatile {
         check_names(input)?;
         check_omissions(input)?;
+        check_order(input)?;
     }
     let (Some(version), wrong) = (arguments.version, |reason| Err(Error::new_spanned(&input.ident, reason)))
     else {
@@ -66,6 +67,17 @@ fn check_stored(arguments: &ActorArguments, input: &DeriveInput) -> syn::Result<
         Some(oldest) if oldest >= version => wrong("`readable_from` names an older version than `version`"),
         _ => Ok(()),
     }
+}
+
+/// Checks that `#[actor]` stands above `#[derive]`. An earlier `#[derive]` runs first and is removed, so it would miss
+/// the `#[serde(default)]` that lets a later build add fields.
+fn check_order(input: &DeriveInput) -> syn::Result<()> {
+    let named = matches!(&input.data, Data::Struct(data) if matches!(data.fields, Fields::Named(_)));
+    if named && !input.attrs.iter().any(|attribute| attribute.path().is_ident("derive")) {
+        let reason = "`#[derive(Default, Serialize, Deserialize)]` must follow `#[actor]`, so that a later build can add fields";
+        return Err(Error::new_spanned(&input.ident, reason));
+    }
+    Ok(())
 }
 
 /// A collection field, and the function that migrates the collection's values.
@@ -184,6 +196,8 @@ fn state_codec(
         Data::Union(_) => (TokenStream::new(), TokenStream::new()),
     };
     let removed = &arguments.removed;
+    let skips = stored_fields(input).iter().any(|field| field.names.is_empty());
+    let skipping = skips.then(|| quote! { .skipping_fields() });
     let versioned = arguments.version.map(|version| {
         let readable_from = arguments.readable_from.unwrap_or(0);
         quote! { .versioned(#version, #readable_from) }
@@ -211,7 +225,7 @@ fn state_codec(
             let _ = &structs;
             #no_collections
             #structs
-        }).removing(&[#(#removed),*]) #versioned #migrating)
+        }).removing(&[#(#removed),*]) #skipping #versioned #migrating)
     };
     (state_codec, quote_spanned! { place => impl #library::Durable for #ident {} })
 }

@@ -142,8 +142,21 @@ impl<'a> Expansion<'a> {
         });
         let wait = method.asynchronous.then(|| quote_spanned! { place => .await });
         let run = quote_spanned! { place => #actor::#name(self, #(#inputs),*) #wait };
-        let run = match method.output {
-            Output::Plain(_) => quote! { ::core::result::Result::Ok(#run) },
+        let run = match &method.output {
+            Output::Plain(reply) => {
+                // The `Err` of an alias would count as an answer, and the handler's changes would be committed.
+                let no_alias = quote_spanned! { place =>
+                    const _: () = {
+                        #[allow(unused_imports)]
+                        use #library::__private::NotResult as _;
+                        ::core::assert!(
+                            !<#library::__private::FieldType<#reply>>::IS_RESULT,
+                            "write the return type out, as `Result<T, E>`: an alias hides that the handler can fail"
+                        );
+                    };
+                };
+                quote! { #no_alias ::core::result::Result::Ok(#run) }
+            }
             Output::Fallible(..) => run,
         };
         quote_spanned! { place =>

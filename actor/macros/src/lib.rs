@@ -88,7 +88,8 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// * Arguments and answers are sent between nodes, so they must be owned serde types. `&mut Context<'_>` may
 ///   be at any position and does not count as an argument.
-/// * `Result<T, E>` is an answer `T` or an error `E`. A method with any other return type never fails.
+/// * `Result<T, E>` is an answer `T` or an error `E`. An alias of a `Result` does not compile. A method with any
+///   other return type never fails.
 /// * `#[query]` marks a method that takes `&self` and only reads.
 /// * `#[internal]`: only actors and code next to a node can call the method. Calls over HTTP and from the
 ///   command line are refused.

@@ -14,6 +14,7 @@ use gritmesh_runtime::{BoxFuture, Failure, FailureCode, Instant};
 
 use crate::activation::behaviour::{Job, TurnEnd};
 use crate::activation::host::step::Outgoing;
+use crate::activation::panics::catch_panic;
 use crate::activation::sink::Sink;
 use crate::activation::turn::SinkTurn;
 use crate::activation::{Activation, Entered};
@@ -21,10 +22,10 @@ use crate::api::actor::{Actor, Handler};
 use crate::api::commit_wait::CommitWait;
 use crate::api::reference::{ActorRef, check_key};
 use crate::api::typed_call::{TypedPayload, run};
-use crate::call::envelope::{Envelope, Payload};
+use crate::call::envelope::Envelope;
 use crate::call::error::CallError;
 use crate::call::invocation_source::repeated_key;
-use crate::call::message::{Message, Outcome};
+use crate::call::message::{Message, Outcome, encode_stored};
 use crate::durable::state::StateCell;
 use crate::durable::turn_context::{PendingCall, TurnContext};
 
@@ -322,17 +323,20 @@ fn send<A: Handler<M>, M: Message>(call: Call<'_, A, M>) -> Result<(), CallError
     check_key(key.as_deref())?;
     let has_key = key.is_some();
     let header = reference.header(Cow::Borrowed(M::METHOD), reference.deadline(deadline), true, key);
-    let payload = TypedPayload::<A, M>::new(message, Sink::None);
     if let Some(turn) = reference.turn() {
         if has_key {
             let detail = "a message of a durable handler needs no idempotency key: it already runs only once";
             return Err(Failure::new(FailureCode::BadArguments, detail).into());
         }
-        let arguments = payload.encode()?;
+        let encoded = catch_panic(|| encode_stored(&message).map_err(|error| error.to_string()));
+        let arguments = encoded.and_then(|encoded| encoded).map_err(|reason| {
+            Failure::new(FailureCode::BadArguments, format!("the arguments cannot be stored: {reason}"))
+        })?;
         let (from, to) = (turn.address.clone(), reference.address().clone());
         let method = Cow::Borrowed(M::METHOD);
         return Ok(turn.send(Outgoing { from, to, method, arguments, durable: A::DURABLE })?);
     }
+    let payload = TypedPayload::<A, M>::new(message, Sink::None);
     let mut job: Option<Box<dyn Job<StateCell<A>>>> = Some(Box::new(Envelope { header, payload }));
     let mut job = || job.take().expect("the job is taken once");
     match reference.enter(false, &mut job) {

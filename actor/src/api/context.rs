@@ -101,6 +101,8 @@ impl Context<'_> {
     /// message, a reminder or a call with an idempotency key has the same identifier. All other invocations
     /// have different identifiers. So the identifier can serve as an idempotency key in other systems. `None`
     /// in a volatile actor, which has no retries.
+    ///
+    /// A call that has returned an `Err` gets a new key when its caller is retried, and so a new identifier.
     pub fn invocation(&self) -> Option<&[u8]> {
         self.turn.map(|turn| &turn.invocation(self.host.as_ref())[..])
     }

@@ -119,6 +119,19 @@ impl<T> FieldType<T> {
     pub const VALUE: Self = Self(PhantomData);
 }
 
+impl<T, E> FieldType<Result<T, E>> {
+    /// Takes precedence over [`NotResult::IS_RESULT`].
+    pub const IS_RESULT: bool = true;
+}
+
+/// The return type of a handler that cannot fail. The macro sees only its name, which may be an alias of a `Result`.
+pub trait NotResult {
+    /// Whether the type is a `Result`.
+    const IS_RESULT: bool = false;
+}
+
+impl<T> NotResult for FieldType<T> {}
+
 /// A type that derives `Fields`.
 pub trait ListStructs {
     /// Adds the type, and the structs inside it that derive `Fields`, to `structs`.

@@ -13,7 +13,7 @@ use crate::api::call::Call;
 use crate::api::context::Context;
 use crate::api::reminder_error::ReminderError;
 use crate::api::schedule::{First, Schedule};
-use crate::call::message::Message;
+use crate::call::message::{Message, encode_stored};
 use crate::call::retried_firing::RetriedFiring;
 use crate::durable::turn_context::RemindFailure;
 
@@ -89,7 +89,7 @@ impl Context<'_> {
                 "a reminder needs no idempotency key: each of its calls already runs only once".to_owned();
             return Err(ReminderError::BadArguments { reason });
         }
-        let encoded = catch_panic(|| call.message.encode().map_err(|error| error.to_string()));
+        let encoded = catch_panic(|| encode_stored(&call.message).map_err(|error| error.to_string()));
         let arguments = encoded.and_then(|encoded| encoded);
         let arguments = arguments.map_err(|reason| ReminderError::BadArguments { reason })?;
         self.remind_method(name, schedule, M::METHOD, arguments)
@@ -136,7 +136,7 @@ impl Context<'_> {
     }
 
     /// The reminders of this actor, sorted by name. They include the changes that the running handler has
-    /// made.
+    /// made. A reminder that does not recur is no longer listed in the handler that it runs.
     ///
     /// # Errors
     /// If the handler does not belong to a durable actor.

@@ -83,8 +83,8 @@ impl Header {
     }
 
     /// Binds the idempotency key to this request: its client, method and arguments. A later request with the same key
-    /// is refused if it differs in any of them. Does nothing if an actor's handler makes the call, because a retried
-    /// handler must get the first answer even if it now calls with other arguments.
+    /// is refused if it differs in any of them. If an actor's handler makes the call, the key is only kept apart from
+    /// those of clients, because a retried handler must get the first answer even if it now calls with other arguments.
     pub(crate) fn bind_key<B: AsRef<[u8]>>(&mut self, arguments: impl FnOnce() -> Option<B>) {
         if self.chain.is_empty()
             && self.origin.has_unbound_key()
@@ -92,6 +92,9 @@ impl Header {
         {
             let client = self.chain.sender().and_then(Caller::principal);
             self.origin.bind(client, &self.method, arguments.as_ref());
+        }
+        if !self.chain.is_empty() {
+            self.origin.bind_to_handlers();
         }
     }
 

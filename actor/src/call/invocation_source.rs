@@ -20,6 +20,9 @@ pub(crate) fn repeated_key(key: &[u8], repeats: u32) -> Arc<[u8]> {
 /// Identifies a request: the first half of a BLAKE3 hash of the client, the method and the arguments.
 pub type RequestHash = [u8; 16];
 
+/// Takes the place of the request's hash in all calls of handlers. It is stored with answers, so it must not change.
+const HANDLER_REQUEST: RequestHash = *b"call of an actor";
+
 /// A BLAKE3 hash that identifies one run of a durable actor's handler. It is unique in the cluster, and all
 /// retries of the run have the same hash.
 pub(crate) type InvocationId = [u8; 32];
@@ -116,6 +119,17 @@ impl InvocationSource {
     pub(crate) fn bind(&mut self, client: Option<&Principal>, method: &str, arguments: &[u8]) {
         if let Self::Keyed { request, .. } | Self::Outside { request, .. } = self {
             *request = Some(request_hash(client, method, arguments));
+        }
+    }
+
+    /// Binds the key of a handler's call, so that a client with the same key can neither read the answer nor replace
+    /// the call with its own. No client can send a key with a zero byte, which derived keys have. Such keys stay
+    /// unbound, because the hash would make each recorded answer larger.
+    pub(crate) fn bind_to_handlers(&mut self) {
+        if let Self::Keyed { key, request } = self
+            && !key.contains(&0)
+        {
+            request.get_or_insert(HANDLER_REQUEST);
         }
     }
 

@@ -55,3 +55,10 @@ pub enum OnError {
 
 /// The answer of a handler, or why there is none.
 pub(crate) type Outcome<M> = Result<<M as Message>::Reply, CallError<<M as Message>::Error>>;
+
+/// Encodes arguments that a step stores. Serde writes some values that it cannot read. Such a message would wait
+/// forever, and hold up the later messages of its sender, so it is refused.
+pub(crate) fn encode_stored<M: Message>(message: &M) -> Result<Vec<u8>, CodecError> {
+    let arguments = message.encode()?;
+    M::decode(&arguments).map(|_| arguments)
+}

@@ -69,6 +69,12 @@ impl<A> StateCell<A> {
                         }
                         Ok(())
                     })?;
+                    // The state of a described type has only the collections that a handler has used.
+                    for collection in codec.guest_collections {
+                        if !durable.open_untyped(*collection)?.stored.is_empty() {
+                            durable.oldest_value = 0;
+                        }
+                    }
                 }
                 let initial = encode_fields(codec, &mut state, durable.oldest_value);
                 let initial = initial.map_err(|reason| mismatch(&reason))?;
@@ -323,6 +329,7 @@ impl DurableState {
                 .iter()
                 .any(|(_, flushed)| has_plain_fields || codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);
+        state.as_deref().map_or(Ok(()), |state| codec.read_back(state)).map_err(SaveError::Code)?;
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));
         Ok(StateChanges { state, collections, blobs })
     }

@@ -1,5 +1,8 @@
 //! Encodes and decodes the state of a durable actor.
 
+mod collection_info;
+mod fields;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -9,13 +12,15 @@ use serde::de::DeserializeOwned;
 
 use crate::activation::panics::catch_panic;
 use crate::call::codec::unknown_fields::Structs;
-use crate::call::codec::{self, CodecError, Shape, UnknownFields, known_shapes};
+use crate::call::codec::{self, CodecError, Shape, UnknownFields, known_shapes, wrapper};
 use crate::durable::contents::{CollectionField, Contents};
 use crate::durable::older_form::{self, MigrateBack};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
 use crate::durable::value_codec::{MigrateValue, ValueCodec};
 use crate::durable::version::{Version, stored_version};
+
+pub(crate) use collection_info::CollectionInfo;
 
 /// How the state of an actor is stored: the plain fields as one value, and only the changes of collections.
 /// `#[actor]` generates this value.
@@ -32,9 +37,13 @@ pub struct StateCodec<A> {
     migrate_back: Option<MigrateBack<A>>,
     /// Returns the function that migrates the values of the named collection.
     migrate_value: Option<fn(&str) -> Option<MigrateValue>>,
+    /// All collections of a described type, if its program migrates the values of one of them. Otherwise empty.
+    pub(crate) guest_collections: &'static [CollectionInfo],
     shape: fn() -> Shape,
     /// The shapes of the fields of a struct.
     fields: fn(&Structs) -> BTreeMap<String, Shape>,
+    /// Whether a step decodes the state that it has encoded.
+    reads_back: bool,
 }
 
 /// A function that converts a state of an older version of the type. The first argument is that version.
@@ -71,8 +80,10 @@ impl<A> StateCodec<A> {
             migrate: None,
             migrate_back: None,
             migrate_value: None,
+            guest_collections: &[],
             shape: Shape::of::<A>,
             fields: known_shapes::<A>,
+            reads_back: true,
         }
     }
 
@@ -96,8 +107,10 @@ impl<A> StateCodec<A> {
             migrate: None,
             migrate_back: None,
             migrate_value: None,
+            guest_collections: &[],
             shape: Shape::default,
             fields: |_| BTreeMap::new(),
+            reads_back: false,
         }
     }
 
@@ -114,6 +127,13 @@ impl<A> StateCodec<A> {
     #[must_use]
     pub const fn removing(self, removed: &'static [&'static str]) -> Self {
         Self { removed, ..self }
+    }
+
+    /// Declares that the type has fields that are not stored. Their `Default` may be costly, such as that of an HTTP
+    /// client, so steps do not check that their state can be decoded.
+    #[must_use]
+    pub const fn skipping_fields(self) -> Self {
+        Self { reads_back: false, ..self }
     }
 
     /// Writes the version `number` into each state. `readable_from` is the oldest version that can read such a state,
@@ -167,7 +187,7 @@ impl<A> StateCodec<A> {
 
     /// Whether values in collections that older versions wrote are migrated.
     pub(crate) const fn migrates_values(&self) -> bool {
-        self.migrate_value.is_some()
+        self.migrate_value.is_some() || !self.guest_collections.is_empty()
     }
 
     /// Whether states of older versions are migrated.
@@ -254,16 +274,21 @@ impl<A> StateCodec<A> {
         };
         let (version, fields) = self.version.take_readable(stored);
         self.version.check(version)?;
-        let decoded = match self.migrates(version) {
-            Some(migrate) => catch_panic(|| migrate(version.number, StoredState(&fields)))
-                .and_then(|migrated| migrated.map_err(|error| error.to_string()))
-                .map_err(|reason| {
-                    format!("the state cannot be migrated from version {}: {reason}", version.number)
-                }),
-            None => catch_panic(|| (self.decode)(&fields))
-                .and_then(|decoded| decoded.map_err(|error| error.to_string())),
-        };
-        decoded.map_err(|reason| mismatch(&reason))
+        match self.decode_fields(version, &fields) {
+            // A guest that has changed only collections has stored no fields, and takes its actor for a new one.
+            Err(_) if *fields == *wrapper::NO_FIELDS => self.decode(None),
+            decoded => decoded,
+        }
+    }
+
+    /// Checks new plain fields. Serde writes some values that it cannot read, and the actor could never be loaded again.
+    pub(crate) fn read_back(&self, encoded: &[u8]) -> Result<(), String> {
+        if !self.reads_back {
+            return Ok(());
+        }
+        // `decode` would take an unreadable state without fields for the initial state.
+        let (version, fields) = self.version.take_readable(encoded);
+        self.decode_fields(version, &fields).map(drop).map_err(|it| it.detail)
     }
 
     /// Whether [`Self::decode`] calls `migrate` for these plain fields.
@@ -282,7 +307,7 @@ impl<A> StateCodec<A> {
             return UnknownFields::default();
         }
         let structs = Structs::listed_by(self.structs);
-        catch_panic(|| (self.unknown)(&fields, &structs, self.removed)).unwrap_or_default()
+        catch_panic(|| (self.unknown)(self.unwrapped(&fields), &structs, self.removed)).unwrap_or_default()
     }
 
     /// The codec for the values of a collection. `stored` are the plain fields of the newest step.
@@ -324,47 +349,6 @@ impl<A> Copy for StateCodec<A> {}
 impl<A> fmt::Debug for StateCodec<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("StateCodec")
-    }
-}
-
-/// A collection field of an actor type.
-#[derive(Clone, Copy)]
-pub(crate) struct CollectionInfo {
-    /// The names under which the entries may be stored.
-    pub(crate) names: &'static [&'static str],
-    /// Whether each entry is one encoded value.
-    pub(crate) has_values: bool,
-    /// The shape of the collection, and the shapes of the fields of its values.
-    shapes: fn(&Structs) -> (Shape, BTreeMap<String, Shape>),
-}
-
-impl CollectionInfo {
-    /// A collection whose values have no known type.
-    pub(crate) const fn untyped(names: &'static [&'static str], has_values: bool) -> Self {
-        Self { names, has_values, shapes: |_| (Shape::Collection, BTreeMap::new()) }
-    }
-
-    /// The name under which the entries of a new actor are stored.
-    pub(crate) const fn name(self) -> &'static str {
-        self.names[0]
-    }
-
-    /// Selects the `fields` that belong to this collection's values, without the prefix: `seats.price` gives `price`.
-    fn fields_among(self, fields: &[&'static str]) -> Vec<&'static str> {
-        let of_collection = |field: &&'static str| {
-            self.names.iter().find_map(|name| field.strip_prefix(name)?.strip_prefix('.'))
-        };
-        fields.iter().filter_map(of_collection).collect()
-    }
-
-    /// Adds the shape of the collection, and those of the fields of its values.
-    fn add_shapes(self, structs: &Structs, shapes: &mut BTreeMap<String, Shape>) {
-        let (shape, values) =
-            catch_panic(|| (self.shapes)(structs)).unwrap_or_else(|_| (Shape::Collection, BTreeMap::new()));
-        for name in self.names {
-            shapes.extend(values.iter().map(|(field, shape)| (format!("{name}.{field}"), shape.clone())));
-            shapes.insert((*name).to_owned(), shape.clone());
-        }
     }
 }
 

@@ -189,7 +189,7 @@ impl TurnContext {
         if effects.query {
             return Err(RemindFailure::Query);
         }
-        let listed = effects.listed();
+        let listed = effects.listed(&self.origin);
         let retries = match &change {
             ReminderChange::Set { reminder: ReminderInfo { name, .. }, .. }
             | ReminderChange::Cancel { name } => take_retries(listed, name),
@@ -250,7 +250,8 @@ impl TurnContext {
     /// The reminders of the actor, including the handler's changes.
     pub(crate) fn reminders(&self) -> Vec<ReminderInfo> {
         let mut effects = self.effects.lock();
-        effects.as_mut().map_or_else(Vec::new, |effects| effects.listed().values().cloned().collect())
+        let Some(effects) = effects.as_mut() else { return Vec::new() };
+        effects.listed(&self.origin).values().cloned().collect()
     }
 }
 
@@ -262,10 +263,19 @@ pub(crate) enum RemindFailure {
 }
 
 impl TurnEffects {
-    fn listed(&mut self) -> &mut BTreeMap<String, ReminderInfo> {
+    /// Leaves out a reminder that fires for its only time, because the step of this turn removes it. The retry of a
+    /// firing stays listed: its name is reserved, so no handler can take it for one that it has set.
+    fn listed(&mut self, origin: &InvocationSource) -> &mut BTreeMap<String, ReminderInfo> {
         let state = &self.state;
+        let stays = |info: &ReminderInfo| match origin {
+            InvocationSource::Reminder { name, due_unix_ms, .. } if info.every_ms.is_none() => {
+                let is_firing = info.name == **name && info.due_unix_ms == *due_unix_ms;
+                !is_firing || RetriedFiring::read(name).is_some()
+            }
+            _ => true,
+        };
         self.listed.get_or_insert_with(|| {
-            state.reminders().into_iter().map(|info| (info.name.clone(), info)).collect()
+            state.reminders().into_iter().filter(stays).map(|info| (info.name.clone(), info)).collect()
         })
     }
 

@@ -53,6 +53,8 @@ impl ValueCodec {
         T: Serialize + DeserializeOwned,
     {
         let mut bytes = codec::encode(value)?;
+        // Serde writes some values that it cannot read. Such an entry could not even be removed.
+        codec::decode_stored::<T>(&bytes)?;
         if let Some((version, old)) = old.map(|old| self.split(old))
             && self.migration_from(version).is_none()
         {

@@ -165,7 +165,7 @@ fn a_description_is_the_schema_of_its_type() {
 
 /// A guest program that makes a call and sends a message to the entry of `TARGETS` that its argument selects.
 /// It answers with the failure codes of both attempts.
-struct Intruder;
+struct Intruder(Option<&'static str>);
 
 const TARGETS: [(&str, &str); 4] =
     [("adder", "$delete"), ("adder", ""), ("gritmesh.catalog", "add"), ("adder", "add")];
@@ -173,6 +173,7 @@ const TARGETS: [(&str, &str); 4] =
 impl GuestProgram for Intruder {
     fn start(&self, call: GuestCall, mut access: GuestAccess) -> BoxFuture<GuestProgress> {
         let (actor_type, method) = TARGETS[codec::decode::<(usize,)>(&call.arguments).unwrap().0];
+        let key = self.0.map(|key| key.as_bytes().to_vec());
         let message = || GuestMessage {
             actor_type: actor_type.to_owned(),
             id: "2".to_owned(),
@@ -180,7 +181,7 @@ impl GuestProgram for Intruder {
             arguments: codec::encode_no_arguments(),
             is_durable: true,
         };
-        let call = GuestOperation::Call { message: message(), is_query: false, timeout: None, key: None };
+        let call = GuestOperation::Call { message: message(), is_query: false, timeout: None, key };
         let codes =
             [access.start(call).err(), access.send(message()).err()].map(|it| it.map(|failure| failure.code));
         let answer = Ok(codec::encode(&codes).unwrap());
@@ -189,11 +190,25 @@ impl GuestProgram for Intruder {
     }
 }
 
+/// An intruder that makes its calls with this idempotency key.
+fn intruder(key: Option<&'static str>) -> UntypedTestActor {
+    UntypedTestActor::new(description(true).into_type(Arc::new(Intruder(key))).unwrap(), "1")
+}
+
 #[test]
 fn a_guest_reaches_neither_commands_of_operators_nor_built_in_types() {
-    let mut intruder = UntypedTestActor::new(description(true).into_type(Arc::new(Intruder)).unwrap(), "1");
+    let mut intruder = intruder(None);
     let (method, of_type) = (Some(FailureCode::UnknownMethod), Some(FailureCode::UnknownType));
     for (index, code) in [method, method, of_type, None].into_iter().enumerate() {
         assert_eq!(intruder.call("add", &(index,)), Ok([code, code]), "{:?}", TARGETS[index]);
+    }
+}
+
+#[test]
+fn a_guest_cannot_use_the_keys_of_nodes() {
+    let bad = Some(FailureCode::BadArguments);
+    let replay = "\0replay\x000000000000000001000k";
+    for (key, code) in [(replay, bad), ("\0letter\0k", bad), ("\0send\0k", bad), ("\0\0k", None)] {
+        assert_eq!(intruder(Some(key)).call("add", &(3,)), Ok([code, None]), "{key:?}");
     }
 }

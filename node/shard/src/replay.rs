@@ -13,8 +13,9 @@
 //! A message from outside has no sender. The answer is recorded under the last part of the key. That part may be the
 //! client's own idempotency key for the message.
 //!
-//! **Deliberately absent.** Protection against application code that forges a replay key. Clients cannot forge
-//! one: their keys contain only printable characters, and the mark contains zero bytes.
+//! **Deliberately absent.** Protection against native application code that forges a replay key. Clients cannot forge
+//! one: their keys contain only printable characters, and the mark contains zero bytes. Guests cannot either:
+//! `gritmesh_actor` has a copy of the mark, and refuses their keys that begin with it.
 
 use gritmesh_runtime::{ActorAddress, Reads};
 

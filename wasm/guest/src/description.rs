@@ -31,6 +31,7 @@ impl Description {
             version,
             readable_from,
             migrates: codec.is_some_and(|codec| codec.has_migration()),
+            migrated_collections: codec.map_or_else(Vec::new, |codec| codec.migrated_collections()),
             state: codec.map_or_else(BTreeMap::new, |codec| codec.shapes()),
             removed: codec.map_or(&[], |codec| codec.removed()),
             options: options(A::options()),

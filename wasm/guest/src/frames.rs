@@ -192,6 +192,8 @@ pub(crate) struct TypeFrame {
     pub(crate) version: u32,
     pub(crate) readable_from: u32,
     pub(crate) migrates: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) migrated_collections: Vec<&'static str>,
     pub(crate) state: BTreeMap<String, Shape>,
     pub(crate) removed: &'static [&'static str],
     pub(crate) options: OptionsFrame,

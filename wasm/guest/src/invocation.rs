@@ -8,6 +8,7 @@ use crate::api::context::{Context, Turn};
 use crate::api::method::Refusal;
 use crate::api::volatile::VolatileCodec;
 use crate::call::codec;
+use crate::call::codec::wrapper::{NO_FIELDS, unwrapped, wrapped};
 use crate::frames::{Bytes, ErrorFrame, InvocationFrame, ResultFrame};
 use crate::node;
 
@@ -73,9 +74,8 @@ impl std::fmt::Debug for Running {
 
 async fn run<A: Actor>(turn: Arc<Turn>, request: Request, volatile: Option<VolatileCodec<A>>) -> Vec<u8> {
     let Request { method, arguments, state: stored, version } = request;
-    let stored = stored.as_deref().map(unwrapped);
     let mut context = Context::new(&turn);
-    let mut state = match load(stored, version, volatile, &mut context).await {
+    let mut state = match load(stored.as_deref(), version, volatile, &mut context).await {
         Ok(state) => state,
         Err(refusal) => return ended(&turn, Err(refusal), None),
     };
@@ -84,8 +84,8 @@ async fn run<A: Actor>(turn: Arc<Turn>, request: Request, volatile: Option<Volat
     if turn.is_query || answer.is_err() {
         return ended(&turn, answer, None);
     }
-    match save(&mut state, stored, version, volatile) {
-        Ok(new) => ended(&turn, answer, new),
+    match save(&mut state, stored.as_deref().map(unwrapped), version, volatile) {
+        Ok(new) => ended(&turn, answer, new.map(for_node::<A>)),
         Err(refusal) => ended(&turn, Err(refusal), None),
     }
 }
@@ -97,9 +97,15 @@ async fn load<A: Actor>(
     context: &mut Context<'_>,
 ) -> Result<A, Refusal> {
     if let Some(codec) = A::STATE_CODEC {
-        return Ok(codec.load(stored, version, context.turn().is_query)?);
+        let is_query = context.turn().is_query;
+        return Ok(match codec.load(stored.map(unwrapped), version, is_query) {
+            Err(_) if stored.is_some_and(|stored| codec.is_own_map(stored)) => {
+                codec.load(stored, version, is_query)?
+            }
+            loaded => loaded?,
+        });
     }
-    if let (Some(codec), Some(stored)) = (volatile, stored) {
+    if let (Some(codec), Some(stored)) = (volatile, stored.map(unwrapped)) {
         return (codec.decode)(stored).map_err(|reason| Refusal::Failed(reason.to_string()));
     }
     let activated = A::activate(context).await;
@@ -147,7 +153,6 @@ fn save<A: Actor>(
 
 /// The frame that ends an invocation.
 fn ended(turn: &Turn, answer: Result<Vec<u8>, Refusal>, state: Option<Vec<u8>>) -> Vec<u8> {
-    let state = state.map(wrapped);
     let mut frame = ResultFrame {
         state: state.as_deref().map(Bytes),
         no_retry: turn.is_final(),
@@ -168,18 +173,11 @@ fn ended(turn: &Turn, answer: Result<Vec<u8>, Refusal>, state: Option<Vec<u8>>) 
     }
 }
 
-/// The MessagePack prefix of a map whose only key is the empty string.
-const WRAPPER: [u8; 2] = [0x81, 0xa0];
-
-/// Returns a state as a map, which the node expects. A state without named fields is wrapped in a map.
-fn wrapped(state: Vec<u8>) -> Vec<u8> {
-    match codec::header(&state) {
-        Some(_) => state,
-        None => [&WRAPPER[..], &state].concat(),
+/// Returns a state as a map, which the node expects. A struct that omits all its fields gets no wrapper, because the node
+/// adds the fields of newer builds to it.
+fn for_node<A: Actor>(state: Vec<u8>) -> Vec<u8> {
+    match state == NO_FIELDS && A::STATE_CODEC.is_some_and(|codec| codec.is_struct()) {
+        true => state,
+        false => wrapped(state),
     }
-}
-
-/// Undoes [`wrapped`].
-fn unwrapped(state: &[u8]) -> &[u8] {
-    state.strip_prefix(&WRAPPER).unwrap_or(state)
 }

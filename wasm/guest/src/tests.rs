@@ -131,6 +131,25 @@ impl Basket {
     fn keep(&mut self) {}
 }
 
+/// A state that is a map, and begins with an entry.
+#[actor]
+#[derive(Serialize, Deserialize)]
+struct Roles(BTreeMap<String, u32>);
+
+impl Default for Roles {
+    fn default() -> Self {
+        Self(BTreeMap::from([("owner".to_owned(), 7)]))
+    }
+}
+
+#[handlers]
+impl Roles {
+    /// Removes all entries, and returns their sum.
+    fn clear(&mut self) -> u32 {
+        std::mem::take(&mut self.0).values().sum()
+    }
+}
+
 /// A volatile actor with a state.
 #[actor(volatile)]
 #[derive(Default, Serialize, Deserialize)]
@@ -170,6 +189,7 @@ fn offer(invocation: &mut Invocation<'_>) {
     invocation.begin::<Echo>(None);
     invocation.begin::<Tariff>(None);
     invocation.begin::<Basket>(None);
+    invocation.begin::<Roles>(None);
 }
 
 /// The frame that begins an invocation.
@@ -310,9 +330,31 @@ fn default_fills_a_collection_only_once() {
 }
 
 #[test]
+fn an_emptied_map_differs_from_no_state() {
+    let state = call("roles.clear", &(), None).unwrap().state.unwrap();
+    assert_ne!(state, codec::wrapper::NO_FIELDS);
+    let second = call("roles.clear", &(), Some(&state)).unwrap();
+    assert_eq!((answer::<u32>(&second), second.state), (0, None));
+}
+
+#[test]
+fn a_native_map_with_only_the_empty_key_is_read() {
+    assert_eq!(answer::<u32>(&call("roles.clear", &(), Some(&b"\x81\xa0\x05"[..])).unwrap()), 5);
+}
+
+#[test]
 fn a_renamed_collection_is_no_change() {
     node::reset();
     assert_eq!(call("basket.keep", &(), None).unwrap().state, None);
+}
+
+#[test]
+#[should_panic(expected = "stored as")]
+fn entries_under_two_names_are_not_hidden() {
+    node::reset();
+    put("wishes", "tea", 1);
+    put("goods", "milk", 1);
+    drop(call("basket.keep", &(), None));
 }
 
 #[test]

@@ -36,6 +36,8 @@ struct TypeFrame {
     #[serde(default)]
     migrates: bool,
     #[serde(default)]
+    migrated_collections: Vec<String>,
+    #[serde(default)]
     state: BTreeMap<String, Shape>,
     #[serde(default)]
     removed: Vec<String>,
@@ -124,10 +126,13 @@ fn description(frame: TypeFrame) -> Result<TypeDescription, GuestError> {
     limit("methods in a type", frame.methods.len(), MEMBERS_MAX)?;
     limit("fields in a type", frame.state.len(), MEMBERS_MAX)?;
     limit("removed fields in a type", frame.removed.len(), MEMBERS_MAX)?;
-    let TypeFrame { name, durable, version, readable_from, migrates, state, removed, options, methods } =
-        frame;
+    limit("migrated collections in a type", frame.migrated_collections.len(), MEMBERS_MAX)?;
+    let TypeFrame {
+        name, durable, version, readable_from, migrates, state, removed, options, methods, ..
+    } = frame;
     let mut schema =
         TypeSchema { durable, version, readable_from, migrates, state, removed, ..TypeSchema::default() };
+    schema.migrated_collections = frame.migrated_collections;
     let mut on_error = BTreeMap::new();
     for MethodFrame { name: method, aliases, query, internal, parameters, on_error: policy } in methods {
         if let Some(policy) = policy {

@@ -103,8 +103,8 @@ impl TypeDescription {
         let is_collection = |(_, shape): &(&String, &Shape)| shape.value().is_collection();
         // A volatile actor gets no collections, because they would use the node's memory without a limit.
         let fields = schema.state.iter().filter(|_| schema.durable);
-        let collections = fields.filter(is_collection).map(collection_of).collect();
-        let codec = schema.durable.then(|| state::codec(&schema));
+        let collections: Arc<[CollectionInfo]> = fields.filter(is_collection).map(collection_of).collect();
+        let codec = schema.durable.then(|| state::codec(&schema, &collections));
         let described = DescribedType { info, methods, collections, codec, schema, program };
         Ok(Arc::new(SharedType::new(described)))
     }

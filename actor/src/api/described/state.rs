@@ -1,14 +1,12 @@
 //! The state that all described types share: plain fields as bytes, and collections.
 
-use crate::api::schema::TypeSchema;
+use crate::api::schema::{Shape, TypeSchema};
+use crate::call::codec::wrapper::{self, NO_FIELDS};
 use crate::call::codec::{CodecError, UnknownFields};
 use crate::durable::contents::Contents;
 use crate::durable::state_codec::{CollectionInfo, CollectionVisitor, StateCodec};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
-
-/// The plain fields of a new actor: an empty MessagePack map.
-const NO_FIELDS: u8 = 0x80;
 
 /// The state of an actor of a described type.
 pub(crate) struct DescribedState {
@@ -67,7 +65,7 @@ impl OpenCollection {
 
 impl Default for DescribedState {
     fn default() -> Self {
-        Self::of(&[NO_FIELDS])
+        Self::of(NO_FIELDS)
     }
 }
 
@@ -78,7 +76,7 @@ impl DescribedState {
 
     /// The plain fields. `None` if the actor has none yet.
     pub(super) fn fields(&self) -> Option<&[u8]> {
-        (self.fields != [NO_FIELDS]).then_some(&self.fields[..])
+        (self.fields != NO_FIELDS).then_some(&self.fields[..])
     }
 
     /// Replaces the plain fields. Fields that the type does not know are preserved, because a newer build may
@@ -89,7 +87,11 @@ impl DescribedState {
         let is_known = |name: &str| {
             schema.state.contains_key(name) || schema.removed.iter().any(|removed| removed == name)
         };
-        self.fields = match is_migrated || !schema.durable || schema.state.is_empty() {
+        // An enum or a map is listed under the empty name. Its keys are variants or data, and may well disappear.
+        // An optional struct is listed there too, and has its named fields unless it is `None`, which comes wrapped.
+        let is_struct = |whole: &Shape| whole.fields().is_some() && !wrapper::has_prefix(&fields);
+        let has_named_fields = !schema.state.is_empty() && schema.state.get("").is_none_or(is_struct);
+        self.fields = match is_migrated || !schema.durable || !has_named_fields {
             true => fields,
             false => UnknownFields::other_than(is_known, &self.fields).add_to(fields),
         };
@@ -97,8 +99,14 @@ impl DescribedState {
 }
 
 /// The codec of a durable described type.
-pub(super) fn codec(schema: &TypeSchema) -> StateCodec<DescribedState> {
-    let codec = StateCodec::of_encoded(DescribedState::default, encode, decode, visit);
+pub(super) fn codec(schema: &TypeSchema, collections: &[CollectionInfo]) -> StateCodec<DescribedState> {
+    let is_map = matches!(schema.state.get("").map(Shape::value), Some(Shape::Map(..)));
+    let decode = if is_map { decode_map } else { decode };
+    let keep_older = if is_map { keep_older_map } else { keep_older };
+    let mut codec = StateCodec::of_encoded(DescribedState::default, encode, decode, visit);
+    if !schema.migrated_collections.is_empty() {
+        codec.guest_collections = collections.to_vec().leak();
+    }
     let codec = codec.versioned(schema.version, schema.readable_from);
     if schema.migrates { codec.migrating(keep_older) } else { codec }
 }
@@ -114,6 +122,20 @@ fn decode(fields: &[u8]) -> Result<DescribedState, CodecError> {
 /// Keeps the fields of an older version as they are. The program migrates them when it runs the next handler.
 fn keep_older(version: u32, stored: StoredState<'_>) -> Result<DescribedState, StateError> {
     Ok(DescribedState { older_version: Some(version), ..DescribedState::of(stored.0) })
+}
+
+/// The stored fields of a state that is a map. A native build stores an emptied map without a wrapper. It must not count
+/// as no fields, or the program would return to its `Default`.
+fn of_map(fields: &[u8]) -> &[u8] {
+    if fields == NO_FIELDS { wrapper::EMPTY_MAP } else { fields }
+}
+
+fn decode_map(fields: &[u8]) -> Result<DescribedState, CodecError> {
+    decode(of_map(fields))
+}
+
+fn keep_older_map(version: u32, stored: StoredState<'_>) -> Result<DescribedState, StateError> {
+    keep_older(version, StoredState(of_map(stored.0)))
 }
 
 fn visit(state: &mut DescribedState, visitor: &mut CollectionVisitor<'_>) {
@@ -138,5 +160,37 @@ mod tests {
             state.replace_fields(b"\x81\xa1c\x02".to_vec(), &schema);
             assert_eq!(state.fields().map(<[u8]>::len), Some(expected.len()));
         }
+    }
+
+    #[test]
+    fn an_optional_struct_keeps_undeclared_fields_until_it_is_none() {
+        let whole = Shape::Optional(Box::new(Shape::Struct([("a".to_owned(), Shape::U8)].into())));
+        let state = [(String::new(), whole), ("a".to_owned(), Shape::U8)].into();
+        let schema = TypeSchema { durable: true, state, ..Default::default() };
+        let mut state = DescribedState::of(b"\x82\xa1a\x01\xa1b\x01");
+        state.replace_fields(b"\x81\xa1a\x02".to_vec(), &schema);
+        assert_eq!(state.fields(), Some(&b"\x82\xa1a\x02\xa1b\x01"[..]));
+        for fields in [&b"\x81\xa0\xc0"[..], b"\x81\xa1a\x03"] {
+            state.replace_fields(fields.to_vec(), &schema);
+            assert_eq!(state.fields(), Some(fields));
+        }
+    }
+
+    #[test]
+    fn an_emptied_map_reaches_the_program() {
+        let state = [(String::new(), Shape::of::<std::collections::BTreeMap<String, u8>>())].into();
+        let codec = codec(&TypeSchema { durable: true, state, ..Default::default() }, &[]);
+        for stored in [NO_FIELDS, wrapper::EMPTY_MAP] {
+            assert_eq!(codec.decode(Some(stored)).unwrap().fields(), Some(wrapper::EMPTY_MAP));
+        }
+    }
+
+    #[test]
+    fn an_enum_does_not_keep_its_former_variant() {
+        let state = [(String::new(), Default::default())].into();
+        let schema = TypeSchema { durable: true, state, ..Default::default() };
+        let mut state = DescribedState::of(b"\x81\xa6Placed\x01");
+        state.replace_fields(b"\x81\xa4Paid\x01".to_vec(), &schema);
+        assert_eq!(state.fields(), Some(&b"\x81\xa4Paid\x01"[..]));
     }
 }

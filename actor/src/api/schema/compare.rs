@@ -66,6 +66,14 @@ fn of_type(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeSchema) {
             "the type was durable and is now volatile: stored states are no longer read",
         );
     }
+    if !old.durable && new.durable {
+        found.add(
+            Impact::Note,
+            "",
+            "the type was volatile and is now durable: calls that reach the old build see `Default` instead of the \
+             stored state, and their changes are lost",
+        );
+    }
     if old.durable && new.durable {
         found.of_state(old, new);
     }
@@ -121,6 +129,13 @@ mod tests {
         assert_eq!(impacts(&without, &removed), []);
         assert_eq!(impacts(&with, &removed), [Impact::Note]);
         assert_eq!(impacts(&removed, &with), [Impact::Breaks], "the old build deletes the new field");
+    }
+
+    #[test]
+    fn a_type_that_becomes_durable_is_noted() {
+        let findings = schema(|it| it.durable = false).compare(&schema(|_| {}));
+        let [Finding { impact: Impact::Note, detail, .. }] = &findings[..] else { panic!("{findings:?}") };
+        assert!(detail.contains("`Default`"), "{detail}");
     }
 
     #[test]
@@ -293,6 +308,38 @@ mod tests {
         let findings = old.compare(&next);
         let [Finding { impact: Impact::Note, detail, .. }] = &findings[..] else { panic!("{findings:?}") };
         assert!(detail.contains("`let stored: Self = old.read()?`"), "{detail}");
+    }
+
+    #[test]
+    fn a_migration_does_not_save_an_inner_field_that_the_old_build_deletes() {
+        let broken = |is_listed: bool, readable_from: u32| -> Vec<String> {
+            let mut old = schema(|it| {
+                it.version = 1;
+                it.state.insert("address".into(), address(&[]));
+            });
+            if is_listed {
+                old.types.get_mut("order").unwrap().state.insert("address.street".into(), Shape::Text);
+            }
+            let next = schema(|it| {
+                (it.version, it.readable_from, it.migrates) = (2, readable_from, true);
+                it.state.insert("address".into(), address(&[("city", Shape::Text)]));
+            });
+            let findings = old.compare(&next);
+            findings.into_iter().filter(|it| it.impact == Impact::Breaks).map(|it| it.place).collect()
+        };
+        assert_eq!(broken(false, 1), ["order.address"]);
+        assert!(broken(true, 1).is_empty(), "the old build preserves unknown fields");
+        assert!(broken(false, 0).is_empty(), "the old build does not load the state");
+    }
+
+    #[test]
+    fn an_integer_that_becomes_a_float_is_noted_if_it_may_be_rounded() {
+        let is_noted = |was, is| {
+            let found = found_in(address(&[("number", was)]), address(&[("number", is)]), |_| {});
+            found.iter().any(|(impact, _)| *impact == Impact::Note)
+        };
+        assert!(is_noted(Shape::U64, Shape::F64) && is_noted(Shape::I32, Shape::F32));
+        assert!(!is_noted(Shape::U32, Shape::F64) && !is_noted(Shape::I16, Shape::F32));
     }
 
     #[test]

@@ -27,6 +27,11 @@ impl DurableState {
         self.initial = None;
         let fields = self.encode(codec, state, stored.as_deref())?;
         let has_changed_fields = stored.as_deref() != Some(&fields[..]);
+        if !codec.guest_collections.is_empty() {
+            // A guest converts values only when it reads them, so `oldest_value` stays. The answer has this build's
+            // version all the same, because another call could do no more.
+            return Ok((own, has_changed_fields.then(|| self.save(codec, state)).transpose()?));
+        }
         let mut budget = MigrationBudget::default();
         if has_changed_fields {
             budget.add_bytes(fields.len());

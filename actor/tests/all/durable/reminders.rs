@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use gritmesh_actor::{
-    CallError, Context, MisfirePolicy, REMINDERS_MAX, ReminderChange, ReminderError, ReminderInfo, Schedule,
-    actor, codec, handlers,
+    CallError, Context, InvocationSource, MisfirePolicy, REMINDERS_MAX, Registry, ReminderChange,
+    ReminderError, ReminderInfo, Schedule, actor, codec, handlers,
 };
 use gritmesh_runtime::{FailureCode, UnixTime};
 
-use super::ledger::{Ledger, world};
+use super::ledger::{Ledger, submit, taken, world};
 use crate::host::LocalHost;
 use crate::virtual_time::World;
 
@@ -107,7 +107,7 @@ impl Forgetful {
 #[test]
 fn misuse_is_refused_with_a_reason() {
     let world = World::default();
-    let mut registry = gritmesh_actor::Registry::new();
+    let mut registry = Registry::new();
     registry.register::<Strict>().unwrap();
     registry.register::<Forgetful>().unwrap();
     let host = LocalHost::new(world.clone(), world.clone(), registry);
@@ -133,4 +133,36 @@ fn misuse_is_refused_with_a_reason() {
     let forgetful = host.actor::<Forgetful>("a");
     let refused = world.block_on(async move { forgetful.try_it().await.unwrap() });
     assert_eq!(refused, [ReminderError::NotDurable, ReminderError::NotDurable]);
+}
+
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Flusher;
+
+#[handlers(crate = gritmesh_actor)]
+impl Flusher {
+    async fn flush(&mut self, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
+        if ctx.reminders()?.is_empty() {
+            ctx.remind("flush", Schedule::after(Duration::from_secs(1)), ctx.this::<Self>().flush())?;
+        }
+        assert_eq!(ctx.reminders()?.len(), 1, "a reminder that is set again is listed");
+        Ok(())
+    }
+}
+
+#[test]
+fn a_reminder_is_not_listed_while_it_fires_for_its_only_time() {
+    let world = World::default();
+    let host = LocalHost::new(world.clone(), world.clone(), Registry::new().with::<Flusher>());
+    host.attach_store();
+    let flusher = host.actor::<Flusher>("a");
+    world.block_on(async move { flusher.flush().await }).unwrap();
+    let due = || host.store().committed("flusher/a").reminders["flush"].due_unix_ms;
+    let (name, due_unix_ms) = ("flush".into(), due());
+    world.advance(Duration::from_secs(1));
+    let firing = InvocationSource::Reminder { name, due_unix_ms, set_by: [0; 32], skip: false, refusals: 0 };
+    let mut answer = submit(&host, "flusher/a", "flush", &(), firing);
+    world.settle();
+    assert_eq!(taken(&mut answer), Some(Ok(vec![])));
+    assert!(due() > due_unix_ms, "the handler has set the next reminder");
 }

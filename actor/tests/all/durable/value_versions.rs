@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use gritmesh_actor::{
-    Actor, InvocationSource, List, MIGRATE, Map, Registry, StateError, StoredState, actor, codec, handlers,
+    Actor, ActorOptions, GuestAccess, GuestCall, GuestProgram, GuestProgress, GuestReply, InvocationSource,
+    List, MIGRATE, Map, Registry, StateError, StoredState, TypeDescription, actor, codec, handlers,
     stored_version,
 };
-use gritmesh_runtime::FailureCode;
+use gritmesh_runtime::{BoxFuture, FailureCode};
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{submit, taken};
@@ -362,4 +363,63 @@ fn plain_fields_are_stored_with_the_first_entries() {
     world.block_on(async move { account.grant(100).await }).unwrap();
     let state = store.committed("account/a").state.expect("a later build may have another `Default`");
     assert_eq!(codec::to_json(&state).unwrap()["overdraft"], 100);
+}
+
+/// A guest that appends 250 to the prices. Like every build without a migration, it stores the value without a version.
+struct Appender;
+
+impl GuestProgram for Appender {
+    fn start(&self, _: GuestCall, mut access: GuestAccess) -> BoxFuture<GuestProgress> {
+        let index = access.len("prices").unwrap().to_be_bytes().to_vec();
+        access.put("prices", index, codec::encode(&250).unwrap()).unwrap();
+        let answer = Ok(codec::encode(&()).unwrap());
+        let reply = GuestReply { answer, fields: None, no_retry: false, deletes: false };
+        Box::pin(std::future::ready(GuestProgress::Ended(Ok(reply), access)))
+    }
+}
+
+/// Calls a method of a guest that has the schema of `A`.
+fn call_guest<A: Actor>(world: &World, store: &MemoryStore, method: &'static str) -> Vec<u8> {
+    let schema = Registry::new().with::<A>().schema().types.remove("order").unwrap();
+    let on_error = std::collections::BTreeMap::new();
+    let description =
+        TypeDescription { name: "order".into(), options: ActorOptions::DEFAULT, schema, on_error };
+    let mut types = Registry::new();
+    types.add(description.into_type(Arc::new(Appender)).unwrap()).unwrap();
+    let guest = LocalHost::new(world.clone(), world.clone(), types);
+    guest.share_store(store.clone());
+    let mut answer = match method {
+        "add" => submit(&guest, "order/a", method, &(250,), InvocationSource::Call),
+        _ => submit(&guest, "order/a", method, &(), InvocationSource::Call),
+    };
+    world.settle();
+    taken(&mut answer).unwrap().unwrap()
+}
+
+fn native_prices(world: &World, store: &MemoryStore) -> Vec<u64> {
+    let order = host::<second::Order>(world, store).actor::<second::Order>("a");
+    world.block_on(async move { order.prices().await }).unwrap()
+}
+
+#[test]
+fn a_guest_with_a_migration_leaves_old_values_outdated() {
+    let world = World::default();
+    let (versioned, without_state) = (written(&world, 2), MemoryStore::default());
+    call_guest::<unversioned::Order>(&world, &without_state, "add");
+    assert_eq!(without_state.committed("order/a").state, None);
+    for (store, oldest, prices) in [(versioned, 1, vec![0, 100]), (without_state, 0, vec![25_000])] {
+        for has_migrated in [true, false] {
+            let answer = call_guest::<second::Order>(&world, &store, MIGRATE);
+            assert_eq!(codec::decode::<(bool, u32)>(&answer).unwrap(), (has_migrated, 2));
+        }
+        assert_eq!(stored_version(store.committed("order/a").state.as_deref().unwrap()), oldest);
+        assert_eq!(native_prices(&world, &store), prices);
+    }
+}
+
+#[test]
+fn a_value_of_a_guest_without_the_migration_is_not_migrated_again() {
+    let (world, store) = (World::default(), MemoryStore::default());
+    call_guest::<cleaned::Order>(&world, &store, "add");
+    assert_eq!(native_prices(&world, &store), [250]);
 }

@@ -11,7 +11,7 @@ use crate::api::reference::ActorRef;
 use crate::call::codec;
 use crate::call::error::CallError;
 use crate::call::failure::{Failure, FailureCode};
-use crate::call::message::{Message, Outcome};
+use crate::call::message::{Message, Outcome, encode_stored};
 use crate::frames::{Bytes, CallFrame, OperationFrame, milliseconds};
 use crate::node;
 use crate::operation::{Answer, Operation};
@@ -83,7 +83,7 @@ impl<'a, A: Handler<M>, M: Message> Call<'a, A, M> {
 }
 
 fn encoded<M: Message>(message: &M) -> Result<Vec<u8>, Failure> {
-    message.encode().map_err(|reason| {
+    encode_stored(message).map_err(|reason| {
         Failure::new(FailureCode::BadArguments, format!("the arguments cannot be encoded: {reason}"))
     })
 }

@@ -8,7 +8,7 @@ use crate::api::reminder_error::ReminderError;
 use crate::api::schedule::{First, Schedule};
 use crate::call::address::NAME_BYTES_MAX;
 use crate::call::failure::{Failure, FailureCode};
-use crate::call::message::Message;
+use crate::call::message::{Message, encode_stored};
 use crate::frames::{Bytes, ReminderFrame, milliseconds};
 use crate::node;
 
@@ -62,7 +62,7 @@ impl Context<'_> {
         if every_ms == Some(0) {
             return Err(ReminderError::TooOften);
         }
-        let arguments = call.message.encode();
+        let arguments = encode_stored(&call.message);
         let arguments =
             arguments.map_err(|error| ReminderError::BadArguments { reason: error.to_string() })?;
         let (after_ms, at_unix_ms) = match schedule.first {
@@ -84,7 +84,7 @@ impl Context<'_> {
     }
 
     /// The reminders of this actor, sorted by name. They include the changes that the running handler has
-    /// made.
+    /// made. A reminder that does not recur is no longer listed in the handler that it runs.
     ///
     /// # Errors
     /// If the handler does not belong to a durable actor.

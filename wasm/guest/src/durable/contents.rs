@@ -228,14 +228,19 @@ fn converted(mut entries: Entries, from: &ValueCodec, to: &ValueCodec) -> Result
 }
 
 /// The name under which a collection has entries. A renamed collection keeps its former name in the store,
-/// because an older build may still use it.
+/// because an older build may still use it. Fails if two names have entries, because those of one would be hidden.
 fn stored_name(names: &'static [&'static str]) -> Result<&'static str, Failure> {
-    for name in &names[1..] {
-        if node::length(name)? > 0 {
-            return Ok(*name);
+    let mut found = None;
+    for name in names {
+        if names.len() > 1
+            && node::length(name)? > 0
+            && let Some(other) = found.replace(*name)
+        {
+            let detail = format!("one collection is stored as `{other}` and as `{name}`");
+            return Err(Failure::new(FailureCode::UnfitState, detail));
         }
     }
-    Ok(names[0])
+    Ok(found.unwrap_or(names[0]))
 }
 
 /// Encodes the collection as `()` among the plain fields of its actor, because the entries are stored

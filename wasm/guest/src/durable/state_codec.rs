@@ -88,6 +88,12 @@ impl<A> StateCodec<A> {
         Self { removed, ..self }
     }
 
+    /// Changes nothing in a guest, which builds its skipped fields for each handler anyway.
+    #[must_use]
+    pub const fn skipping_fields(self) -> Self {
+        self
+    }
+
     /// Writes this version into each state. Versions older than `readable_from` cannot read such a state. If
     /// `readable_from` is 0, no older version can.
     #[must_use]
@@ -140,6 +146,30 @@ impl<A> StateCodec<A> {
     /// Whether a state written by `version` must be migrated. `version` is not newer than the type's version.
     pub(crate) const fn migrates(&self, version: u32) -> bool {
         self.migrate.is_some() && version < self.version
+    }
+
+    /// The names of all collections whose values are migrated from older versions.
+    pub(crate) fn migrated_collections(&self) -> Vec<&'static str> {
+        let mut names = Vec::new();
+        if let Some(migration_of) = self.migrate_value {
+            let _never_fails = self.visit(&mut (self.start)(), &mut |collection, _| {
+                if migration_of(collection.names[0]).is_some() {
+                    names.extend_from_slice(collection.names);
+                }
+                Ok(())
+            });
+        }
+        names
+    }
+
+    /// Whether the state is a struct with named fields.
+    pub(crate) fn is_struct(&self) -> bool {
+        matches!((self.shape)(), Shape::Struct(_))
+    }
+
+    /// Whether a stored state that looks like a wrapper is a map of this type, as a native build stores it.
+    pub(crate) fn is_own_map(&self, stored: &[u8]) -> bool {
+        codec::wrapper::is_own_map(stored, self.decode, self.encode)
     }
 
     /// The fields that the type has declared as removed.
@@ -248,6 +278,10 @@ impl<A> StateCodec<A> {
         mark(state, false)?;
         let encoded = encoded.map_err(|reason| mismatch(&reason.to_string()))?;
         let encoded = renamed.with_former_names(encoded);
+        // Serde writes some values that it cannot read, and the actor could never be loaded again.
+        if stored != Some(&encoded[..]) {
+            (self.decode)(&encoded).map_err(|reason| mismatch(&reason.to_string()))?;
+        }
         let structs = Structs::listed_by(self.structs);
         // The node preserves unknown top-level fields, so this code handles only those of nested structs.
         Ok(match stored.filter(|stored| !structs.is_empty() && **stored != encoded[..]) {

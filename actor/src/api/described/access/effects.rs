@@ -22,11 +22,15 @@ use crate::durable::at_most_once;
 /// Maximum number of bytes that an operation reads from a large object. The answer of a call has the same limit.
 const READ_BYTES_MAX: usize = 4 << 20;
 
+/// The prefixes of the idempotency keys that nodes make: for the replay of a dead letter, for the answer of a replay,
+/// and for a message from outside that has no key.
+const RESERVED_KEYS: [&[u8]; 3] = [b"\0replay\0", b"\0letter\0", b"\0send\0"];
+
 impl GuestAccess {
     /// Starts an operation, and returns its number. The operation runs while the handler waits.
     ///
     /// # Errors
-    /// If the address or the method is invalid, or the handler has started too many operations.
+    /// If the address, the method or the key is invalid, or the handler has started too many operations.
     pub fn start(&mut self, operation: GuestOperation) -> Result<u32, Failure> {
         let operation = self.operation(operation)?;
         self.operations.start(operation)
@@ -132,6 +136,7 @@ impl GuestAccess {
         let operation: BoxFuture<Result<Vec<u8>, Failure>> = match operation {
             GuestOperation::Call { message, is_query, timeout, key } => {
                 let reference = context.reference(self.receiver(&message)?);
+                refuse_reserved_key(key.as_deref().unwrap_or_default())?;
                 let key = key.map(Arc::from);
                 Box::pin(CallOperation { reference, message, is_query, timeout, key }.run())
             }
@@ -169,6 +174,15 @@ fn check_method(method: &str) -> Result<(), Failure> {
     }
     let detail = format!("the name of a method has 1 to {NAME_BYTES_MAX} letters, digits and `_`");
     Err(Failure::new(FailureCode::UnknownMethod, detail))
+}
+
+/// A guest is not trusted. With the key of a replay, its call would delete a dead letter of the receiver.
+fn refuse_reserved_key(key: &[u8]) -> Result<(), Failure> {
+    if RESERVED_KEYS.iter().any(|prefix| key.starts_with(prefix)) {
+        let detail = "the idempotency key begins with a prefix that belongs to Gritmesh itself";
+        return Err(Failure::new(FailureCode::BadArguments, detail));
+    }
+    Ok(())
 }
 
 /// Reads a range of a large object. Fails as soon as it has read more than `READ_BYTES_MAX` bytes, because the node

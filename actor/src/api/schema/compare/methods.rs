@@ -46,6 +46,14 @@ fn of_method(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &Met
         let detail = "the method is now internal: calls by HTTP and from the command line are refused";
         found.add(Impact::Breaks, name, detail);
     }
+    if new.query != old.query {
+        let change = if new.query { "is now a query" } else { "is no longer a query" };
+        let detail = format!(
+            "the method {change}: a node that knows it as a query may report `no_answer`, which invites a retry, for a \
+             change that the other build has committed. Give the method a new name, without an alias"
+        );
+        found.add(Impact::Note, name, detail);
+    }
     if new.parameters.len() < old.parameters.len() {
         let (was, is) = (old.parameters.len(), new.parameters.len());
         let detail = format!(
@@ -155,6 +163,14 @@ mod tests {
         assert_eq!(impacts(&both, &[to, from.clone()]), [Impact::Breaks; 2]);
         assert_eq!(impacts(&both, &[from.clone(), ("payee", Shape::Text, false)]), [Impact::Note]);
         assert_eq!(impacts(&[from, ("to", Shape::Text, true)], &both), [Impact::Breaks]);
+    }
+
+    #[test]
+    fn a_change_between_query_and_step_is_noted() {
+        let (step, query) = (method(&[]), MethodSchema { query: true, ..method(&[]) });
+        for (old, new) in [(&step, &query), (&query, &step)] {
+            assert_eq!(found(("pay", old), ("pay", new)), [(Impact::Note, "till.pay".to_owned())]);
+        }
     }
 
     #[test]

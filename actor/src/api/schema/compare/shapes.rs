@@ -106,6 +106,32 @@ fn missing_field(was: &Shape, is: &Shape, counts: fn(&Shape) -> bool) -> Option<
     }
 }
 
+/// Describes an integer in the old shape `was` that the new shape `is` reads as a float with too few digits.
+pub(super) fn rounded_integer(was: &Shape, is: &Shape) -> Option<String> {
+    match (was.value(), is.value()) {
+        (Shape::Optional(was), is) => rounded_integer(was, is),
+        (was, Shape::Optional(is)) => rounded_integer(was, is),
+        (Shape::List(was), Shape::List(is))
+        | (Shape::Map(was), Shape::Map(is))
+        | (Shape::Value(was), Shape::Value(is))
+        | (Shape::Entries(_, was), Shape::Entries(_, is)) => rounded_integer(was, is),
+        (Shape::Tuple(old), Shape::Tuple(new)) => {
+            old.iter().zip(new).find_map(|(was, is)| rounded_integer(was, is))
+        }
+        (Shape::Struct(old), Shape::Struct(new)) | (Shape::Enum(old), Shape::Enum(new)) => {
+            old.iter().find_map(|(name, was)| {
+                rounded_integer(was, new.get(name)?).map(|change| format!("in `{name}`, {change}"))
+            })
+        }
+        (was, is @ (Shape::F32 | Shape::F64)) => {
+            let digits = if *is == Shape::F32 { f32::MANTISSA_DIGITS } else { f64::MANTISSA_DIGITS };
+            let (bits, _) = was.bits()?;
+            (bits > digits).then(|| format!("{was} became {is}, which rounds values beyond 2^{digits}"))
+        }
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

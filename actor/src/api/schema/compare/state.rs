@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::findings::{Findings, Impact};
-use super::shapes::{are_same_keys, ignored_field, incompatibility, lost_field};
+use super::shapes::{are_same_keys, ignored_field, incompatibility, lost_field, rounded_integer};
 use crate::api::schema::{Shape, TypeSchema};
 
 /// A durable type in the old and in the new build.
@@ -55,6 +55,7 @@ impl Findings<'_> {
         self.of_newer_version(builds);
         self.of_lost_migrations(builds);
         self.of_migrated_collections(builds);
+        self.of_migrated_inner_fields(builds);
         if old.older_form.is_some()
             && new.older_form.is_none()
             && (1..=old.readable_from).contains(&new.readable_from)
@@ -133,6 +134,25 @@ impl Findings<'_> {
                 let detail = "the old build reads migrated values as its own, and those that it changes are migrated \
                               again: remove `readable_from`, unless both are harmless";
                 self.add(Impact::Note, name, detail);
+            }
+        }
+    }
+
+    /// Finds new inner fields of migrated parts that the old build deletes. A migration runs only afterwards, so it
+    /// cannot copy them.
+    fn of_migrated_inner_fields(&mut self, builds: Builds<'_>) {
+        let Builds { old, new } = builds;
+        if !builds.share_states() || new.older_form.is_some() {
+            return;
+        }
+        for (name, was) in old.state.iter().filter(|(name, _)| builds.migrates(name)) {
+            let ignored = new.state.get(name).and_then(|is| ignored_field(is, was));
+            if let Some(field) = ignored.filter(|_| !lists_fields_of(name, &old.state)) {
+                let detail = format!(
+                    "steps of the old build delete the new field `{field}`, so the migration cannot copy it. Remove \
+                     `readable_from`, so that the old build does not change such states"
+                );
+                self.add(Impact::Breaks, name, detail);
             }
         }
     }
@@ -253,6 +273,10 @@ impl Findings<'_> {
                 );
                 self.add(Impact::Breaks, name, detail);
             }
+        }
+        if let Some(change) = rounded_integer(&was, &is) {
+            let detail = format!("{change}: make sure that no stored value is that large");
+            self.add(Impact::Note, name, detail);
         }
         if let Some(field) = lost_field(&was, &is).filter(|_| !new_keeps_fields) {
             let detail = format!(

@@ -31,13 +31,15 @@ pub(super) struct Side {
     pub(super) is_readable: bool,
     /// Whether the other build finds the data if it is a key.
     pub(super) is_found: bool,
+    /// Whether the other build reads large integers as floats that are not exact.
+    pub(super) is_rounded: bool,
     /// A field that the other build lacks.
     pub(super) extra: Option<Shape>,
 }
 
 impl Side {
     const fn new(shape: Shape, is_readable: bool, is_found: bool) -> Self {
-        Self { shape, is_readable, is_found, extra: None }
+        Self { shape, is_readable, is_found, is_rounded: false, extra: None }
     }
 
     /// Whether the other build deletes a field. It may know a field with aliases under another name.
@@ -100,7 +102,12 @@ fn draw_innermost(rng: &mut Rng) -> [Side; 2] {
                 | ((Shape::Char, _), (Shape::Text, _)) => true,
                 _ => written == read,
             };
-            Side::new(written.0.clone(), fits, written == read)
+            let is_rounded = match (written.1, &read.0) {
+                (Some((needed, _)), Shape::F32) => needed > 24,
+                (Some((needed, _)), Shape::F64) => needed > 53,
+                _ => false,
+            };
+            Side { is_rounded, ..Side::new(written.0.clone(), fits, written == read) }
         }),
     }
 }

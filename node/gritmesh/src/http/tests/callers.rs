@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::{Answer, Started, start, start_on};
 use crate::config::Settings;
-use crate::{Caller, Context, actor, handlers};
+use crate::{CallError, Caller, Context, actor, handlers};
 
 #[actor]
 #[derive(Default, Serialize, Deserialize)]
@@ -55,6 +55,16 @@ impl Till {
     /// Sends a message to an internal method. A client could not send this message.
     async fn collect(&mut self, from: String, ctx: &mut Context<'_>) {
         ctx.actor::<Self>(&from).pay_out(1).send().expect("one message is sent");
+    }
+
+    /// Calls an internal method with a key of the application, and tells how the call has ended.
+    async fn settle(&mut self, key: String, cents: u64, ctx: &mut Context<'_>) -> String {
+        let other = ctx.actor::<Self>("b");
+        match other.pay_out(cents).key(key).await {
+            Ok(_) => "paid".to_owned(),
+            Err(CallError::KeyReused { .. }) => "key reused".to_owned(),
+            Err(error) => error.to_string(),
+        }
     }
 }
 
@@ -189,6 +199,22 @@ async fn a_recorded_answer_says_so() {
     let refused = keyed(&node, withdraw, "w", "1");
     assert_eq!(refused.problem(), (422, "actor_error"));
     assert!(refused.value["error"].is_object(), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_and_handlers_do_not_share_answers() {
+    let node = start(|builder| builder.register::<Till>()).await;
+    node.ready().await;
+    assert_eq!(node.post("/v1/call/till/b/open", "").status, 200);
+    let pay_in = |key: &str| keyed(&node, "/v1/call/till/b/pay_in", key, "10");
+    let settle =
+        |key: &str, cents: u64| node.post("/v1/call/till/a/settle", &json!([key, cents]).to_string()).value;
+    assert_eq!(pay_in("of the client").value, json!(10));
+    assert_eq!(settle("of the client", 1), json!("key reused"));
+    assert_eq!(settle("of the handler", 1), json!("paid"));
+    assert_eq!(pay_in("of the handler").problem(), (422, "key_reused"));
+    assert_eq!(settle("of the handler", 2), json!("paid"), "a retry may have other arguments");
+    assert_eq!(pay_in("new").value, json!(19), "only one cent was paid out");
 }
 
 /// The node that gets the request does not run the actor, but the actor still sees the right caller.
