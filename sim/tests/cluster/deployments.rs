@@ -82,12 +82,29 @@ mod wider {
     }
 }
 
+/// A build whose carts are volatile.
+mod fleeting {
+    use gritmesh_actor::{actor, handlers};
+
+    #[actor(name = "cart", volatile, crate = gritmesh_actor)]
+    #[derive(Default)]
+    pub(super) struct Cart;
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Cart {
+        fn run(&mut self) -> (u64, u64) {
+            (0, 6)
+        }
+    }
+}
+
 fn start(seed: u64) -> Sim {
     let builds = [
         ("one", Registry::new().with::<one::Cart>()),
         ("two", Registry::new().with::<two::Cart>()),
         ("three", Registry::new().with::<three::Cart>()),
         ("versioned", Registry::new().with::<versioned::Cart>()),
+        ("fleeting", Registry::new().with::<fleeting::Cart>()),
         ("wider", Registry::new().with::<wider::Cart>().with::<wider::Coupon>()),
     ];
     Sim::new(seed).nodes(3).deployable(builds).start()
@@ -205,6 +222,25 @@ fn a_rollback_of_a_ramp_or_to_a_pruned_build_is_refused_if_states_would_be_unrea
         let needs = why_not_pruned(&mut sim, &newer).unwrap();
         assert!(needs[0].contains("cannot read the state of cart/"), "{ramp:?}: {needs:?}");
     }
+}
+
+#[test]
+fn a_rollback_to_a_volatile_type_is_refused_if_states_are_stored() {
+    let mut sim = start(6);
+    deploy(&mut sim, "fleeting").unwrap();
+    let (client, durable) = (sim.client(), deploy(&mut sim, "one").unwrap());
+    assert_eq!(builds_of(&mut sim, "ann"), [1, 1, 1]);
+    sim.advance(Duration::from_secs(2));
+    let mut roll_back = |force| {
+        let request = DeploymentRequest::Rollback { name: "shop".to_owned(), force };
+        sim.block_on(async { client.deployments().decide(request).await }).unwrap()
+    };
+    let refused = roll_back(false).unwrap_err();
+    assert!(refused.detail.contains("cannot read"), "{refused}");
+    assert_eq!(roll_back(true).map(|build| build.version), Ok("fleeting".to_owned()));
+    sim.advance(Duration::from_secs(100));
+    let needs = why_not_pruned(&mut sim, &durable).unwrap();
+    assert!(needs.iter().any(|need| need.contains("cannot read the state of cart/ann")), "{needs:?}");
 }
 
 #[test]

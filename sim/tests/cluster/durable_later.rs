@@ -1,10 +1,12 @@
 //! A volatile type that becomes durable in the next build.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::Registry;
+use gritmesh_actor::{KeptHistory, Registry, codec};
+use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::ActorAddress;
-use gritmesh_sim::Sim;
+use gritmesh_sim::{NodeIndex, Sim};
 
 /// In the old build, ledgers are volatile.
 mod old {
@@ -44,7 +46,7 @@ mod new {
     use gritmesh_actor::{CallError, Context, actor, handlers};
     use serde::{Deserialize, Serialize};
 
-    #[actor(name = "ledger", crate = gritmesh_actor)]
+    #[actor(name = "ledger", history(forever), crate = gritmesh_actor)]
     #[derive(Default, Serialize, Deserialize)]
     pub(super) struct Ledger {
         sales: u32,
@@ -112,4 +114,46 @@ fn actors_that_become_durable_get_the_next_messages() {
     }
     assert!(sales.contains(&Ok(1)), "no ledger was volatile at first: {sales:?}");
     assert!(!sales.contains(&Ok(0)), "a message waits for one that was processed: {sales:?}");
+}
+
+/// Starts a cluster whose build 0 has durable ledgers, and whose build 1 has volatile ones.
+fn start_durable(seed: u64) -> Sim {
+    let builds = [Registry::new().with::<new::Ledger>(), Registry::new().with::<old::Ledger>()];
+    let history = KeptHistory { steps: Some(4), age: None };
+    let options = NodeOptions { shards: 1, history, ..NodeOptions::default() };
+    Sim::new(seed).nodes(3).node_options(options).builds(builds).start()
+}
+
+fn roll_all(sim: &mut Sim, build: usize) {
+    (0..3).for_each(|node| sim.roll(node, build));
+}
+
+#[test]
+fn a_stored_message_waits_while_its_actor_is_volatile() {
+    let (mut sim, delay) = (start_durable(7), Duration::from_secs(60));
+    let address = ActorAddress::new("ledger", "a").unwrap();
+    let (method, arguments) = ("book".to_owned(), codec::encode_no_arguments());
+    let book = DynamicCall { address, method, arguments, timeout: None, key: None, principal: None };
+    let node = Arc::clone(sim.node(0).unwrap());
+    sim.block_on(async move { node.send_durably(book, delay).await }).unwrap().unwrap();
+    roll_all(&mut sim, 1);
+    sim.advance(delay + Duration::from_secs(10));
+    roll_all(&mut sim, 0);
+    sim.advance(Duration::from_secs(30));
+    let ledger = sim.actor::<new::Ledger>("a");
+    assert_eq!(sim.block_on(async { ledger.sales().await }).unwrap(), Ok(1));
+}
+
+#[test]
+fn a_history_is_not_cut_while_its_actor_is_volatile() {
+    let mut sim = start_durable(8);
+    for _ in 0..20 {
+        let ledger = sim.actor::<new::Ledger>("a");
+        sim.block_on(async { ledger.book().await }).unwrap().unwrap();
+    }
+    roll_all(&mut sim, 1);
+    sim.advance(Duration::from_secs(10));
+    let address = ActorAddress::new("ledger", "a").unwrap();
+    let head = gritmesh_shard::head(&*sim.world().disk_contents(NodeIndex(0)), &address);
+    assert_eq!(head.unwrap().unwrap().steps(), 20);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gritmesh_actor::{
     Caller, Chain, EncodedPayload, Envelope, Header, Host, InvocationSource, Outgoing, ReplyTo,
 };
-use gritmesh_runtime::{ActorAddress, Failure, ShardId};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, ShardId};
 use gritmesh_shard::{PendingMessage, PendingReminder, Refusals};
 
 use super::{Node, calls, other_builds, outside};
@@ -50,6 +50,9 @@ pub(super) fn fire(
     let origin = reminder.origin(skip, refusals.count);
     let header = header(node, reminder.actor.clone(), &reminder.row.method, origin);
     let header = header.with_refused_for(refusals.age(node.environment.clock.now()));
+    if node.hosting.type_of(&reminder.actor).is_some_and(|of_type| !of_type.info().durable) {
+        return wait_for_durable_build(node, shard, reminder, &header);
+    }
     let (weak, arguments) = (Arc::downgrade(node), reminder.row.arguments.to_vec());
     submit(node, header, arguments, move |result| {
         if let Some(node) = weak.upgrade() {
@@ -60,6 +63,17 @@ pub(super) fn fire(
             node.machines.tell_shard(shard, event);
         }
     });
+}
+
+/// Lets a reminder or a message from outside wait like one for an unknown method, because its actor is volatile in this
+/// build. A volatile actor stores no step, so a reminder would repeat forever, and a message would be lost.
+fn wait_for_durable_build(node: &Node, shard: ShardId, reminder: Arc<PendingReminder>, header: &Header) {
+    let actor_type = header.address.actor_type();
+    let detail = format!("type `{actor_type}` is volatile in this build: stored work needs a durable one");
+    let failure = Failure::new(FailureCode::UnknownMethod, detail);
+    node.dead_letters.note_waiting(header, &failure);
+    other_builds::find_durable(node, shard, actor_type);
+    node.machines.tell_shard(shard, outside::fired(node, reminder, Err(failure)));
 }
 
 /// Sends a message of a committed step to a volatile actor, at most once.

@@ -257,9 +257,13 @@ pub(super) fn excess(
     }
 }
 
-/// How much of its history an actor keeps. It keeps all of it if this node does not know its type.
+/// How much of its history an actor keeps. It keeps all of it if this node does not know its type, or if the type is
+/// volatile here: another build has written the steps, and only that build knows how many are needed.
 fn kept_history(node: &Node, address: &ActorAddress) -> KeptHistory {
     let Some(of_type) = node.hosting.type_of(address) else { return KeptHistory::FOREVER };
+    if !of_type.info().durable {
+        return KeptHistory::FOREVER;
+    }
     let kept = node.options.kept_history(address.tenant(), of_type.info().options.history);
     let most = node.options.limits.cut.steps_kept;
     KeptHistory { steps: Some(kept.steps.map_or(most, |steps| steps.min(most))), ..kept }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::{Envelope, Header, Host, codec};
+use gritmesh_actor::{DELETE, Envelope, Header, Host, codec};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, NodeId, ShardId};
 use gritmesh_shard::PendingReminder;
 
@@ -186,6 +186,13 @@ pub(super) fn find_for_reminder(node: &Node, shard: ShardId, reminder: &PendingR
         let (actor_type, method) = (actor_type.to_owned(), reminder.row.method.clone());
         find_for(node, shard, Work { actor_type, method, arguments: None, newer_than: None }, None);
     }
+}
+
+/// Moves a shard to a node in whose build the type is durable. Only a durable type has the method [`DELETE`], so nodes
+/// are asked for that.
+pub(super) fn find_durable(node: &Node, shard: ShardId, actor_type: &str) {
+    let (actor_type, method) = (actor_type.to_owned(), DELETE.to_owned());
+    find_for(node, shard, Work { actor_type, method, arguments: None, newer_than: None }, None);
 }
 
 /// Moves a shard to a node whose build can run the work, if this node's build cannot. If no build can, and `waits`

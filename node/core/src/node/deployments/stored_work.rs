@@ -57,8 +57,8 @@ pub(super) fn is_only_in(old: &dyn ActorType, newer: Option<&dyn ActorType>, met
 
 /// The state versions that the old code can read but the newer code cannot.
 fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeInclusive<u32>> {
-    let Some(newer) = newer else { return Some(0..=old.version) };
-    if !newer.durable || newer.version == old.version {
+    let Some(newer) = newer.filter(|newer| newer.durable) else { return Some(0..=old.version) };
+    if newer.version == old.version {
         return None;
     }
     if newer.version < old.version {
@@ -99,5 +99,6 @@ mod tests {
         assert_eq!(lost_versions(&three, Some(&one)), Some(2..=3), "after a rollback");
         assert_eq!(lost_versions(&TypeSchema { readable_from: 1, ..three }, Some(&one)), None);
         assert_eq!(lost_versions(&one, None), Some(0..=1));
+        assert_eq!(lost_versions(&one, Some(&TypeSchema::default())), Some(0..=1), "the type is volatile");
     }
 }

@@ -102,16 +102,17 @@ async fn stuck_work(node: &Node, search: &Search<'_>, old: &LoadedBuild) -> Resu
     Ok(reasons)
 }
 
-/// Counts the actors whose state the `newer` build has written in a version that the `earlier` build cannot read. For
-/// a type that `earlier` lacks, checks the code that ran the actors before the newer build took them over.
+/// Counts the actors whose state the `newer` build has written in a version that the `earlier` build cannot read. A
+/// volatile type reads no version. For a type that `earlier` lacks, checks the code that ran the actors before the newer
+/// build took them over.
 pub(super) async fn unreadable(
     node: &Arc<Node>,
     earlier: Option<&DeployedBuild>,
     newer: &DeployedBuild,
 ) -> Result<u64, Failure> {
     let newer = loaded(node, &newer.build.object).await?;
-    if newer.types.iter().all(|of_type| of_type.schema().version == 0) {
-        // No state can have a newer version. So `earlier` need not be loaded, which takes time if it was pruned.
+    if newer.types.iter().all(|of_type| !of_type.info().durable) {
+        // The build has stored no state. So `earlier` need not be loaded, which takes time if it was pruned.
         return Ok(0);
     }
     let mut earlier = match earlier {
@@ -127,15 +128,17 @@ pub(super) async fn unreadable(
         let Some(newer) = newer.types.iter().find(|newer| newer.info().name == name) else { continue };
         let (old, newer) = (old.schema(), newer.schema());
         let is_readable = (1..=old.version).contains(&newer.readable_from);
-        if newer.durable && newer.version > old.version && !is_readable {
-            actors += count_newer(node, &name, old.version).await?;
+        if newer.durable && !old.durable {
+            actors += count_newer(node, &name, 0).await?;
+        } else if newer.durable && newer.version > old.version && !is_readable {
+            actors += count_newer(node, &name, old.version + 1).await?;
         }
     }
     Ok(actors)
 }
 
-/// Counts the actors of a type whose state has a newer version. An election or a hand-over spoils a search, so it is
-/// repeated for a while.
+/// Counts the actors of a type whose state has this version or a newer one. An election or a hand-over spoils a search,
+/// so it is repeated for a while.
 async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, Failure> {
     let environment = &node.environment;
     let deadline = environment.clock.now() + ANSWER_TIME;
@@ -154,7 +157,7 @@ async fn count_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64,
 
 async fn search_newer(node: &Node, actor_type: &str, version: u32) -> Result<u64, SearchError> {
     let search = Search::begin(node).await?;
-    let (actors, _) = search.states(actor_type, version + 1..=u32::MAX, u64::MAX).await?;
+    let (actors, _) = search.states(actor_type, version..=u32::MAX, u64::MAX).await?;
     search.end().await?;
     Ok(actors)
 }
