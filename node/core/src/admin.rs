@@ -7,7 +7,7 @@
 //! methods cannot have such names. The leader's engine passes these calls to this module instead of the
 //! actor. So the actor need not be in memory, and the node need not know its type. Answers are MessagePack
 //! with field names, like those of handlers. Queries run in tasks, because reading a history takes time in
-//! proportion to its length.
+//! proportion to its length. A verification also reads the whole state, so it runs on a thread for blocking work.
 
 mod request;
 
@@ -43,13 +43,13 @@ pub(crate) fn is_administrative(method: &str) -> bool {
 /// earlier releases have stored letters in that way.
 const SENT_STEPS_MAX: usize = 10_000;
 
-/// The number of steps that a task verifies before it yields to others. Verifying them takes a few
+/// The number of steps that a verification checks between two looks at its deadline. Verifying them takes a few
 /// milliseconds.
 const VERIFIED_AT_ONCE: u64 = 128;
 
 /// Answers a query. This may read a long history, so it must not run on a thread that other work needs. A
 /// verification fails at `deadline`, because the caller no longer waits for its result.
-pub(crate) async fn answer(
+pub(crate) fn answer(
     reads: &dyn Reads,
     clock: &dyn Clock,
     address: &ActorAddress,
@@ -76,7 +76,6 @@ pub(crate) async fn answer(
                     let detail = "the deadline passed while the history was being verified";
                     return Err(Failure::new(FailureCode::NotDelivered, detail));
                 }
-                yield_once().await;
             }
             write(&HistoryStatus::of(&verification.proof()))
         }

@@ -23,6 +23,7 @@ mod cluster_view;
 mod commands;
 pub(crate) mod copies;
 mod counts;
+mod coverage;
 mod dead_letters;
 mod deferred;
 mod deliveries;

@@ -161,11 +161,15 @@ impl BundleContent {
         }
     }
 
+    /// Reads a bundle that is to be deployed. Only such a bundle must have all its assets: one that the cluster has
+    /// already accepted must still load.
     pub(crate) fn read(&self) -> Result<Bundle, BundleError> {
-        match self {
-            Self::Bytes(bytes) => Bundle::from_bytes(bytes),
-            Self::Folder(path) => Bundle::new(folder::read(path)?),
-        }
+        let bundle = match self {
+            Self::Bytes(bytes) => Bundle::from_bytes(bytes)?,
+            Self::Folder(path) => Bundle::new(folder::read(path)?)?,
+        };
+        bundle.manifest.check_assets(&bundle.files)?;
+        Ok(bundle)
     }
 }
 

@@ -120,12 +120,19 @@ fn execute(
 /// Answers a query in a separate task, because reading a history takes time and must not block the calling thread.
 fn look_up(node: &Node, header: Header, query: ActorQuery, payload: Box<dyn Payload>) {
     let (disk, clock) = (Arc::clone(&node.environment.disk), Arc::clone(&node.environment.clock));
+    let spawn = Arc::clone(&node.environment.spawn);
     node.environment.spawn.spawn(Box::pin(async move {
-        let Header { address, deadline, .. } = &header;
         // The query reads a snapshot of the disk, so it still finds all steps if the history is cut meanwhile.
-        payload.answer(match disk.snapshot() {
-            Ok(snapshot) => admin::answer(&*snapshot, &*clock, address, query, *deadline).await,
-            Err(error) => Err(admin::failed(error.into())),
-        });
+        let snapshot = disk.snapshot();
+        let is_verification = matches!(query, ActorQuery::Verify { .. });
+        let work = move || {
+            let Header { address, deadline, .. } = &header;
+            payload.answer(match snapshot {
+                Ok(snapshot) => admin::answer(&*snapshot, &*clock, address, query, *deadline),
+                Err(error) => Err(admin::failed(error.into())),
+            });
+        };
+        // The check of a state cannot pause, and a large state would stall all other tasks of the thread.
+        if is_verification { spawn.spawn_blocking(Box::new(work)) } else { work() }
     }));
 }

@@ -28,8 +28,8 @@ use super::peers::Peers;
 use super::tenant::Tenant;
 use super::ticker::Ticker;
 use super::{
-    DynamicAnswer, DynamicCall, Node, calls, deployments, history_cuts, housekeeping, letters, objects,
-    outside, parameters, pausing, scrubber,
+    DynamicAnswer, DynamicCall, Node, calls, coverage, deployments, history_cuts, housekeeping, letters,
+    objects, outside, parameters, pausing, scrubber,
 };
 use crate::control::{self, Control};
 use crate::engine::{self, Engine};
@@ -301,6 +301,12 @@ impl Node {
     #[doc(hidden)]
     pub fn unix_time(&self) -> UnixTime {
         self.environment.clock.unix_time()
+    }
+
+    /// Runs `listing`, which asks all nodes about the shards that they lead. Also returns the number of shards that it
+    /// may have missed, because they had no leader or changed it, or because their leader did not answer.
+    pub async fn with_missed_shards<T>(&self, listing: impl Future<Output = T>) -> (T, usize) {
+        coverage::with_missed_shards(self, listing).await
     }
 }
 

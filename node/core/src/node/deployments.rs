@@ -30,6 +30,7 @@ use gritmesh_runtime::{Failure, NodeId};
 use super::{DynamicCall, Node};
 use crate::deployments::{DeploymentActor, decider_of};
 use crate::requests::NodeAnswer;
+pub(super) use report::served_terms;
 pub(super) use rounds::look;
 
 /// Deploys builds to the cluster of a node. Cheap to clone.

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::{self, Deserializer};
 
 use super::error::BundleError;
-use super::files::{PATH_BYTES_MAX, checked};
+use super::files::{BundleFiles, PATH_BYTES_MAX, checked};
 use crate::config::{Limits, Size, check_bundle_limits};
 
 /// The name of the manifest, at the top of a bundle.
@@ -147,10 +147,19 @@ impl Manifest {
 
     /// Whether a file is an asset, or is in a folder of assets.
     pub(super) fn lists(&self, path: &str) -> bool {
-        let is_in = |asset: &String| {
-            let rest = path.strip_prefix(asset.as_str());
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        self.assets.iter().any(is_in)
+        self.assets.iter().any(|asset| is_in(path, asset))
     }
+
+    /// Checks that each asset has a file. An empty folder counts as missing, because the stored archive has only files.
+    pub(super) fn check_assets(&self, files: &BundleFiles) -> Result<(), BundleError> {
+        match self.assets.iter().find(|asset| !files.iter().any(|(path, _)| is_in(path, asset))) {
+            Some(asset) => Err(BundleError::Missing { path: asset.clone() }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether a file is this asset, or is in its folder.
+fn is_in(path: &str, asset: &str) -> bool {
+    path.strip_prefix(asset).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -105,6 +105,22 @@ fn a_bundle_without_its_module_is_refused() {
 }
 
 #[test]
+fn a_new_bundle_without_a_listed_asset_is_refused() {
+    let files: &[(&str, &[u8])] =
+        &[("gritmesh.toml", b"assets = [\"prices\"]"), ("a.wasm", MODULE), ("prices.json", b"{}")];
+    let with_empty_asset = folder(files);
+    fs::create_dir(with_empty_asset.path().join("prices")).unwrap();
+    let contents =
+        [BundleContent::Bytes(archive(files)), BundleContent::Folder(with_empty_asset.path().to_owned())];
+    for content in contents {
+        let refused = content.read().unwrap_err();
+        assert!(matches!(&refused, BundleError::Missing { path } if path == "prices"), "{refused}");
+    }
+    assert!(Bundle::from_bytes(&archive(files)).is_ok(), "a bundle that is already deployed still loads");
+    assert!(BundleContent::Bytes(archive(CART)).read().is_ok());
+}
+
+#[test]
 fn a_bundle_brings_variables_assets_and_limits() {
     let manifest = b"assets = [\"prices\"]\nsecrets = [\"KEY\"]\n[env]\nCURRENCY = \"EUR\"\n\
                      [limits]\npoints = 200000\nmemory = \"2MiB\"\n[types.cart.limits]\npoints = 300000\noutput = \"1KiB\"\n";

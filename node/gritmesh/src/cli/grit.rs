@@ -74,7 +74,7 @@ fn put(arguments: &PutArguments, output: &Output) -> Result<(), CommandError> {
     let stored = upload.complete(&arguments.access.client(WHOLE_TIME_MAX)?, &id)?;
     bar.finish_and_clear();
     if arguments.pin {
-        retries.run(|| client.post_repeatable(&path_of(&id, "/pin"), JSON, b""))?;
+        retries.post(&client, &path_of(&id, "/pin"), JSON, b"")?;
     }
     if output.is_json() {
         output.json(&stored);

@@ -207,7 +207,7 @@ fn advise(stuck: &[StuckStatus], output: &Output) {
 pub(super) fn note_leaderless(shards: u64, output: &Output) {
     if shards > 0 {
         output.note(&format!(
-            "{shards} shards have no leader now, so their actors are missing in the list: try again soon"
+            "{shards} shards had no leader or changed it, so actors may be missing in the list: try again soon"
         ));
     }
 }

@@ -102,11 +102,11 @@ impl<'a> Upload<'a> {
     pub(super) fn complete(&self, patient: &HttpClient, object: &str) -> Result<Value, ApiError> {
         let body = json!({ "upload": self.id }).to_string();
         let path = path_of(object, "/complete");
-        self.retries.run(|| patient.post_repeatable(&path, JSON, body.as_bytes()))
+        self.retries.post(patient, &path, JSON, body.as_bytes())
     }
 
     fn post(&self, path: &str, media_type: &str, body: &[u8]) -> Result<Value, ApiError> {
-        self.retries.run(|| self.client.post_repeatable(path, media_type, body))
+        self.retries.post(self.client, path, media_type, body)
     }
 }
 
@@ -124,6 +124,17 @@ pub(super) struct Retries<'a> {
 }
 
 impl Retries<'_> {
+    /// Sends a POST request that is safe to repeat, and repeats it as [`Self::run`] does.
+    pub(super) fn post(
+        self,
+        client: &HttpClient,
+        path: &str,
+        media_type: &str,
+        body: &[u8],
+    ) -> Result<Value, ApiError> {
+        client.post_with_retries(path, media_type, body, |attempt| self.run(attempt))
+    }
+
     /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
     pub(super) fn run<T>(self, request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
         // `RETRY_TIME_MAX` counts from the first failure, because a single request about a whole object may take

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
-use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
 use gritmesh_core::{
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::api::{ActorPath, Refusal, TenantHeader};
-use super::authorization::Operator;
+use super::authorization::{Operator, check_tenant};
 use super::node::ANSWER_TIME_MAX;
 use super::parameters::flag;
 use super::problem::{HttpCode, Problem};
@@ -103,11 +103,12 @@ pub(super) async fn shards(State(state): State<SharedState>) -> Json<Vec<ShardSt
 )]
 pub(super) async fn locate(
     State(state): State<SharedState>,
-    headers: HeaderMap,
+    parts: Parts,
     path: Result<Path<(String, String)>, PathRejection>,
 ) -> Result<Json<Location>, Problem> {
     let Path((actor_type, id)) = path.map_err(bad_path)?;
-    let address = address(&headers, &actor_type, &id)?;
+    check_tenant(&parts, &state)?;
+    let address = address(&parts.headers, &actor_type, &id)?;
     refuse_unknown_type(&state.core, &actor_type)?;
     let mut location = state.core.locate(&address).ok_or_else(|| {
         Problem::new(HttpCode::NoLeader, format!("the shard of `{address}` has no known leader now"))
@@ -191,6 +192,12 @@ async fn add_others(core: &gritmesh_core::Node, actor_type: Option<&str>, limit:
     found.actors.sort_by(|a, b| a.address.cmp(&b.address));
     found.actors.truncate(limit);
     found.unreachable = unreachable;
+}
+
+/// The `shards_without_leader` of a list that may have missed `missed` shards. The shards of a node that did not answer
+/// are among them, but the list names that node instead.
+pub(super) fn leaderless(core: &gritmesh_core::Node, missed: usize, unreachable: &[String]) -> usize {
+    if unreachable.is_empty() { missed } else { core.shards_without_leader() }
 }
 
 /// Sends a request to every other node. Returns the answers, and the names of the nodes that did not answer.

@@ -11,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::api::Refusal;
 use super::authorization::Operator;
-use super::cluster::{OTHERS_TIME_MAX, ask_others};
+use super::cluster::{OTHERS_TIME_MAX, ask_others, leaderless};
 use super::problem::{Problem, bad_request};
 use super::request::{QueryParameters, check_names};
 use super::state::SharedState;
@@ -72,7 +72,7 @@ pub(super) struct ExcessList {
     next: Option<String>,
     /// The names of nodes that did not answer. Actors that these nodes lead are missing.
     unreachable: Vec<String>,
-    /// The number of shards without a leader now. Their actors are missing, too: ask again soon.
+    /// The number of shards that had no leader, or changed it meanwhile. Their actors may be missing: ask again soon.
     shards_without_leader: usize,
 }
 
@@ -99,12 +99,13 @@ pub(super) async fn excess(
     let (core, limit) = (&state.core, limit.unwrap_or(SHOWN).clamp(1, SHOWN_MAX));
     let query = StoredQuery { tenant, actor_type, prefix: None, after };
     let ask = |node| core.excess_of(node, &query, limit, OTHERS_TIME_MAX);
-    let ((mut pages, mut unreachable), own) = join(ask_others(core, ask), ask(core.info().node_id)).await;
+    let listing = join(ask_others(core, ask), ask(core.info().node_id));
+    let (((mut pages, mut unreachable), own), missed) = core.with_missed_shards(listing).await;
     match own {
         Ok(page) => pages.push(page),
         Err(_) => unreachable.push(core.info().name.clone()),
     }
     let ExcessPage { actors, scanned_to: next } = ExcessPage::joined(pages, limit);
-    let shards_without_leader = core.shards_without_leader();
+    let shards_without_leader = leaderless(core, missed, &unreachable);
     Ok(Json(ExcessList { actors, next, unreachable, shards_without_leader }))
 }

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use futures::future::join;
 use gritmesh_core::{ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus};
 use gritmesh_runtime::ActorAddress;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::api::Refusal;
 use super::authorization::Operator;
-use super::cluster::{OTHERS_TIME_MAX, ask_others};
+use super::cluster::{OTHERS_TIME_MAX, ask_others, leaderless};
 use super::problem::{Problem, bad_request};
 use super::request::{QueryParameters, check_names};
 use super::state::SharedState;
@@ -44,7 +45,7 @@ pub(super) struct Reminders {
     next: Option<String>,
     /// The names of nodes that did not answer. Reminders of the actors that these nodes lead are missing.
     unreachable: Vec<String>,
-    /// The number of shards without a leader now. The reminders of their actors are missing, too: ask again soon.
+    /// The number of shards that had no leader, or changed it meanwhile. Reminders may be missing: ask again soon.
     shards_without_leader: usize,
 }
 
@@ -73,12 +74,12 @@ pub(super) async fn reminders(
     let after = after.map_err(|error| bad_request(format!("`after`: {error}")))?;
     let (core, limit) = (&state.core, limit.unwrap_or(SHOWN).clamp(1, SHOWN_MAX));
     let query = ReminderQuery { tenant, actor_type, actor, after };
-    let leaderless = core.shards_without_leader();
     let ask = |node| core.reminders_of(node, &query, limit, OTHERS_TIME_MAX);
-    let (mut pages, unreachable) = ask_others(core, ask).await;
-    pages.push(ask(core.info().node_id).await?);
+    let listing = join(ask_others(core, ask), ask(core.info().node_id));
+    let (((mut pages, unreachable), own), missed) = core.with_missed_shards(listing).await;
+    pages.push(own?);
     let ReminderPage { reminders, scanned_to } = ReminderPage::joined(pages, limit);
     let next = scanned_to.map(|position| position.to_string());
-    let shards_without_leader = leaderless.max(core.shards_without_leader());
+    let shards_without_leader = leaderless(core, missed, &unreachable);
     Ok(Json(Reminders { reminders, next, unreachable, shards_without_leader }))
 }

@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::api::Refusal;
 use super::authorization::Operator;
-use super::cluster::{OTHERS_TIME_MAX, ask_others};
+use super::cluster::{OTHERS_TIME_MAX, ask_others, leaderless};
 use super::problem::{Problem, bad_request};
 use super::request::QueryParameters;
 use super::state::SharedState;
@@ -55,7 +55,7 @@ pub(super) struct Stuck {
     partial: bool,
     /// The names of nodes that did not answer.
     unreachable: Vec<String>,
-    /// The number of shards without a leader now. Their actors are missing, too: ask again soon.
+    /// The number of shards that had no leader, or changed it meanwhile. Their actors may be missing: ask again soon.
     shards_without_leader: usize,
 }
 
@@ -77,9 +77,10 @@ pub(super) async fn stuck(
 ) -> Result<Json<Stuck>, Problem> {
     let (core, limit) = (&state.core, parameters.limit.unwrap_or(SHOWN).min(SHOWN_MAX));
     let query = query(core, parameters)?;
-    let leaderless = core.shards_without_leader();
     let ask = |node| core.stuck_of(node, &query, limit, OTHERS_TIME_MAX);
-    let (own, (mut pages, unreachable)) = join(ask(core.info().node_id), ask_others(core, ask)).await;
+    let listing = join(ask(core.info().node_id), ask_others(core, ask));
+    let ((own, (mut pages, unreachable)), missed) = core.with_missed_shards(listing).await;
+    let shards_without_leader = leaderless(core, missed, &unreachable);
     pages.push(own?);
     let page = StuckPage::joined(pages, limit);
     // `next` is returned only for paused actors and dead letters, which keep their positions in the list. Other stuck
@@ -91,7 +92,7 @@ pub(super) async fn stuck(
         total: usize::try_from(page.total).unwrap_or(usize::MAX),
         partial: page.is_partial,
         unreachable,
-        shards_without_leader: leaderless.max(core.shards_without_leader()),
+        shards_without_leader,
     }))
 }
 

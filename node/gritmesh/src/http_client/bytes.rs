@@ -11,26 +11,43 @@ use ureq::http::Response;
 use super::{ApiError, HttpClient, RequestError, Target, answer, request_error};
 
 impl HttpClient {
-    /// Sends a POST request that is safe to repeat. If no node answers, but a node may have run the request, the error
-    /// is `unknown_outcome`.
+    /// Sends a POST request that is safe to repeat. If no node serves it, but a node may have run it, the error is
+    /// `unknown_outcome`.
     pub(crate) fn post_repeatable(
         &self,
         path: &str,
         media_type: &str,
         body: &[u8],
     ) -> Result<Value, ApiError> {
+        self.post_with_retries(path, media_type, body, |attempt| attempt())
+    }
+
+    /// Like [`Self::post_repeatable`], but `retry` may make several attempts. An attempt that may have run counts for
+    /// all later ones.
+    pub(crate) fn post_with_retries(
+        &self,
+        path: &str,
+        media_type: &str,
+        body: &[u8],
+        retry: impl FnOnce(&dyn Fn() -> Result<Value, ApiError>) -> Result<Value, ApiError>,
+    ) -> Result<Value, ApiError> {
         let may_have_run = Cell::new(false);
-        let answered = self.try_each_target(|target| {
-            let request = self.with_all_headers(self.agent.post(target.url(path)));
-            answer(target, request.header("Content-Type", media_type).send(body)).map_err(|error| {
-                if matches!(error, RequestError::Unanswered(_)) {
-                    may_have_run.set(true);
-                }
-                repeated(error)
+        let attempt = || {
+            self.try_each_target(|target| {
+                let request = self.with_all_headers(self.agent.post(target.url(path)));
+                answer(target, request.header("Content-Type", media_type).send(body)).map_err(|error| {
+                    if matches!(error, RequestError::Unanswered(_)) {
+                        may_have_run.set(true);
+                    }
+                    repeated(error)
+                })
             })
-        });
-        answered.map_err(|api_error| {
-            if may_have_run.get() && api_error.code() == "unreachable" {
+        };
+        retry(&attempt).map_err(|api_error| {
+            // These errors say that nothing has changed, which is known only of the last request.
+            let is_unserved =
+                api_error.is_retryable() || matches!(api_error.code(), "unreachable" | "not_a_node");
+            if may_have_run.get() && is_unserved {
                 ApiError::new("unknown_outcome", api_error.detail())
             } else {
                 api_error

@@ -127,6 +127,24 @@ fn a_repeatable_post_request_has_an_unknown_outcome_only_if_a_node_got_it() {
 }
 
 #[test]
+fn a_refusal_does_not_hide_an_earlier_attempt_that_may_have_run() {
+    const LATER: &str = "HTTP/1.1 503 Unavailable\r\nContent-Length: 37\r\nConnection: close\r\n\r\n\
+                         {\"code\":\"no_quorum\",\"retryable\":true}";
+    let post = |nodes: &[&str]| among(nodes).post_repeatable("/x", "application/json", b"{}").unwrap_err();
+    assert_eq!(post(&[&serve_once(LATER).0]).code(), "no_quorum");
+    let api_error = post(&[&serve_once("").0, &serve_once(LATER).0]);
+    assert_eq!((api_error.code(), api_error.is_retryable()), ("unknown_outcome", false));
+    // The client still retries, and remembers the lost answer when the next attempt reaches no node.
+    let ((one, first), (other, second)) = (serve_once(""), serve_once(LATER));
+    let posted = among(&[&one, &other]).post_with_retries("/x", "application/json", b"{}", |attempt| {
+        assert!(attempt().unwrap_err().is_retryable());
+        drop((first.join().unwrap(), second.join().unwrap()));
+        attempt()
+    });
+    assert_eq!(posted.unwrap_err().code(), "unknown_outcome");
+}
+
+#[test]
 fn headers_of_the_user_replace_those_of_the_client() {
     let (node, serving) = serve_once(DONE);
     let headers = vec!["X-Proxy: one".parse().unwrap(), "authorization: Basic two".parse().unwrap()];

@@ -29,6 +29,7 @@ mod disk_usage;
 mod kept_letters;
 mod letter_cluster;
 mod letter_times;
+mod listing_gaps;
 mod listings;
 mod node_requests;
 mod object_attachments;
@@ -78,6 +79,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("disk-usage", disk_usage::play),
     drill("kept-letters", kept_letters::play),
     drill("letter-times", letter_times::play),
+    drill("listing-gaps", listing_gaps::play),
     drill("listings", listings::play),
     drill("node-requests", node_requests::play),
     drill("object-attachments", object_attachments::play),

@@ -81,6 +81,22 @@ pub(super) fn served(node: &Node) -> Vec<ServedShard> {
     served.collect()
 }
 
+/// The shards that any node serves, with their terms. `None` if the node's release cannot name them.
+pub(in crate::node) async fn served_terms(
+    node: &Node,
+    asked: NodeId,
+) -> Result<Option<Vec<(u32, u64)>>, NodeRequestError> {
+    let can_answer = members(&node.view()).any(|(member, _)| *member == asked);
+    let shards = if asked == node.info.node_id {
+        Some(served(node))
+    } else if can_answer {
+        ask(node, asked).await?.served
+    } else {
+        None
+    };
+    Ok(shards.map(|shards| shards.iter().map(|it| (it.shard, it.term)).collect()))
+}
+
 /// Counts the actors in memory that run deployed code.
 fn actors(node: &Node) -> BTreeMap<String, u64> {
     let (types, table) = (node.hosting.types().current(), node.hosting.builds.table());

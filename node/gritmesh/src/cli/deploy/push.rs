@@ -117,7 +117,7 @@ fn activate(
     progress.show(format!("the nodes load version {version} of `{name}`"));
     let (patient, order) = (client(ACTIVATION_TIME_MAX)?, order.to_string());
     // The same bundle always results in the same build, so it is safe to repeat the request.
-    let value = progress.retries().run(|| patient.post_repeatable("/v1/activate", JSON, order.as_bytes()))?;
+    let value = progress.retries().post(&patient, "/v1/activate", JSON, order.as_bytes())?;
     Ok(until_loaded(&patient, value, progress)?)
 }
 

@@ -43,6 +43,7 @@ async fn only_an_operator_on_this_machine_may_name_a_file() {
         ("POST", "/v1/call/counter/a/get"),
         ("POST", "/v1/send/counter/a/get"),
         ("GET", "/v1/actors/gritmesh.deployments/builds/log"),
+        ("GET", "/v1/where/gritmesh.deployments/builds"),
     ] {
         let refused = node.request(method, path, &[("X-Tenant", "gritmesh")], b"");
         assert_eq!(refused.problem(), (401, "unauthorized"), "{path}");
