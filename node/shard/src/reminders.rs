@@ -31,6 +31,8 @@
 //! * Refused firings are retried with backoff indefinitely. Each shard has [a limited number of
 //!   firings](ReminderLimits::firings_per_shard) in flight, and at most half of them are retries. So the backlog of
 //!   an outage does not cause a burst.
+//! * If all slots are in use, the earliest reminder fires next. But a reminder that a step sets for a past time
+//!   counts as at most two seconds late, so one that catches up does not starve the others.
 //! * A firing that was answered but did not change the row is retried like a refused one, because a firing is
 //!   complete only when the row has changed.
 //!
@@ -104,7 +106,13 @@ impl Reminders {
 
     /// Reports that an applied step has set or rescheduled this reminder.
     pub fn set(&mut self, now: Instant, row: PendingReminder, out: &mut Vec<ReminderEffect>) {
-        self.update(now, out, |index, _| index.set(row, now));
+        self.update(now, out, |index, context| {
+            let name = row.key();
+            index.set(row, now);
+            if let Some(clock) = context.clock {
+                index.limit_head_start(&name, clock.unix_ms(now));
+            }
+        });
     }
 
     /// Reports that an applied step has removed this reminder: it was cancelled, or has fired for the last time.
@@ -114,6 +122,9 @@ impl Reminders {
 
     /// Reports the wall clock. The caller does this each second, and at once after a jump.
     pub fn handle_time(&mut self, now: Instant, clock: WallClock, out: &mut Vec<ReminderEffect>) {
+        if let Some(old) = self.clock {
+            self.index.handle_clock_change(old.unix_ms(now), clock.unix_ms(now));
+        }
         self.clock = Some(clock);
         self.handle_tick(now, out);
     }

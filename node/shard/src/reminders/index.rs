@@ -11,6 +11,7 @@
 
 #[cfg(any(test, feature = "worlds"))]
 mod audit;
+mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -45,7 +46,7 @@ pub(super) struct ReminderIndex {
     /// The number of entries that are dead letters from outside. They stay in the waiting state, but never
     /// fire, so they are not in `due`.
     letters: usize,
-    /// Waiting reminders, by due time.
+    /// Waiting reminders, by their place: the due time, or a later time that has passed (see [`order`]).
     due: BTreeSet<(u64, ReminderName)>,
     /// Reminders that are ready for a retry, in the order in which they became ready.
     ready: BTreeMap<u64, ReminderName>,
@@ -77,7 +78,7 @@ struct Entry {
 /// The state of a reminder. It determines which list contains the reminder, in addition to the index by name.
 #[derive(Clone, Copy, Debug)]
 enum EntryState {
-    Waiting,
+    Waiting { place: u64 },
     Ready { ticket: u64 },
     BackingOff { timer: TimerKey },
     Firing { timer: TimerKey, retry: bool },
@@ -122,14 +123,15 @@ impl ReminderIndex {
             return;
         }
         self.remove(&name);
+        let place = reminder.earliest_unix_ms();
         if reminder.is_dead_letter() {
             self.letters += 1;
         } else {
-            self.due.insert((reminder.earliest_unix_ms(), name.clone()));
+            self.due.insert((place, name.clone()));
         }
         let refusals = reminder.earlier_refusals(now);
         let reminder = Arc::new(reminder);
-        let state = EntryState::Waiting;
+        let state = EntryState::Waiting { place };
         let entry = Entry { reminder, state, failures: refusals.count, panics: 0, refusals, failure: None };
         self.entries.insert(name, entry);
     }
@@ -276,8 +278,8 @@ impl ReminderIndex {
     fn wait(&mut self, name: &ReminderName) {
         self.leave_list(name);
         let entry = self.entry(name);
-        entry.state = EntryState::Waiting;
         let due_unix_ms = entry.reminder.earliest_unix_ms();
+        entry.state = EntryState::Waiting { place: due_unix_ms };
         self.due.insert((due_unix_ms, name.clone()));
     }
 
@@ -301,8 +303,8 @@ impl ReminderIndex {
     fn leave_list(&mut self, name: &ReminderName) {
         let entry = self.entries.get(name).expect("an entry on a list exists");
         match entry.state {
-            EntryState::Waiting => {
-                self.due.remove(&(entry.reminder.earliest_unix_ms(), name.clone()));
+            EntryState::Waiting { place } => {
+                self.due.remove(&(place, name.clone()));
             }
             EntryState::Ready { ticket } => {
                 self.ready.remove(&ticket);

@@ -29,8 +29,8 @@ impl Audit for ReminderIndex {
         let mut firings: BTreeMap<&ActorAddress, usize> = BTreeMap::new();
         for (name, entry) in entries {
             match entry.state {
-                EntryState::Waiting if entry.reminder.is_dead_letter() => dead += 1,
-                EntryState::Waiting => waiting += 1,
+                EntryState::Waiting { .. } if entry.reminder.is_dead_letter() => dead += 1,
+                EntryState::Waiting { .. } => waiting += 1,
                 EntryState::Ready { ticket } => {
                     tickets.insert(ticket, name);
                 }
@@ -44,7 +44,9 @@ impl Audit for ReminderIndex {
         let in_flight: usize = firings.values().sum();
         let are_due_waiting = due.iter().all(|(at, name)| {
             entries.get(name).is_some_and(|entry| {
-                matches!(entry.state, EntryState::Waiting) && entry.reminder.earliest_unix_ms() == *at
+                let earliest = entry.reminder.earliest_unix_ms();
+                let fits = if entry.reminder.is_from_outside() { *at == earliest } else { *at >= earliest };
+                fits && matches!(entry.state, EntryState::Waiting { place } if place == *at)
             })
         });
         let rules = [

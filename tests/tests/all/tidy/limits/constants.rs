@@ -123,6 +123,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("node/shard/src/backoff.rs", "ATTEMPTS_BEFORE_PAUSE"),
             ("node/shard/src/queries.rs", "LISTED_MAX"),
             ("node/shard/src/reminders/due.rs", "SKIP_AFTER_MS"),
+            ("node/shard/src/reminders/index/order.rs", "HEAD_START_MAX_MS"),
             ("runtime/src/admission/secret.rs", "SECRET_CHARS_MIN"),
             ("runtime/src/admission/secret.rs", "SECRET_CHARS_MAX"),
             ("runtime/src/admission/secret.rs", "SECRETS_MAX"),
