@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gritmesh_runtime::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::activation::host::objects::Attachment;
@@ -22,6 +23,10 @@ const MARK: &[u8] = b"\xab$large_blob";
 /// More bytes than an encoded blob has. The decoder copies a string before it checks its length. Without this bound, each
 /// [`MARK`] in a client's text could make it copy the whole rest of the state.
 const ENCODED_BYTES: usize = 512;
+
+/// The key of the default value. Any other blob with this key is made up, for example by a client. No attachment has
+/// this key, so a turn that stores such a blob is refused.
+const NO_KEY: &str = "";
 
 /// A large object in the state of an actor: in a plain field, or in a value of a [`Map`](crate::Map) or a
 /// [`List`](crate::List). The cluster keeps the object as long as the state contains this value.
@@ -65,7 +70,7 @@ impl LargeBlob {
     }
 }
 
-/// The keys of the large blobs in an encoded value.
+/// The keys of the large blobs in an encoded value, except for default values.
 pub(crate) fn keys_in(encoded: &[u8]) -> BTreeSet<String> {
     let (mut keys, mut rest) = (BTreeSet::new(), encoded);
     while let Some(at) = rest.iter().position(|byte| *byte == MARK[0]) {
@@ -83,10 +88,32 @@ fn read_key(encoded: &[u8]) -> Option<String> {
     let mut reader = rmp_serde::Deserializer::new(&encoded[..encoded.len().min(ENCODED_BYTES)]);
     let key = String::deserialize(&mut reader).ok()?;
     let names_id = String::deserialize(&mut reader).ok()? == "id";
-    let _id = String::deserialize(&mut reader).ok()?;
+    let id = String::deserialize(&mut reader).ok()?;
     let names_bytes = String::deserialize(&mut reader).ok()? == "bytes";
-    let _bytes = u64::deserialize(&mut reader).ok()?;
-    (names_id && names_bytes && !key.is_empty()).then_some(key)
+    let bytes = u64::deserialize(&mut reader).ok()?;
+    let is_default = key == NO_KEY && id.is_empty() && bytes == 0;
+    (names_id && names_bytes && !is_default).then_some(key)
+}
+
+/// Ignores the blobs with [`NO_KEY`] that an earlier release may have stored, so that such a state stays writable.
+/// `fields` are the stored plain fields. `stored_values` returns the stored values that an entry with a given key may
+/// come from.
+pub(crate) fn allow_stored_without_key(
+    changed: &mut [ChangedBlobs],
+    fields: Option<&[u8]>,
+    stored_values: impl Fn(&[u8]) -> Result<Vec<Option<Vec<u8>>>, Failure>,
+) -> Result<(), Failure> {
+    let has_one = |encoded: &[u8]| keys_in(encoded).contains(NO_KEY);
+    let mut is_in_fields = None;
+    for (entry, keys) in changed.iter_mut().flat_map(|part| &mut part.entries) {
+        if keys.contains(NO_KEY)
+            && (*is_in_fields.get_or_insert_with(|| fields.is_some_and(has_one))
+                || stored_values(entry)?.iter().flatten().any(|value| has_one(value)))
+        {
+            keys.remove(NO_KEY);
+        }
+    }
+    Ok(())
 }
 
 /// The large blobs in the changed parts of a state. The parts are the entries of one collection, or all plain fields.

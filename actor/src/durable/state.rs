@@ -15,7 +15,7 @@ use crate::activation::reminder_info::ReminderInfo;
 use crate::call::codec::{RenamedCollections, has_empty_field, header};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::{Contents, StoredCollection};
-use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched};
+use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched, allow_stored_without_key};
 use crate::durable::state_codec::{CollectionInfo, StateCodec, mismatch};
 use crate::durable::value_codec::ValueCodec;
 use crate::durable::version::Version;
@@ -331,6 +331,11 @@ impl DurableState {
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);
         state.as_deref().map_or(Ok(()), |state| codec.read_back(state)).map_err(SaveError::Code)?;
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));
+        // A handler may have moved a collection to another field, so an entry may come from any changed collection.
+        allow_stored_without_key(&mut blobs, stored.as_deref(), |key| {
+            collections.iter().map(|(name, _)| self.collection(name)?.get(key)).collect()
+        })
+        .map_err(SaveError::Store)?;
         Ok(StateChanges { state, collections, blobs })
     }
 }

@@ -1,7 +1,9 @@
 //! Large objects that belong to durable actors.
 
 use gritmesh_actor::testing::TestActor;
-use gritmesh_actor::{AttachmentError, CallError, Context, LargeBlob, StateError, Value, actor, handlers};
+use gritmesh_actor::{
+    AttachmentError, CallError, Context, LargeBlob, Map, StateError, Value, actor, handlers,
+};
 use gritmesh_runtime::FailureCode;
 use serde::{Deserialize, Serialize};
 
@@ -140,6 +142,61 @@ fn the_blob_of_another_actor_is_refused_but_its_object_can_be_kept() {
     let sky = other.call(|other| other.paint("the sky".into())).unwrap();
     assert_eq!(other.call(|other| other.hang(LargeBlob::default())), Ok(()));
     assert!(other.call(|other| other.hang(sky)).is_err(), "the actor has released this blob");
+}
+
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Shelf {
+    dusted: u64,
+    poster: LargeBlob,
+    books: Map<u64, LargeBlob>,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Shelf {
+    async fn dust(&mut self) {
+        self.dusted += 1;
+    }
+
+    async fn put(&mut self, place: u64, book: LargeBlob) -> Result<(), StateError> {
+        self.books.insert(&place, &book)
+    }
+}
+
+/// A blob as a client can make it up.
+fn without_key(id: &str, bytes: u64) -> LargeBlob {
+    serde_json::from_value(serde_json::json!({ "$large_blob": "", "id": id, "bytes": bytes })).unwrap()
+}
+
+#[test]
+fn a_blob_without_a_key_is_refused() {
+    let (mut frame, mut shelf) = (TestActor::<Frame>::new("1"), TestActor::<Shelf>::new("1"));
+    let id = frame.store_object(b"a sea");
+    for blob in [without_key(&id, 5), without_key(&id, 0), without_key("", 5)] {
+        let hung = frame.call(|frame| frame.hang(blob.clone()));
+        assert!(format!("{hung:?}").contains("keep_blob"), "{hung:?}");
+        let put = shelf.call(|shelf| shelf.put(1, blob.clone()));
+        assert!(format!("{put:?}").contains("keep_blob"), "{put:?}");
+    }
+    assert_eq!(frame.state().picture, LargeBlob::default());
+    assert!(shelf.state().books.is_empty());
+    assert!(shelf.call(|shelf| shelf.put(1, LargeBlob::default())).is_ok());
+}
+
+#[test]
+fn a_state_that_already_has_a_blob_without_a_key_stays_writable() {
+    let blob = without_key("0a", 5);
+    let state = Shelf { poster: blob.clone(), ..Shelf::default() };
+    let mut shelf = TestActor::<Shelf>::new("1").with_state(state);
+    assert_eq!(shelf.call(|shelf| shelf.dust()), Ok(()));
+    assert_eq!(shelf.state().poster, blob);
+
+    let mut state = Shelf::default();
+    state.books.insert(&1_u64, &blob).unwrap();
+    let mut shelf = TestActor::<Shelf>::new("2").with_state(state);
+    assert!(shelf.call(|shelf| shelf.put(1, blob.clone())).is_ok());
+    assert!(shelf.call(|shelf| shelf.put(2, blob.clone())).is_err(), "this entry had no such blob");
+    assert!(shelf.call(|shelf| shelf.put(1, LargeBlob::default())).is_ok());
 }
 
 fn names(album: &mut TestActor<Album>) -> Vec<String> {

@@ -384,6 +384,23 @@ fn uploads_that_never_end_have_a_limit_and_those_that_end_have_none() {
 }
 
 #[test]
+fn pieces_that_are_not_sent_for_lack_of_holders_do_not_count_as_unfinished() {
+    let mut cluster = Cluster::start(17, 3, limited_to(LEAF_BYTES as u64));
+    cluster.0.crash(1);
+    cluster.0.crash(2);
+    cluster.0.advance(Duration::from_secs(10));
+    let (objects, leaf) = (cluster.objects(0), Blob::of_data(vec![1; LEAF_BYTES]));
+    for attempt in 0..5 {
+        let outcome = cluster.0.block_on(async {
+            let mut sent = objects.upload_pieces(objects.new_upload())?;
+            sent.push(leaf.encode().to_vec()).await?;
+            sent.finish().await
+        });
+        assert_eq!(outcome.unwrap(), Err(LargeObjectError::NoQuorum), "attempt {attempt}");
+    }
+}
+
+#[test]
 fn an_object_whose_index_lies_is_not_completed() {
     let mut cluster = Cluster::start(19, 3, NodeOptions::default());
     let objects = cluster.objects(0);

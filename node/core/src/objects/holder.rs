@@ -60,9 +60,9 @@ type Removals = (Vec<Piece>, Vec<Claim>);
 enum PieceState {
     /// The claim is on disk.
     Claimed,
-    /// Another claim on the piece is on disk.
+    /// The piece is on disk, but the claim must be written.
     OnDisk,
-    /// The piece is being written, which may still fail.
+    /// The piece is being written, which may still fail, and the disk has no usable copy.
     Arrives,
     Absent,
 }
@@ -126,7 +126,7 @@ impl Holder {
     ) -> Option<Answer> {
         let (mut holdings, mut changes, mut claimed) = (Vec::new(), Vec::new(), Vec::new());
         for claim in claims {
-            match self.state_of(claim) {
+            match self.state_of(claim, unreadable) {
                 Ok(PieceState::Claimed | PieceState::OnDisk) if unreadable.contains(&claim.piece) => {
                     holdings.push(self.expect(now, from, &claim.piece));
                 }
@@ -240,9 +240,14 @@ impl Holder {
         self.waiting.push_back(PendingChanges { changes, bytes, claimed, deleted, released, done });
     }
 
-    fn state_of(&self, claim: &Claim) -> Result<PieceState, DiskError> {
+    fn state_of(&self, claim: &Claim, unreadable: &BTreeSet<Piece>) -> Result<PieceState, DiskError> {
+        // Uploads may write a common piece again all the time, so its stored copy must count meanwhile. The disk may
+        // show a copy that is not durable yet. So this is never `Claimed`: the answer waits for a later synced write.
         if self.arriving.contains_key(&claim.piece) {
-            return Ok(PieceState::Arrives);
+            let is_stored = !self.deleted.contains_key(&claim.piece)
+                && !unreadable.contains(&claim.piece)
+                && self.has_claim(&claim.piece)?;
+            return Ok(if is_stored { PieceState::OnDisk } else { PieceState::Arrives });
         }
         // A claim on this piece is being written, possibly `claim`. That write can fail, so `claim` is written anyway.
         if self.claimed.contains_key(&claim.piece) {
@@ -257,9 +262,13 @@ impl Holder {
         {
             return Ok(PieceState::Claimed);
         }
-        let range = claims_of(&claim.piece);
-        let others = self.disk.scan(disk_tables::PIECE, &range.start..&range.end, 1)?;
-        Ok(if others.is_empty() { PieceState::Absent } else { PieceState::OnDisk })
+        Ok(if self.has_claim(&claim.piece)? { PieceState::OnDisk } else { PieceState::Absent })
+    }
+
+    /// Whether the disk shows any claim on a piece.
+    fn has_claim(&self, piece: &Piece) -> Result<bool, DiskError> {
+        let range = claims_of(piece);
+        Ok(!self.disk.scan(disk_tables::PIECE, &range.start..&range.end, 1)?.is_empty())
     }
 
     /// Decides whether `from` should send a piece that this node lacks. Only one node at a time is asked for a piece.

@@ -134,13 +134,17 @@ impl PieceUpload {
 
     async fn write(&mut self, object: Object) -> Result<(), LargeObjectError> {
         self.objects.check_time(self.upload)?;
-        self.count(object.bytes().len() as u64)?;
         while self.running.len() >= self.objects.limits().upload_window {
             self.finish_oldest().await?;
         }
         let claim = Claim { piece: self.objects.piece(object.id()), upload: self.upload };
         let places = places(&self.objects.node, &claim.piece);
         let (to, quorum, bytes) = (places.holders, places.quorum, object.bytes().clone());
+        // With too few holders, the write fails before it sends anything. If it counted, retries during an outage would
+        // lock the tenant out.
+        if to.len() >= quorum {
+            self.count(bytes.len() as u64)?;
+        }
         let written =
             self.objects.node.machines.begin_operation(PieceOperation::Write { claim, bytes, to, quorum });
         self.running.push_back((object.id(), written));
