@@ -27,6 +27,9 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Timeout for opening a connection. When it has passed, the client tries the next node.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Longest timeout of a request: a year. `ureq` adds the timeout to the present time, and panics on overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 /// The characters to percent-encode: all except those that RFC 3986 calls unreserved.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -95,7 +98,7 @@ pub(crate) fn agent_settings(timeout: Duration) -> ConfigBuilder<AgentScope> {
     let tls = TlsConfig::builder().root_certs(RootCerts::PlatformVerifier).build();
     Agent::config_builder()
         .http_status_as_error(false)
-        .timeout_global(Some(timeout))
+        .timeout_global(Some(timeout.min(TIMEOUT_MAX)))
         .timeout_connect(Some(timeout.min(CONNECT_TIME_MAX)))
         .max_redirects(0)
         .proxy(None)

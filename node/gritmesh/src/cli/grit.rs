@@ -10,7 +10,7 @@ mod refs;
 use std::fs::{File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use gritmesh_core::BlobWriter;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -22,9 +22,11 @@ use super::output::{CommandError, Output};
 use super::process::removed_on_signal;
 use super::quantities::time;
 use super::requests::{read, typed};
-use super::upload::{JSON, PORTION_BYTES, REQUEST_TIME_MAX, Retries, Upload, WHOLE_TIME_MAX, path_of};
+use super::upload::{
+    JSON, PORTION_BYTES, REQUEST_TIME_MAX, Retries, Upload, WHOLE_TIME_MAX, path_of, resumable,
+};
 use crate::http_client::HttpClient;
-use found::{Found, Page, find};
+use found::{Found, Page, find, find_with_retries};
 
 const STANDARD_STREAM: &str = "-";
 
@@ -89,7 +91,8 @@ fn put(arguments: &PutArguments, output: &Output) -> Result<(), CommandError> {
 
 fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
     let client = arguments.object.access.client(REQUEST_TIME_MAX)?;
-    let object = find(&client, &arguments.object.id)?;
+    let no_bar = ProgressBar::hidden();
+    let object = find_with_retries(&client, &arguments.object.id, Retries { output, bar: &no_bar })?;
     let file = arguments.file().unwrap_or_else(|| Path::new(STANDARD_STREAM));
     let shown = file.display();
     let unwritable = |error: io::Error| CommandError::Broken(format!("cannot write {shown}: {error}"));
@@ -102,12 +105,9 @@ fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
             let mut stream = File::options().write(true).open(file).map_err(unwritable)?;
             download(&client, &object, &mut stream, unwritable, output)?;
         }
-        None if file.is_symlink() => {
-            download(&client, &object, &mut File::create(file).map_err(unwritable)?, unwritable, output)?;
-        }
         existing => {
             // The file gets its name only after the whole download, so no program reads an incomplete file.
-            let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+            let target = target_of(file).map_err(unwritable)?;
             let permissions = existing.map(|it| it.permissions());
             let mut part = removed_on_signal(|| part_beside(&target, permissions)).map_err(unwritable)?;
             download(&client, &object, &mut part, unwritable, output)?;
@@ -118,6 +118,18 @@ fn get(arguments: &GetArguments, output: &Output) -> Result<(), CommandError> {
         output.json(&json!({ "id": object.id, "bytes": object.bytes }));
     }
     Ok(())
+}
+
+/// Follows symbolic links to the file that they name, even if that file does not exist yet.
+fn target_of(file: &Path) -> io::Result<PathBuf> {
+    match file.metadata() {
+        Err(error) if file.is_symlink() => match error.kind() {
+            io::ErrorKind::NotFound => target_of(&file.with_file_name(file.read_link()?)),
+            // For example, the links form a cycle.
+            _ => Err(error),
+        },
+        _ => Ok(file.canonicalize().unwrap_or_else(|_| file.to_owned())),
+    }
 }
 
 /// Creates a temporary file that can replace `file`. `permissions` are the permissions of `file`, if it exists.
@@ -148,11 +160,11 @@ fn download(
     let (retries, mut from) = (Retries { output, bar: &bar }, 0);
     while from < object.bytes {
         let range = from..object.bytes.min(from + PORTION_BYTES as u64);
-        let portion = retries.run(|| client.get_range(&path, &range))?;
+        let portion = retries.run(|| client.get_range(&path, &range).map_err(resumable))?;
         writer.push(&portion).map_err(|error| CommandError::Broken(error.to_string()))?;
         to.write_all(&portion).map_err(&unwritable)?;
         bar.inc(portion.len() as u64);
-        from = range.end;
+        from += portion.len() as u64;
     }
     to.flush().map_err(&unwritable)?;
     bar.finish_and_clear();

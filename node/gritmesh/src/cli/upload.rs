@@ -29,6 +29,12 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// After a failure, the next body is this many times smaller. A body that is too large for the link fails only after
+/// 30 s, so two steps must lead to a single piece within `RETRY_TIME_MAX`.
+const SHRINK_FACTOR: usize = 8;
+/// If the node stores a body within this time, the next body may be twice as large.
+const QUICK_BODY_TIME: Duration = Duration::from_secs(5);
+
 pub(super) const JSON: &str = "application/json";
 const BYTES: &str = "application/octet-stream";
 
@@ -58,6 +64,10 @@ pub(super) struct Upload<'a> {
     retries: Retries<'a>,
     /// The id of the upload. The node chooses it when it gets the ids of the first pieces.
     id: Option<String>,
+    /// The buffer for a request with pieces.
+    body: Vec<u8>,
+    /// The size limit of the next body. A body has at least one piece, even if that exceeds the limit.
+    body_bytes_max: usize,
 }
 
 #[derive(Debug, Deserialize)]
@@ -68,32 +78,67 @@ struct Missing {
 
 impl<'a> Upload<'a> {
     pub(super) const fn new(client: &'a HttpClient, retries: Retries<'a>) -> Self {
-        Self { client, retries, id: None }
+        Self { client, retries, id: None, body: Vec::new(), body_bytes_max: BODY_BYTES_MAX }
     }
 
     /// Sends the pieces that the cluster lacks. `bytes` is the size of the object, as far as it is known.
     pub(super) fn send(&mut self, pieces: &[Object], bytes: u64) -> Result<(), ApiError> {
-        if pieces.is_empty() {
-            return Ok(());
+        let mut seen = BTreeSet::new();
+        let mut left: Vec<&Object> = pieces.iter().filter(|piece| seen.insert(piece.id())).collect();
+        let (retries, mut must_ask) = (self.retries, true);
+        // Each body has its own time for retries, so a slow upload goes on as long as it advances.
+        while !left.is_empty() {
+            retries.run(|| {
+                let asked = if must_ask { self.keep_missing(&mut left, bytes) } else { Ok(()) };
+                let sent = asked.and_then(|()| self.send_body(&mut left));
+                // A failed request may have stored some pieces. The node would count them again as unfinished.
+                must_ask = sent.is_err();
+                // If no node has ever answered, the address is probably wrong.
+                sent.map_err(|error| match (&self.id, error.code()) {
+                    (None, "unreachable") => error,
+                    _ => resumable(error),
+                })
+            })?;
         }
+        Ok(())
+    }
+
+    /// Asks which of the pieces the cluster lacks, and removes the others from the list.
+    fn keep_missing(&mut self, pieces: &mut Vec<&Object>, bytes: u64) -> Result<(), ApiError> {
         let ids: Vec<String> = pieces.iter().map(|piece| piece.id().to_string()).collect();
         let offered = json!({ "upload": self.id, "ids": ids, "bytes": bytes }).to_string();
-        let Missing { upload, missing } = typed(&self.post("/v1/grit/missing", JSON, offered.as_bytes())?)?;
-        let path = format!("/v1/grit/pieces?upload={upload}");
-        let mut body = Vec::new();
-        for (piece, _) in pieces.iter().zip(&ids).filter(|(_, id)| missing.contains(*id)) {
-            let length = (piece.bytes().len() as u32).to_le_bytes();
-            if body.len() + length.len() + piece.bytes().len() > BODY_BYTES_MAX {
-                self.post(&path, BYTES, &body)?;
-                body.clear();
-            }
-            body.extend_from_slice(&length);
-            body.extend_from_slice(piece.bytes());
-        }
-        if !body.is_empty() {
-            self.post(&path, BYTES, &body)?;
-        }
+        let answer = self.client.post_repeatable("/v1/grit/missing", JSON, offered.as_bytes())?;
+        let Missing { upload, missing } = typed(&answer)?;
+        pieces.retain(|piece| missing.contains(&piece.id().to_string()));
         self.id = Some(upload);
+        Ok(())
+    }
+
+    /// Sends as many of the pieces as fit into one body, and removes them from the list once they are stored.
+    fn send_body(&mut self, pieces: &mut Vec<&Object>) -> Result<(), ApiError> {
+        let Some(upload) = self.id.as_ref().filter(|_| !pieces.is_empty()) else { return Ok(()) };
+        let (path, mut count) = (format!("/v1/grit/pieces?upload={upload}"), 0);
+        self.body.clear();
+        for piece in pieces.iter() {
+            let length = (piece.bytes().len() as u32).to_le_bytes();
+            if count > 0 && self.body.len() + length.len() + piece.bytes().len() > self.body_bytes_max {
+                break;
+            }
+            self.body.extend_from_slice(&length);
+            self.body.extend_from_slice(piece.bytes());
+            count += 1;
+        }
+        let began = Instant::now();
+        if let Err(error) = self.client.post_repeatable(&path, BYTES, &self.body) {
+            // Every failure shrinks the body. A client that is still sending sees the node's timeout only as a broken
+            // connection. And the node counts even the pieces that it cannot store as unfinished.
+            self.body_bytes_max = self.body.len() / SHRINK_FACTOR;
+            return Err(error);
+        }
+        if began.elapsed() < QUICK_BODY_TIME {
+            self.body_bytes_max = self.body_bytes_max.max(2 * self.body.len()).min(BODY_BYTES_MAX);
+        }
+        pieces.drain(..count);
         Ok(())
     }
 
@@ -104,10 +149,14 @@ impl<'a> Upload<'a> {
         let path = path_of(object, "/complete");
         self.retries.post(patient, &path, JSON, body.as_bytes())
     }
+}
 
-    fn post(&self, path: &str, media_type: &str, body: &[u8]) -> Result<Value, ApiError> {
-        self.retries.post(self.client, path, media_type, body)
+/// Allows a retry after a request that no node has answered, so that a transfer survives a broken connection.
+pub(super) fn resumable(mut error: ApiError) -> ApiError {
+    if matches!(error.code(), "unreachable" | "unknown_outcome") {
+        error.0["retryable"] = true.into();
     }
+    error
 }
 
 /// The path of a route about one object.
@@ -136,7 +185,7 @@ impl Retries<'_> {
     }
 
     /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.
-    pub(super) fn run<T>(self, request: impl Fn() -> Result<T, ApiError>) -> Result<T, ApiError> {
+    pub(super) fn run<T>(self, mut request: impl FnMut() -> Result<T, ApiError>) -> Result<T, ApiError> {
         // `RETRY_TIME_MAX` counts from the first failure, because a single request about a whole object may take
         // longer.
         let mut failed = None;

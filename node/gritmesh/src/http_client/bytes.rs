@@ -2,11 +2,12 @@
 //! node if a node does not answer.
 
 use std::cell::Cell;
+use std::io::Read;
 use std::ops::Range;
 
 use serde_json::Value;
 use ureq::Body;
-use ureq::http::Response;
+use ureq::http::{Response, StatusCode};
 
 use super::{ApiError, HttpClient, RequestError, Target, answer, request_error};
 
@@ -55,7 +56,8 @@ impl HttpClient {
         })
     }
 
-    /// Gets a range of bytes.
+    /// Gets a range of bytes. If the answer breaks off or takes too long, returns the bytes that have arrived: at
+    /// least one.
     pub(crate) fn get_range(&self, path: &str, range: &Range<u64>) -> Result<Vec<u8>, ApiError> {
         self.try_each_target(|target| {
             let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
@@ -73,7 +75,7 @@ fn repeated(error: RequestError) -> RequestError {
     }
 }
 
-/// Reads an answer whose body must have this length.
+/// Reads an answer whose body must have this length, or the beginning of it.
 fn bytes_of(
     target: &Target,
     received: Result<Response<Body>, ureq::Error>,
@@ -84,11 +86,13 @@ fn bytes_of(
         let refusal = answer(target, Ok(response))?;
         return Ok(refusal.map(|_| Vec::new()));
     }
-    // `ureq` refuses a body that is exactly as long as the limit, so the limit is one byte higher.
-    let bytes = response.body_mut().with_config().limit(length + 1).read_to_vec();
-    match bytes {
-        Ok(bytes) if bytes.len() as u64 == length => Ok(Ok(bytes)),
-        Ok(bytes) => {
+    let (is_range, mut bytes) = (response.status() == StatusCode::PARTIAL_CONTENT, Vec::new());
+    // One more byte shows whether the body is too long.
+    let read = response.body_mut().as_reader().take(length + 1).read_to_end(&mut bytes);
+    match read {
+        Ok(_) if bytes.len() as u64 == length => Ok(Ok(bytes)),
+        Err(_) if is_range && !bytes.is_empty() => Ok(Ok(bytes)),
+        Ok(_) => {
             let what = format!("{target} sent {} bytes instead of {length}", bytes.len());
             Err(RequestError::NotANode(what))
         }

@@ -61,6 +61,14 @@ fn an_unreachable_node_is_an_error_of_the_same_form() {
 }
 
 #[test]
+fn a_huge_timeout_does_no_harm() {
+    let (node, serving) = serve_once(DONE);
+    let client = HttpClient::new(vec![node.parse().unwrap()], Duration::from_secs(u64::MAX - 1));
+    assert_eq!(client.get("/x"), Ok(json!(true)));
+    serving.join().unwrap();
+}
+
+#[test]
 fn the_next_target_is_tried_if_one_cannot_be_reached() {
     let (absent, other) = (unused_address(), unused_address());
     let (present, serving) = serve_once(DONE);

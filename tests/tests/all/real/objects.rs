@@ -1,15 +1,20 @@
 //! Large objects on real disks: stored through one node, and read through others, also after a node was killed.
 
+use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
+use std::sync::mpsc::sync_channel;
 use std::{fs, thread};
 
+use gritmesh_core::{BlobWriter, Object};
 use serde_json::{Value, json};
 
 use super::command_line::proxy::message;
 use crate::process::{Cluster, Process, finish, gritmesh, until};
+
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// The content of a file of 5 MB. No two of its pieces are equal.
 fn content() -> Vec<u8> {
@@ -67,24 +72,138 @@ fn an_object_is_read_through_every_node_after_one_was_killed() {
     assert_eq!(verified["copies"].as_u64(), verified["pieces"].as_u64().map(|pieces| 3 * pieces));
 }
 
-/// Imitates a node that lists one object, and is too busy for all other requests. Returns its address.
-fn start_busy_node() -> String {
+/// Imitates a node. `respond` gets the head and the body of each request, and returns all that the node sends before
+/// it closes the connection. Returns the node's address.
+fn start_fake_node(mut respond: impl FnMut(&str, &[u8]) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let object = json!({ "id": "0a", "bytes": 5, "pinned": true, "refs": 0, "attachments": 0 });
-    let page = json!({ "objects": [object] }).to_string();
-    let busy = json!({ "code": "busy", "detail": "too many transfers", "retryable": true }).to_string();
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             // The test may end the client at any time.
             let Ok(request) = message(&mut BufReader::new(&stream)) else { continue };
-            let is_list = request.starts_with(b"GET /v1/grit/objects?");
-            let (status, body) = if is_list { ("200 OK", &page) } else { ("503 Busy", &busy) };
-            let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}", body.len());
-            let _ = stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes());
+            let end = request.windows(4).position(|bytes| bytes == b"\r\n\r\n").unwrap() + 4;
+            let answer = respond(&String::from_utf8_lossy(&request[..end]), &request[end..]);
+            let _ = stream.write_all(answer.as_bytes());
         }
     });
     address
+}
+
+/// An answer that announces `length` bytes. The body may be shorter.
+fn answer(status: &str, length: usize, body: &str) -> String {
+    format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}")
+}
+
+fn json_answer(status: &str, body: &Value) -> String {
+    let body = body.to_string();
+    answer(status, body.len(), &body)
+}
+
+fn busy() -> String {
+    json_answer("503 Busy", &json!({ "code": "busy", "detail": "too many transfers", "retryable": true }))
+}
+
+fn list_of_one(id: &str, bytes: usize) -> String {
+    let object = json!({ "id": id, "bytes": bytes, "pinned": true, "refs": 0, "attachments": 0 });
+    json_answer("200 OK", &json!({ "objects": [object] }))
+}
+
+/// Imitates a node that lists one object, and is too busy for all other requests. Returns its address.
+fn start_busy_node() -> String {
+    start_fake_node(
+        |head, _| if head.starts_with("GET /v1/grit/objects?") { list_of_one("0a", 5) } else { busy() },
+    )
+}
+
+/// The id and the pieces of an object.
+fn cut(content: &[u8]) -> (String, Vec<Object>) {
+    let mut writer = BlobWriter::plain();
+    let mut pieces = writer.push(content).unwrap();
+    let (id, rest) = writer.finish();
+    pieces.extend(rest);
+    (id.to_string(), pieces)
+}
+
+#[test]
+fn a_download_goes_on_after_the_bytes_that_have_arrived() {
+    let (folder, (id, _)) = (tempfile::tempdir().unwrap(), cut(b"hello world"));
+    let part = |length: usize, body: &str| answer("206 Partial Content", length, body);
+    let mut answers =
+        [busy(), list_of_one(&id, 11), part(11, "hello"), String::new(), part(6, ""), part(6, " world")]
+            .into_iter();
+    let (asked, ranges) = sync_channel(16);
+    let node = start_fake_node(move |head, _| {
+        if let Some(range) = head.to_lowercase().lines().find_map(|line| line.strip_prefix("range: bytes=")) {
+            asked.send(range.to_owned()).unwrap();
+        }
+        answers.next().unwrap()
+    });
+    // The output is a chain of relative links to a file that does not exist yet.
+    let folder = folder.path();
+    fs::create_dir(folder.join("inner")).unwrap();
+    symlink("inner/link", folder.join("link")).unwrap();
+    symlink("copy", folder.join("inner/link")).unwrap();
+    finish(folder, ["grit", "get", &id, "--output", "link", "--node", &node]).succeeded();
+    assert_eq!(ranges.try_iter().collect::<Vec<_>>(), ["0-10", "5-10", "5-10", "5-10"]);
+    assert_eq!(fs::read_to_string(folder.join("inner/copy")).unwrap(), "hello world");
+    assert!(folder.join("link").is_symlink() && folder.join("inner/link").is_symlink());
+}
+
+/// Runs `grit put` at a fake node, and returns the number of pieces in each body. The first bodies fail: each
+/// failure says how many pieces the node stores nevertheless, and what it answers.
+fn pieces_per_body(content: &[u8], failures: Vec<(usize, String)>) -> Vec<usize> {
+    let (folder, (_, pieces)) = (tempfile::tempdir().unwrap(), cut(content));
+    let mut missing: BTreeSet<String> = pieces.iter().map(|piece| piece.id().to_string()).collect();
+    let (mut failures, (counted, counts)) = (failures.into_iter(), sync_channel(64));
+    let node = start_fake_node(move |head, mut body| {
+        if head.starts_with("POST /v1/grit/missing") {
+            return json_answer("200 OK", &json!({ "upload": "1", "missing": missing }));
+        }
+        if !head.starts_with("POST /v1/grit/pieces") {
+            assert!(missing.is_empty(), "the upload ends without {missing:?}");
+            return json_answer("200 OK", &json!({}));
+        }
+        let (stored, answer) =
+            failures.next().unwrap_or_else(|| (usize::MAX, json_answer("200 OK", &json!({}))));
+        let mut count = 0;
+        while let Some((length, rest)) = body.split_first_chunk::<4>() {
+            let (bytes, rest) = rest.split_at(u32::from_le_bytes(*length) as usize);
+            let piece = pieces.iter().find(|piece| piece.bytes()[..] == *bytes).unwrap();
+            if count < stored {
+                missing.remove(&piece.id().to_string());
+            }
+            (body, count) = (rest, count + 1);
+        }
+        counted.send(count).unwrap();
+        answer
+    });
+    fs::write(folder.path().join("file"), content).unwrap();
+    finish(folder.path(), ["grit", "put", "file", "--node", &node]).succeeded();
+    counts.try_iter().collect()
+}
+
+#[test]
+fn an_upload_sends_no_piece_that_the_node_already_got() {
+    let twice = content()[..10 * PIECE_BYTES].repeat(2);
+    // The last body has the index.
+    assert_eq!(pieces_per_body(&twice, vec![]), [10, 1]);
+    assert_eq!(pieces_per_body(&twice, vec![(9, busy())]), [10, 1, 1]);
+}
+
+#[test]
+fn an_upload_sends_smaller_bodies_after_a_timeout() {
+    let late = json_answer("408 Request Timeout", &json!({ "code": "request_timeout", "retryable": true }));
+    // A client that is still sending gets no answer, because the node closes the connection.
+    let counts = pieces_per_body(&content()[..20 * PIECE_BYTES + 1], vec![(0, late), (0, String::new())]);
+    assert_eq!(counts[..3], [20, 2, 1]);
+    assert!(counts[3..].iter().any(|count| *count > 2), "the bodies grow again: {counts:?}");
+}
+
+#[test]
+fn an_upload_to_an_address_without_a_node_fails_at_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let put = finish(folder.path(), ["grit", "put", "-", "--node", "127.0.0.1:1"]);
+    assert!(put.code == Some(5) && !put.stderr.contains("retrying"), "{put:?}");
 }
 
 #[test]
@@ -111,4 +230,7 @@ fn a_transfer_says_why_it_waits_and_a_signal_leaves_no_part_file() {
         assert_eq!((get.ended().code(), parts()), (Some(130), 0), "{signal}");
         assert_eq!(fs::read_to_string(folder.join("file")).unwrap(), "older content");
     }
+    symlink("absent", folder.join("link")).unwrap();
+    let _get = waiting(&["get", "0a", "--output", "link"]);
+    assert_eq!((parts(), folder.join("absent").exists()), (1, false));
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::output::CommandError;
 use crate::cli::requests::read;
+use crate::cli::upload::Retries;
 use crate::http_client::{ApiError, HttpClient};
 
 /// An object, as the node lists it.
@@ -25,8 +26,24 @@ pub(super) struct Page {
 
 /// Finds the object whose id begins with a text.
 pub(super) fn find(client: &HttpClient, beginning: &str) -> Result<Found, CommandError> {
-    let (_, Page { objects, .. }) =
-        read::<Page>(client, &format!("/v1/grit/objects?prefix={beginning}&limit=2"))?;
+    only_one(candidates(client, beginning)?, beginning)
+}
+
+/// Like [`find`], but waits while the cluster cannot serve the request.
+pub(super) fn find_with_retries(
+    client: &HttpClient,
+    beginning: &str,
+    retries: Retries<'_>,
+) -> Result<Found, CommandError> {
+    only_one(retries.run(|| candidates(client, beginning))?, beginning)
+}
+
+fn candidates(client: &HttpClient, beginning: &str) -> Result<Vec<Found>, ApiError> {
+    let (_, page) = read::<Page>(client, &format!("/v1/grit/objects?prefix={beginning}&limit=2"))?;
+    Ok(page.objects)
+}
+
+fn only_one(objects: Vec<Found>, beginning: &str) -> Result<Found, CommandError> {
     match <[Found; 1]>::try_from(objects) {
         Ok([object]) => Ok(object),
         Err(none) if none.is_empty() => {
