@@ -17,6 +17,7 @@ mod exit;
 mod grit;
 mod log;
 mod new;
+mod node_target;
 mod output;
 mod printable;
 mod process;
@@ -51,7 +52,9 @@ const ANY_CALL: &str = "TYPE/ID METHOD ARGS";
 /// The command line of an application: `up`, `dev`, `call` and all other commands, with the application's own
 /// actors.
 ///
-/// `register` is called once for every node that starts. Help texts use the program's name.
+/// `register` is called once for every node that starts. Settings that it changes override all other sources, also
+/// after a reload, but `--dump-config` does not show them. It cannot change `log` or `log_format`. Help texts use
+/// the program's name.
 ///
 /// ```no_run
 /// fn main() -> std::process::ExitCode {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::arguments::{DiskArguments, Grouping};
+use super::node_target::NodeTarget;
 use super::output::{CommandError, Output, cell};
 use super::quantities::size;
 use super::requests::read;
@@ -32,7 +33,9 @@ pub(super) fn run(arguments: &DiskArguments, output: &Output) -> Result<(), Comm
     }
     let (_, mut disks) = read::<Disks>(&arguments.connection.client()?, "/v1/disk")?;
     if let Some(target) = arguments.target.as_deref() {
-        disks.nodes.retain(|usage| usage.node == target || usage.node_id.starts_with(target));
+        let names = disks.nodes.iter().map(|usage| &usage.node).chain(&disks.unreachable);
+        let meant = NodeTarget::new(target, names);
+        disks.nodes.retain(|usage| meant.means(&usage.node, &usage.node_id));
         if disks.nodes.is_empty() {
             let detail =
                 format!("no node that answered has the name `{target}` or an id that begins with it");

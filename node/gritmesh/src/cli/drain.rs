@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::arguments::{DrainArguments, TargetArguments};
 use super::cluster::is_up;
+use super::node_target::{ID_DIGITS_MIN, NodeTarget};
 use super::output::{CommandError, Output};
 use super::printable::one_row;
 use super::requests::read;
@@ -85,24 +86,28 @@ fn post_command(
     Ok((one_row(&member.name), answer))
 }
 
-/// Finds a node by its name or the beginning of its id. Searches first among the nodes to which the command applies
-/// (`fits`), and then among all nodes. If only the second search finds the node, the command is sent anyway, so that
-/// the contacted node can explain why it refuses.
+/// Finds a node by its name or the beginning of its id. Among nodes of the same name, prefers those to which the
+/// command applies (`fits`). If it applies to none of them, the command is sent anyway, so that the contacted node can
+/// explain why it refuses.
 fn find<'a>(
     members: &'a [NodeStatus],
     target: &str,
     fits: fn(&NodeStatus) -> bool,
 ) -> Result<&'a NodeStatus, CommandError> {
-    let fitting: Vec<&NodeStatus> = members.iter().filter(|member| fits(member)).collect();
-    let found = Some(named(&fitting, target)).filter(|found| !found.is_empty());
-    let found = found.unwrap_or_else(|| named(&members.iter().collect::<Vec<_>>(), target));
+    let meant = NodeTarget::new(target, members.iter().map(|member| &member.name));
+    let mut found: Vec<&NodeStatus> =
+        members.iter().filter(|member| meant.means(&member.name, &member.node_id)).collect();
+    if found.iter().any(|member| member.name == target && fits(member)) {
+        found.retain(|member| fits(member));
+    }
     match found.as_slice() {
         [member] => Ok(member),
         [] => {
             let names: BTreeSet<&str> = members.iter().map(|member| member.name.as_str()).collect();
             let names = names.into_iter().collect::<Vec<_>>().join(", ");
             let detail = format!(
-                "no node has the name `{target}` or an id that begins with it; the nodes are {names}"
+                "no node has the name `{target}` or an id that begins with it (give at least {ID_DIGITS_MIN} digits); \
+                 the nodes are {names}"
             );
             Err(ApiError::new("unknown_node", detail).into())
         }
@@ -115,12 +120,6 @@ fn find<'a>(
             )))
         }
     }
-}
-
-fn named<'a>(members: &[&'a NodeStatus], target: &str) -> Vec<&'a NodeStatus> {
-    let all = || members.iter().copied();
-    let found: Vec<&NodeStatus> = all().filter(|member| member.name == target).collect();
-    if found.is_empty() { all().filter(|member| member.node_id.starts_with(target)).collect() } else { found }
 }
 
 /// A client that waits for the end of a drain.
@@ -296,10 +295,27 @@ mod tests {
             [member("a", "11aa", "down"), member("a", "22aa", "alive"), member("b", "22bb", "down")];
         let found = |target| find(&members, target, is_up).map(|member| member.node_id.as_str());
         assert_eq!(found("a").unwrap(), "22aa");
-        assert_eq!(found("11").unwrap(), "11aa", "the contacted node will report that this one is down");
+        assert_eq!(found("11aa").unwrap(), "11aa", "the contacted node will report that this one is down");
         assert_eq!(found("b").unwrap(), "22bb");
         let several = find(&members[..2], "a", |_| true).unwrap_err();
         assert_eq!(several.exit().code(), 2, "{several:?}");
+    }
+
+    #[test]
+    fn a_name_or_a_short_text_never_means_the_id_of_another_node() {
+        let members = [
+            member("b", "11aa00", "down"),
+            member("db01", "11aa11", "down"),
+            member("c", "b2aa00", "alive"),
+            member("e", "db0100", "alive"),
+        ];
+        let found = |target| find(&members, target, is_up).ok().map(|member| member.name.as_str());
+        for name in ["b", "db01"] {
+            assert_eq!(found(name), Some(name));
+        }
+        assert_eq!((found("b2a"), found("b2aa")), (None, Some("c")));
+        assert_eq!(found("11aa"), None, "two ids begin with it");
+        assert!(find(&members[..3], "", is_up).is_err(), "only one of these nodes is up");
     }
 
     #[test]

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::arguments::{ConnectionArguments, ReplaceArguments};
 use super::drain::note_unreached;
+use super::node_target::NodeTarget;
 use super::output::{CommandError, Output};
 use super::printable::one_row;
 use super::quantities::size;
@@ -26,19 +27,16 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 /// Interval between two progress lines.
 const LOG_PERIOD: Duration = Duration::from_secs(5);
 
-/// The minimum number of digits of an id prefix that identifies a node.
-const ID_DIGITS_MIN: usize = 4;
-
 pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), CommandError> {
     let (client, target) = (arguments.connection.client()?, arguments.target.as_str());
-    let is_meant =
-        |name: &str, id: &str| name == target || (target.len() >= ID_DIGITS_MIN && id.starts_with(target));
     let (_, ClusterStatus { members, .. }) = read(&client, "/v1/cluster")?;
     let (_, RedundancyStatus { absent, .. }) = read(&client, PATH)?;
+    let names = members.iter().map(|member| &member.name).chain(absent.iter().map(|member| &member.name));
+    let meant = NodeTarget::new(target, names);
     // The target should be a lost node, but it may also name a member that is listed as up. The cluster may not have
     // noticed the loss yet, or the node that replaces the lost one may have the same name.
-    let is_known = members.iter().any(|member| is_meant(&member.name, &member.node_id))
-        || absent.iter().any(|member| is_meant(&member.name, &member.node_id));
+    let is_known = members.iter().any(|member| meant.means(&member.name, &member.node_id))
+        || absent.iter().any(|member| meant.means(&member.name, &member.node_id));
     if !is_known {
         let detail = format!(
             "no node has the name `{target}` or an id that begins with it; if the node was removed already, \
@@ -47,7 +45,7 @@ pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), C
         return Err(ApiError::new("unknown_node", detail).into());
     }
     let mut lost = until_complete(&client, arguments.timeout, output)?.absent;
-    lost.retain(|member| is_meant(&member.name, &member.node_id));
+    lost.retain(|member| meant.means(&member.name, &member.node_id));
     for member in &lost {
         note_unreached(&client.post("/v1/node/forget", &json!({ "node": member.node_id }))?, output);
     }
