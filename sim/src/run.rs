@@ -58,6 +58,8 @@ use gritmesh_runtime::{Instant, Seed};
 use parking_lot::Mutex;
 
 pub use limits::{ChosenLimit, LimitChoice, LimitError, limits_with};
+#[cfg(feature = "test")]
+pub(crate) use report::quoted;
 pub use report::{Marks, Report, Verdict};
 
 use aiming::Aiming;

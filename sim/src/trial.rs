@@ -36,7 +36,7 @@ use self::handlers::{Handlers, Watchdog};
 use self::seed::{Ended, Failure};
 use crate::faults::{Classes, Plan};
 use crate::options::TraceOptions;
-use crate::run::{LimitChoice, RunOptions, parse_seed, plan};
+use crate::run::{LimitChoice, RunOptions, parse_seed, plan, quoted};
 
 /// The environment variable that selects the only seed to run.
 const SEED_VARIABLE: &str = "GRITMESH_SEED";
@@ -142,9 +142,9 @@ impl Trial {
 
     /// Describes a failure, and how to see, repeat and shrink its run.
     fn report(&self, options: &RunOptions, failure: &Failure) -> String {
-        let (seed, name) = (&options.seed, self.name);
+        let (seed, command) = (&options.seed, self.command());
         let select = match &options.file {
-            Some(file) => format!("{OPTIONS_VARIABLE}={file}"),
+            Some(file) => format!("{OPTIONS_VARIABLE}={}", quoted(file)),
             None => format!("{SEED_VARIABLE}={seed}"),
         };
         let mut text = format!("seed {seed} fails: {}", failure.report);
@@ -155,12 +155,19 @@ impl Trial {
                 Err(error) => add("The page with all events cannot be written", &error.to_string()),
             }
         }
-        add("To run it again", &format!("{select} cargo test {name}"));
+        add("To run it again", &format!("{select} {command}"));
         if failure.page.is_some() {
-            let limited = format!("{select} {}=60 cargo test {name}", smaller::LIMIT_VARIABLE);
+            let limited = format!("{select} {}=60 {command}", smaller::LIMIT_VARIABLE);
             add("To look for a smaller run that fails, for a minute", &limited);
         }
         text
+    }
+
+    /// The command that runs only this test, from any folder of its workspace, even if the test is ignored.
+    fn command(&self) -> String {
+        // The test harness leaves the crate out of the names of tests.
+        let path: Vec<&str> = self.module.split("::").skip(1).chain([self.name]).collect();
+        format!("cargo test -p {} -- --exact --include-ignored {}", self.package, path.join("::"))
     }
 }
 

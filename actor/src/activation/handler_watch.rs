@@ -11,7 +11,7 @@
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
-use gritmesh_runtime::ActorAddress;
+use gritmesh_runtime::{ActorAddress, Failure};
 
 /// Observes every poll of application code.
 pub trait HandlerWatch: Send + Sync {
@@ -24,6 +24,13 @@ pub trait HandlerWatch: Send + Sync {
 
     /// Called when a handler has panicked.
     fn panicked(&self, address: &ActorAddress, message: &str);
+
+    /// Called when a stored state does not fit its type, or when its migration fails or panics. Not called for a
+    /// state of a newer version, or for an error of the disk.
+    fn state_is_unfit(&self, _address: &ActorAddress, _failure: &Failure) {}
+
+    /// Called when the application's function for failed messages has panicked.
+    fn failed_message_hook_panicked(&self, _message: &str) {}
 }
 
 /// Polls application code. If there is a watch, the poll runs inside [`HandlerWatch::polls`]. `future` must catch its

@@ -34,6 +34,7 @@ use crate::options::Options;
 /// | `seeds = N` | the number of clusters to try | 20 |
 /// | `nodes = N` | the number of nodes of each cluster, 1 to 64 | 3 |
 /// | `seconds = N` | the duration of the faults, in virtual time | 20 |
+/// | `patience = N` | how many virtual seconds longer than `seconds` the test may keep calling without a pause of a minute | 3600 |
 /// | `faults(crashes, partitions)` | the classes of faults; `faults(none)` for none | chosen by the seed |
 /// | `large_objects` | the nodes store large objects, so that actors can use `ctx.objects()` | they do not |
 #[proc_macro_attribute]
@@ -58,7 +59,8 @@ fn refuse(function: &ItemFn, error: &Error) -> TokenStream {
 fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
     let ItemFn { attrs, vis, sig, block } = function;
     let (name, inputs) = (&sig.ident, &sig.inputs);
-    let Options { actors, registry, update, seeds, nodes, seconds, faults, large_objects } = options;
+    let Options { actors, registry, update, seeds, nodes, seconds, patience, faults, large_objects } =
+        options;
     let registry = match registry {
         Some(registry) => quote! { #registry },
         None => quote! { ::gritmesh_sim::Registry::new() },
@@ -85,9 +87,11 @@ fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
             ::gritmesh_sim::Trial {
                 name: ::core::stringify!(#name),
                 module: ::core::module_path!(),
+                package: ::core::env!("CARGO_PKG_NAME"),
                 seeds: #seeds,
                 nodes: #nodes,
                 seconds: #seconds,
+                patience: #patience,
                 faults: #faults,
                 large_objects: #large_objects,
                 registry: || {

@@ -18,6 +18,10 @@ const NODES: u16 = 3;
 /// Default duration of the faults in virtual seconds. Half of the seeds of `gritmesh sim` have the same duration.
 const SECONDS: u64 = 20;
 
+/// Default limit on how long a test keeps calling beyond the duration of the faults, in virtual seconds. A cluster
+/// recovers within a minute, so a call that still fails after an hour fails forever.
+const PATIENCE: u64 = 60 * 60;
+
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
 const OF_NODES: [&str; 14] = [
     "flipped_bits",
@@ -44,6 +48,7 @@ pub(crate) struct Options {
     pub(crate) seeds: u64,
     pub(crate) nodes: u16,
     pub(crate) seconds: u64,
+    pub(crate) patience: u64,
     /// The fields of `Classes` that are set to `true`. `None` if the seed chooses the classes.
     pub(crate) faults: Option<Vec<Ident>>,
     /// Whether the nodes store large objects.
@@ -59,6 +64,7 @@ impl Options {
             seeds: SEEDS,
             nodes: NODES,
             seconds: SECONDS,
+            patience: PATIENCE,
             faults: None,
             large_objects: false,
         };
@@ -84,11 +90,12 @@ impl Options {
             "seeds" => self.seeds = number(meta, 1..=u64::from(u32::MAX))?,
             "nodes" => self.nodes = number(meta, 1..=64)? as u16,
             "seconds" => self.seconds = number(meta, 1..=24 * 60 * 60)?,
+            "patience" => self.patience = number(meta, 1..=u64::from(u32::MAX))?,
             "faults" => self.faults = Some(classes(list(meta)?)?),
             "large_objects" => self.large_objects = true,
             _ => {
                 let known = "unknown option: `#[gritmesh_sim::test]` has `actors(..)`, `registry`, `update`, `seeds`, `nodes`, \
-                             `seconds`, `faults(..)` and `large_objects`";
+                             `seconds`, `patience`, `faults(..)` and `large_objects`";
                 return Err(meta.error(known));
             }
         }
@@ -149,6 +156,7 @@ mod tests {
         assert_eq!(options.faults.unwrap(), ["crashes"]);
         assert!(read("").unwrap().faults.is_none() && !read("").unwrap().large_objects);
         assert!(read("large_objects, seeds = 7").unwrap().large_objects);
+        assert_eq!((options.patience, read("patience = 9").unwrap().patience), (PATIENCE, 9));
         assert_eq!(read("faults(none)").unwrap().faults, Some(vec![]));
     }
 

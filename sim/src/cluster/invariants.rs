@@ -1,6 +1,7 @@
 //! The invariants of a test: conditions that hold always, or eventually.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use gritmesh_runtime::Instant;
@@ -27,6 +28,8 @@ pub(super) struct Invariants {
     next: Option<Instant>,
     /// The name of the invariant or condition that did not hold.
     broken: Option<String>,
+    /// The beginning and the end of the test's last series of calls. An invariant limits its length.
+    pub(super) calls: Range<Instant>,
 }
 
 impl Invariants {

@@ -13,6 +13,10 @@ use crate::world::BlockError;
 /// Interval between checks of nodes that are starting.
 const BOOT_POLL: Duration = Duration::from_millis(1);
 
+/// A pause of this length between two calls of a test ends a series of calls. A loop that retries a call pauses for a
+/// shorter time, and a test that waits for a distant reminder for a longer one.
+const LONG_PAUSE: Duration = Duration::from_secs(60);
+
 impl Sim {
     /// Lets virtual time pass. Stops earlier if an aimed fault is due.
     pub fn advance(&mut self, by: Duration) {
@@ -49,12 +53,6 @@ impl Sim {
         true
     }
 
-    /// Lets time pass until no call is in flight on any node. Probes between nodes continue. Returns whether the
-    /// last call ended within `limit`.
-    pub fn run_until_idle(&mut self, limit: Duration) -> bool {
-        self.run_until(limit, |sim| sim.running().all(|(_, node)| node.calls_under_way() == 0))
-    }
-
     /// Lets time pass until a future completes, for example a client's call. Waits for at most a minute of
     /// virtual time.
     ///
@@ -62,7 +60,18 @@ impl Sim {
     /// If the future has not completed by then.
     pub fn block_on<F: Future>(&mut self, future: F) -> Result<F::Output, BlockError> {
         const LIMIT: Duration = Duration::from_secs(60);
-        self.block_within(LIMIT, future)
+        if self.now() - self.invariants.calls.end >= LONG_PAUSE {
+            self.invariants.calls.start = self.now();
+        }
+        let ended = self.block_within(LIMIT, future);
+        self.invariants.calls.end = self.now();
+        ended
+    }
+
+    /// How long the last series of calls to [`block_on`](Self::block_on) has lasted.
+    #[cfg(feature = "test")]
+    pub(crate) fn calling_time(&self) -> Duration {
+        self.invariants.calls.end - self.invariants.calls.start
     }
 
     /// Lets time pass until a future completes, for at most `limit` of virtual time.

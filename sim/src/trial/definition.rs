@@ -12,12 +12,16 @@ pub struct Trial {
     pub name: &'static str,
     /// The path of the function's module.
     pub module: &'static str,
+    /// The name of the function's Cargo package.
+    pub package: &'static str,
     /// The number of clusters to try, starting with seed 1.
     pub seeds: u64,
     /// The number of nodes of each cluster.
     pub nodes: u16,
     /// The duration of the faults, in virtual seconds.
     pub seconds: u64,
+    /// How much longer than `seconds` the test may keep calling without a pause of a minute, in virtual seconds.
+    pub patience: u64,
     /// The classes of faults; `None` if each seed decides. Some classes, such as flipped bits, are always off, because
     /// they test the nodes and not the application's actors.
     pub faults: Option<Classes>,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use gritmesh_actor::HandlerWatch;
-use gritmesh_runtime::ActorAddress;
+use gritmesh_runtime::{ActorAddress, Failure};
 use gritmesh_sim_ambient::{HandlerName, within};
 use parking_lot::Mutex;
 
-use crate::world::TraceWriter;
+use crate::world::{PANIC, TraceWriter};
 
 /// The watchdog checks the simulation once a second. A handler counts as blocked if one poll of it lasts for this
 /// number of checks. Normally, a poll takes microseconds.
@@ -70,6 +70,15 @@ impl HandlerWatch for NodeHandlers {
 
     fn panicked(&self, address: &ActorAddress, message: &str) {
         self.notes.report_panic(address, message);
+    }
+
+    fn state_is_unfit(&self, address: &ActorAddress, failure: &Failure) {
+        let detail = format!("{address} cannot be loaded: {}", failure.detail);
+        self.notes.report_finding(failure.code.as_str(), detail);
+    }
+
+    fn failed_message_hook_panicked(&self, message: &str) {
+        self.notes.report_finding(PANIC, format!("the function for failed messages panicked: {message}"));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use gritmesh_actor::HandlerWatch;
 use gritmesh_core::{Catalog, NodeOptions};
@@ -25,6 +26,10 @@ const ROWS_MAX: usize = 30;
 /// MB for each run that is in progress.
 const LINES_KEPT: usize = 200_000;
 
+/// How long a run goes on after the test has returned and the cluster has recovered. Messages that are on their way
+/// arrive meanwhile, so that the panics of their handlers count.
+const AFTER_TEST: Duration = Duration::from_secs(2);
+
 /// The HTML page of a failed run shows the test's panic as its only violation, under this name.
 const FAILURE: &str = "failure";
 
@@ -42,7 +47,7 @@ pub(super) struct Failure {
     /// The message of the panic, the faults, and the preceding events.
     pub(super) report: String,
     /// The HTML page that shows the run. `None` if the cluster did not start, if a handler has blocked its thread, or
-    /// if only a destructor panicked.
+    /// if only the destructor of a resource panicked.
     pub(super) page: Option<Vec<u8>>,
 }
 
@@ -71,7 +76,7 @@ pub(super) fn run(trial: &Trial, options: &RunOptions, handlers: &Arc<Handlers>)
     let trace = TraceOptions { lines_kept: LINES_KEPT, ..TraceOptions::default() };
     let Performed { sim, begun, panic } = perform(trial, options, trace, handlers, |_| ());
     let failure = panic.map(|message| describe(trial, options, (message, begun), sim.as_ref()));
-    // Destructors of actors belong to the run too. A panic in one may be the only failure.
+    // Destructors of resources belong to the run too. A panic in one may be the only failure.
     let dropped = catch_unwind(AssertUnwindSafe(|| drop(sim))).err();
     let failure = failure.or_else(|| {
         dropped.map(|payload| Failure { report: panic_message(&*payload), ..Failure::default() })
@@ -113,9 +118,21 @@ fn perform(
         begin(sim);
         sim.begin_faults(&plan(options));
         (trial.test)(sim);
-        sim.settle();
+        finish(sim);
     }));
     Performed { sim, begun, panic: ended.err().map(|payload| panic_message(&*payload)) }
+}
+
+/// Ends a run whose test has returned. Panics if the run fails meanwhile.
+fn finish(sim: &mut Sim) {
+    sim.settle();
+    sim.advance(AFTER_TEST);
+    // A crash drops the actors, and a panic in a destructor becomes a finding. The test's own invariants are not checked
+    // again, because they may need running nodes.
+    (0..sim.len()).for_each(|node| sim.crash(node));
+    if let Some(finding) = sim.world().findings().first() {
+        panic!("at the end of the run: {finding}");
+    }
 }
 
 /// Describes a failed run whose faults began at `begun`.
@@ -194,9 +211,17 @@ fn start(trial: &Trial, options: &RunOptions, trace: TraceOptions, handlers: &Ar
         .world(world)
         .start();
     let handlers = Arc::clone(handlers);
-    sim.always("no code of an actor or a node panics or spins", move |sim| {
+    sim.always("no code panics or spins, and stored states fit their types", move |sim| {
         handlers.note_progress();
         sim.world().findings().first().map_or(Ok(()), |finding| Err(finding.to_string()))
+    });
+    let limit = Duration::from_secs(trial.seconds.saturating_add(trial.patience));
+    sim.always("the test ends", move |sim| match sim.calling_time() <= limit {
+        true => Ok(()),
+        false => Err(format!(
+            "it has kept calling for {limit:?}. If it retries a call in a loop, print the error: it may be permanent. \
+             If the test needs more time, raise its option `patience`."
+        )),
     });
     sim
 }

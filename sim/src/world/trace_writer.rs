@@ -36,9 +36,13 @@ impl TraceWriter {
 
     /// Adds the panic of an actor's handler to the findings.
     pub(crate) fn report_panic(&self, address: &ActorAddress, message: &str) {
+        self.report_finding(PANIC, format!("a handler of {address} panicked: {message}"));
+    }
+
+    /// Adds a finding about the node.
+    pub(crate) fn report_finding(&self, code: &'static str, detail: String) {
         let Some(world) = self.world.upgrade() else { return };
-        let detail = format!("a handler of {address} panicked: {message}");
-        world.lock().find(Some(self.node), PANIC, detail);
+        world.lock().find(Some(self.node), code, detail);
     }
 
     /// Converts an instant of the node's monotonic clock to world time.

@@ -3,7 +3,7 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use gritmesh_actor::{AttachmentError, Context, LargeBlob, Registry, actor, handlers};
+use gritmesh_actor::{AttachmentError, CallError, Context, LargeBlob, Registry, actor, handlers};
 use gritmesh_sim::{Classes, PANIC, Plan, Seed, Sim, TraceOptions, Trial};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,72 @@ impl Counter {
         assert!(n != 0, "nothing to add");
         self.value += n;
         self.value
+    }
+}
+
+/// Fails in ways that no caller sees.
+#[actor(volatile, crate = gritmesh_actor)]
+#[derive(Default)]
+struct Trap {
+    is_armed: bool,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Trap {
+    async fn arm(&mut self) {
+        self.is_armed = true;
+    }
+
+    async fn spring_later(&mut self, ctx: &mut Context<'_>) {
+        ctx.sleep(Duration::from_secs(1)).await;
+        assert!(self.is_armed, "sprung too early");
+    }
+
+    async fn refuse(&mut self) -> Result<(), CallError> {
+        Err(CallError::Paused { detail: "for good".to_owned() })
+    }
+}
+
+impl Drop for Trap {
+    fn drop(&mut self) {
+        assert!(!self.is_armed, "still armed");
+    }
+}
+
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Wallet {
+    euros: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Wallet {
+    async fn pay_in(&mut self, euros: u64) {
+        self.euros += euros;
+    }
+}
+
+/// A next build whose migration panics.
+mod broken {
+    use gritmesh_actor::{StateError, StoredState};
+
+    use super::*;
+
+    #[actor(version = 1, crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Wallet {
+        cents: u64,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Wallet {
+        fn migrate(from: u32, _old: StoredState<'_>) -> Result<Self, StateError> {
+            panic!("version {from} is unknown")
+        }
+
+        pub(super) async fn pay_in(&mut self, euros: u64) {
+            self.cents += euros * 100;
+        }
     }
 }
 
@@ -52,23 +118,37 @@ fn registry() -> Registry {
     registry
 }
 
-/// The message that the test harness would print for a failed test.
-fn failure(seeds: u64, test: fn(&mut Sim)) -> String {
-    let module = module_path!();
-    let trial = Trial {
+fn traps() -> Registry {
+    Registry::new().with::<Trap>()
+}
+
+/// A test with one seed, one node and no faults.
+fn calm(test: fn(&mut Sim)) -> Trial {
+    Trial {
         name: "this_test",
-        module,
-        seeds,
-        nodes: 3,
+        module: module_path!(),
+        package: "this-package",
+        seeds: 1,
+        nodes: 1,
         seconds: 5,
-        faults: None,
+        patience: 3600,
+        faults: Some(Classes::NONE),
         large_objects: false,
         registry,
         update: None,
         test,
-    };
+    }
+}
+
+/// The message that the test harness would print for a failed test.
+fn report_of(trial: Trial) -> String {
     let payload = catch_unwind(|| trial.run()).unwrap_err();
     payload.downcast_ref::<String>().unwrap().clone()
+}
+
+/// The report of a test that fails on three nodes, with the faults that the seeds choose.
+fn failure(seeds: u64, test: fn(&mut Sim)) -> String {
+    report_of(Trial { seeds, nodes: 3, faults: None, ..calm(test) })
 }
 
 #[gritmesh_sim::test(actors(Counter), seeds = 2, seconds = 5, faults(crashes))]
@@ -114,8 +194,9 @@ fn actors_can_use_large_objects(sim: &mut Sim) {
 #[test]
 fn the_smallest_seed_that_fails_is_reported_with_its_faults_and_how_to_repeat_it() {
     let report = failure(5, |_| panic!("a wrong answer"));
-    for part in ["seed 1 fails: a wrong answer", "duration   5s", "    GRITMESH_SEED=1 cargo test this_test"]
-    {
+    let command =
+        "    GRITMESH_SEED=1 cargo test -p this-package -- --exact --include-ignored attribute::this_test\n";
+    for part in ["seed 1 fails: a wrong answer", "duration   5s", command] {
         assert!(report.contains(part), "{part}: {report}");
     }
 }
@@ -146,6 +227,92 @@ fn a_panic_of_a_handler_fails_the_test_though_nobody_looks_at_the_answer() {
         let _ = sim.block_on(async { counter.add(0).await });
     });
     assert!(report.contains("a handler of counter/a panicked: nothing to add"), "{report}");
+}
+
+#[test]
+fn a_message_that_is_on_its_way_when_the_test_returns_is_still_handled() {
+    let test = |sim: &mut Sim| sim.actor::<Trap>("a").spring_later().send().unwrap();
+    let report = report_of(Trial { registry: traps, ..calm(test) });
+    assert!(report.contains("a handler of trap/a panicked: sprung too early"), "{report}");
+}
+
+#[test]
+fn a_panic_of_a_destructor_at_the_end_of_the_run_fails_the_test() {
+    let test = |sim: &mut Sim| {
+        // The end of the run stops the node, but that must not break this invariant.
+        sim.always("the node runs", |sim| sim.node(0).map(drop).ok_or_else(|| "it is down".to_owned()));
+        let trap = sim.actor::<Trap>("a");
+        sim.block_on(async { trap.arm().await }).unwrap().unwrap();
+    };
+    let report = report_of(Trial { registry: traps, ..calm(test) });
+    assert!(report.contains("trap/a panicked: still armed") && !report.contains("it is down"), "{report}");
+}
+
+#[test]
+fn a_panic_of_the_function_for_failed_messages_fails_the_test() {
+    let registry = || {
+        let mut types = traps();
+        types.on_failed_message(|message| async move { assert!(message.method != "refuse", "no alert") });
+        types
+    };
+    let test = |sim: &mut Sim| sim.actor::<Trap>("a").refuse().send().unwrap();
+    let report = report_of(Trial { registry, ..calm(test) });
+    assert!(report.contains("the function for failed messages panicked: no alert"), "{report}");
+}
+
+#[test]
+fn a_panic_of_a_migration_fails_the_test() {
+    let test = |sim: &mut Sim| {
+        let wallet = sim.actor::<Wallet>("a");
+        sim.block_on(async { wallet.pay_in(1).await }).unwrap().unwrap();
+        sim.settle();
+        let wallet = sim.actor::<broken::Wallet>("a");
+        let _ = sim.block_on(async { wallet.pay_in(1).await });
+    };
+    let report = report_of(Trial {
+        nodes: 3,
+        seconds: 20,
+        registry: || Registry::new().with::<Wallet>(),
+        update: Some(|| Registry::new().with::<broken::Wallet>()),
+        ..calm(test)
+    });
+    assert!(report.contains("unfit_state: wallet/a cannot be loaded"), "{report}");
+    assert!(report.contains("version 0 is unknown"), "{report}");
+}
+
+#[gritmesh_sim::test(actors(broken::Wallet), update = Registry::new().with::<Wallet>(), seeds = 1, faults(none))]
+fn a_state_of_a_newer_version_does_not_fail_the_test(sim: &mut Sim) {
+    let wallet = sim.actor::<broken::Wallet>("a");
+    sim.block_on(async { wallet.pay_in(1).await }).unwrap().unwrap();
+    sim.eventually("the older build refuses the state", |sim| {
+        let wallet = sim.actor::<Wallet>("a");
+        match sim.block_on(async { wallet.pay_in(1).await }) {
+            Ok(Err(CallError::NewerState { .. })) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
+
+#[test]
+fn a_test_that_keeps_retrying_fails_with_advice() {
+    let test = |sim: &mut Sim| {
+        for _ in 0..100 {
+            let trap = sim.actor::<Trap>("a");
+            assert!(sim.block_on(async { trap.refuse().await }).unwrap().is_err());
+            sim.advance(Duration::from_millis(100));
+        }
+    };
+    let report = report_of(Trial { registry: traps, patience: 1, ..calm(test) });
+    assert!(report.contains("it has kept calling for 6s") && report.contains("`patience`"), "{report}");
+}
+
+#[gritmesh_sim::test(actors(Counter), nodes = 1, seeds = 1, seconds = 1, patience = 5, faults(none))]
+fn long_waits_between_calls_need_no_patience(sim: &mut Sim) {
+    for _ in 0..2 {
+        let counter = sim.actor::<Counter>("a");
+        sim.block_on(async { counter.add(1).await }).unwrap().unwrap();
+        sim.advance(Duration::from_secs(60));
+    }
 }
 
 #[test]
@@ -189,20 +356,8 @@ fn what_must_hold_in_the_end_may_take_some_time_but_not_forever() {
 
 #[test]
 fn chosen_faults_alone_happen() {
-    let trial = Trial {
-        name: "this_test",
-        module: module_path!(),
-        seeds: 1,
-        nodes: 3,
-        seconds: 20,
-        faults: Some(Classes { crashes: true, ..Classes::NONE }),
-        large_objects: false,
-        registry,
-        update: None,
-        test: |_| panic!("to see the plan"),
-    };
-    let payload = catch_unwind(|| trial.run()).unwrap_err();
-    let report = payload.downcast_ref::<String>().unwrap();
+    let faults = Some(Classes { crashes: true, ..Classes::NONE });
+    let report = report_of(Trial { nodes: 3, seconds: 20, faults, ..calm(|_| panic!("to see the plan")) });
     assert!(report.contains(" crash n") && !report.contains("partition"), "{report}");
 }
 

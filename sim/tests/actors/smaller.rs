@@ -37,9 +37,13 @@ fn a_failing_run_is_shown_on_a_page_and_reduced_to_one_fault() {
     let smaller = failure(&[("GRITMESH_SHRINK_SECONDS", "60")]);
     assert!(smaller.contains(" to 1 faults, "), "{smaller}");
     let (_, after) = smaller.split_once("    GRITMESH_OPTIONS=").unwrap();
-    let (file, command) = after.split_once(' ').unwrap();
-    assert!(command.starts_with("cargo test every_node_runs\n"), "{command}");
-    let again = failure(&[("GRITMESH_OPTIONS", file)]);
+    let command = " cargo test -p gritmesh-sim -- --exact --include-ignored smaller::every_node_runs\n";
+    let (file, _) = after.split_once(command).unwrap();
+    // A path with a space needs quotes in the command.
+    let copy = format!("{} copy", file.trim_matches('\''));
+    std::fs::copy(file.trim_matches('\''), &copy).unwrap();
+    let again = failure(&[("GRITMESH_OPTIONS", &copy)]);
+    assert!(again.contains(&format!("    GRITMESH_OPTIONS='{copy}'{command}")), "{again}");
     let faults = |report: &str| report.matches(" crash n").count();
     assert_eq!((faults(&again), faults(&smaller)), (1, 1), "{again}");
 }

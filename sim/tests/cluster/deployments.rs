@@ -12,6 +12,8 @@ use gritmesh_core::{Build, BuildState, Client, DeploymentError, DeploymentReques
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Seed};
 use gritmesh_sim::{Classes, Plan, Sim};
 
+use crate::refusals::total;
+
 /// Declares a build of the actor type `cart`. Each run returns the highest build that the cart has run on before, and
 /// the number of its present build.
 macro_rules! cart {
@@ -198,6 +200,25 @@ fn every_node_runs_a_new_build_and_returns_to_the_old_one() {
     let runs = DynamicCall { method: "runs".to_owned(), ..run("ann") };
     let runs = sim.block_on(async { client.call_dynamic(runs).await }).unwrap().unwrap();
     assert_eq!(codec::decode::<u64>(&runs).unwrap(), 9, "no run was lost");
+}
+
+#[test]
+fn failed_messages_of_a_deployed_type_are_counted_under_its_name() {
+    let mut sim = start(3);
+    deploy(&mut sim, "fleeting").unwrap();
+    // New leaders could lose the messages, so all shards first move to their final nodes.
+    sim.advance(Duration::from_secs(20));
+    let node = Arc::clone(sim.node(0).unwrap());
+    let sent = async {
+        node.send_dynamic(DynamicCall { arguments: codec::encode(&(1, 2)).unwrap(), ..run("ann") });
+        node.send_dynamic(DynamicCall { method: "misspelt".to_owned(), ..run("ann") });
+    };
+    sim.block_on(sent).unwrap();
+    sim.advance(Duration::from_secs(5));
+    for (code, method) in [("bad_arguments", "run"), ("unknown_method", "other")] {
+        let labels = format!("code=\"{code}\",actor_type=\"cart\",method=\"{method}\"");
+        assert_eq!(total(&sim, &format!("gritmesh_dead_letters_total{{{labels}}}")), 1, "{labels}");
+    }
 }
 
 #[test]

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use futures::channel::mpsc;
 use futures::{FutureExt, StreamExt};
-use gritmesh_actor::{Consequence, FailedMessage, FailedMessageHook, Registry};
-use gritmesh_runtime::{ActorAddress, Clock, Environment, Failure, FailureCode, Spawn};
+use gritmesh_actor::{ActorType, Consequence, FailedMessage, FailedMessageHook, HandlerWatch, Registry};
+use gritmesh_runtime::{ActorAddress, Clock, Environment, Failure, FailureCode, Spawn, panic_message};
 use parking_lot::Mutex;
 
 use super::log_limit::LogLimit;
@@ -25,16 +25,16 @@ use crate::metrics::{LetterLabel, MethodLabel, Metrics};
 /// The maximum number of failed messages that wait for the application.
 const WAITING_MAX: usize = 1024;
 
-/// The metric label for all types and methods that this node does not host. Senders choose these names, so a label for
-/// each name could make the number of labels grow without limit.
+/// The metric label for all types and methods that this node has not hosted. Senders choose these names, so a label
+/// for each name could make the number of labels grow without limit.
 const OTHER: &str = "other";
 
 /// Counts and reports failed messages.
 pub(super) struct FailedMessages {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
-    /// The methods of each type that this node hosts.
-    methods: BTreeMap<String, BTreeSet<String>>,
+    /// The methods of each type that this node has hosted since it started, including deployed types.
+    methods: Mutex<BTreeMap<String, BTreeSet<String>>>,
     /// The failed messages that wait for the application's function. `None` if the application has registered none.
     queue: Option<Mutex<Queue>>,
     /// Limits log lines about paused actors.
@@ -49,24 +49,39 @@ struct Queue {
 
 impl FailedMessages {
     /// Starts the task that runs the application's function, if the application has registered a function.
-    pub(super) fn new(registry: &Registry, environment: &Environment, metrics: Arc<Metrics>) -> Self {
+    pub(super) fn new(
+        registry: &Registry,
+        environment: &Environment,
+        metrics: Arc<Metrics>,
+        watch: Option<Arc<dyn HandlerWatch>>,
+    ) -> Self {
         let queue = registry.failed_message_hook().map(|hook| {
             let (sender, messages) = mpsc::channel(WAITING_MAX);
             let spawn = Arc::clone(&environment.spawn);
-            environment.spawn.spawn(Box::pin(report(messages, Arc::clone(hook), spawn)));
+            environment.spawn.spawn(Box::pin(report(messages, Arc::clone(hook), spawn, watch)));
             Mutex::new(Queue { sender, not_reported: 0 })
         });
-        let types = registry.schema().types.into_iter();
-        let methods: BTreeMap<String, BTreeSet<String>> =
-            types.map(|(name, schema)| (name, schema.methods.into_keys().collect())).collect();
-        for (actor_type, of_type) in &methods {
-            for method in of_type {
-                let (actor_type, method) = (actor_type.clone(), method.clone());
-                metrics.prepare_failures(&MethodLabel { actor_type, method });
+        let clock = Arc::clone(&environment.clock);
+        let failed =
+            Self { clock, metrics, methods: Mutex::default(), queue, paused_lines: Mutex::default() };
+        failed.add_labels(registry.types());
+        failed
+    }
+
+    /// Gives these types and their methods labels of their own. The labels stay when a build is replaced, because its
+    /// last invocations may still fail. Only code adds labels, so senders cannot make their number grow.
+    pub(super) fn add_labels<'a>(&self, types: impl Iterator<Item = &'a Arc<dyn ActorType>>) {
+        let mut methods = self.methods.lock();
+        for of_type in types {
+            let name = of_type.info().name;
+            let known = methods.entry(name.to_owned()).or_default();
+            for method in of_type.schema().methods.keys() {
+                if known.insert(method.clone()) {
+                    let label = MethodLabel { actor_type: name.to_owned(), method: method.clone() };
+                    self.metrics.prepare_failures(&label);
+                }
             }
         }
-        let clock = Arc::clone(&environment.clock);
-        Self { clock, metrics, methods, queue, paused_lines: Mutex::default() }
     }
 
     /// Records that a handler has refused a message, which will be retried.
@@ -102,7 +117,7 @@ impl FailedMessages {
             actor_type: actor_type.to_owned(),
             method: method.to_owned(),
         };
-        match self.methods.get(actor_type) {
+        match self.methods.lock().get(actor_type) {
             Some(methods) if methods.contains(method) => label(actor_type, method),
             Some(_) => label(actor_type, OTHER),
             None => label(OTHER, OTHER),
@@ -131,10 +146,14 @@ async fn report(
     mut messages: mpsc::Receiver<FailedMessage>,
     hook: Arc<FailedMessageHook>,
     spawn: Arc<dyn Spawn>,
+    watch: Option<Arc<dyn HandlerWatch>>,
 ) {
     while let Some(message) = messages.next().await {
         let handled = AssertUnwindSafe(ready(message).then(&*hook)).catch_unwind().await;
-        if handled.is_err() {
+        if let Err(panic) = handled {
+            if let Some(watch) = &watch {
+                watch.failed_message_hook_panicked(&panic_message(&*panic));
+            }
             tracing::error!(
                 "the application's function for failed messages panicked, and is called for the next one"
             );

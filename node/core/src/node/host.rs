@@ -114,6 +114,9 @@ impl Host for Node {
         // is not reported here. `other_builds` reports it if no build can read the state.
         if failure.code != FailureCode::NewerState {
             self.dead_letters.note_unreadable(address, failure);
+            if let Some(watch) = &self.options.handler_watch {
+                watch.state_is_unfit(address, failure);
+            }
         }
     }
 

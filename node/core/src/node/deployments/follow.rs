@@ -121,6 +121,8 @@ fn apply(node: &Node) {
     node.hosting.evict_replaced();
     loop {
         let selection = Guard::into_inner(types.current());
+        let ramping = selection.ramps.values().filter_map(|ramp| ramp.of_type.as_ref());
+        node.dead_letters.failed().add_labels(selection.registry.types().chain(ramping));
         node.machines.tell_control(control::Event::SetTypes {
             types: selection.names(),
             build: selection.registry.build(),
