@@ -272,7 +272,7 @@ impl NodeBuilder {
         }
     }
 
-    #[cfg(test)]
+    /// The settings with which the node would start.
     pub(crate) const fn current(&self) -> &Settings {
         &self.settings
     }

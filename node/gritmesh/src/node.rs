@@ -1,5 +1,7 @@
 //! A running node and its public API.
 
+mod stop_plan;
+
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +20,7 @@ use crate::config::{Settings, Timeouts};
 use crate::http::{self, Token};
 use crate::secrets::{derive_keys, read_secrets, read_token, require_secret};
 use crate::start_error::StartError;
+use stop_plan::{StopPlan, TRANSFER_TIME_MAX};
 
 /// How often a waiting caller checks whether the node is ready. No event reports readiness, because it depends
 /// on several conditions.
@@ -218,7 +221,8 @@ impl Node {
     }
 
     /// Waits until this node must stop because of an unrecoverable error, and returns the reason. For
-    /// example, another process runs with the same data.
+    /// example, the disk has failed, or another process runs with the same data. From then on, the node is not ready
+    /// and `/livez` answers 503. The node does not end the process: the application must do that.
     pub async fn fatal(&self) -> String {
         self.inner.core.fatal().await
     }
@@ -248,8 +252,8 @@ impl Node {
 
     /// Stops the node gracefully. It reports that it is not ready and still serves requests for a while
     /// (`timeouts.lame_duck`). Then it finishes its HTTP requests, hands over the shards it leads, announces that
-    /// it leaves, and closes its connections. The whole shutdown takes at most `timeouts.shutdown` (60 s). After
-    /// that, the node aborts the remaining work.
+    /// it leaves, and closes its connections. The whole shutdown takes at most `timeouts.shutdown` (60 s). The
+    /// earlier phases end early if the later ones need the time. After that limit, the node aborts the remaining work.
     ///
     /// The node keeps its replicas, so a restart copies only what it has missed. Call [`Self::drain`] first if the
     /// node will not return.
@@ -263,19 +267,23 @@ impl Node {
 
     async fn stop_gracefully(self) {
         let started = Instant::now();
-        let end = started + self.inner.timeouts.shutdown;
+        let timeouts = &self.inner.timeouts;
+        let plan = StopPlan::new(timeouts);
+        let end = started + timeouts.shutdown;
         self.inner.core.announce_stop();
         self.inner.client.end();
         // The HTTP server closes first, because its running requests still need the local shards and the
         // other nodes.
         if let Some(web) = &self.inner.web {
-            let lame_duck_end = (started + self.inner.timeouts.lame_duck).min(end);
             // If this times out, the server closes although some connections are still in use.
-            let _ = timeout_at(lame_duck_end, web.wait_until_unused()).await;
-            web.close(end).await;
+            let is_used = timeout_at(started + plan.lame_duck_end, web.wait_until_unused()).await.is_err();
+            if is_used && plan.lame_duck_end < timeouts.lame_duck {
+                tracing::warn!("`timeouts.lame_duck` is cut short: raise `timeouts.shutdown`, too");
+            }
+            web.close(TRANSFER_TIME_MAX, timeouts.call, started + plan.requests_end).await;
         }
-        let drained = (Instant::now() + self.inner.timeouts.drain).min(end);
-        let hands_over = !self.inner.timeouts.drain.is_zero() && self.has_other_members();
+        let drained = (Instant::now() + timeouts.drain).min(started + plan.handover_end);
+        let hands_over = !timeouts.drain.is_zero() && self.has_other_members();
         if hands_over && timeout_at(drained, self.inner.core.prepare_stop()).await.is_err() {
             tracing::warn!(
                 "not all shards were handed over in time; other nodes will take them over as if this node had died"
@@ -294,6 +302,12 @@ impl Node {
     #[cfg(test)]
     pub(crate) fn inner_metrics(&self) -> String {
         self.inner.core.metrics_text()
+    }
+
+    /// Makes all later reads and writes of the disk fail.
+    #[cfg(test)]
+    pub(crate) fn close_disk(&self) {
+        self.inner.disk.close();
     }
 
     /// Whether the cluster has other members, which could take the shards.

@@ -2,10 +2,10 @@
 //!
 //! The step that runs the message also deletes its letter, so an interrupted replay can be repeated at any time. Unless
 //! the message has its own idempotency key, the replay's key contains the letter's id, the number of the attempt, and a
-//! hash of the method and the arguments. So a repeated attempt gets the recorded answer, unless the operator has
-//! corrected the arguments.
+//! hash of the client, the method and the arguments. So a repeated attempt gets the recorded answer, unless the operator
+//! has corrected the arguments.
 
-use gritmesh_actor::{Caller, request_hash};
+use gritmesh_actor::{Caller, Principal, request_hash};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 use gritmesh_shard::replay_key;
 use gritmesh_store::ObjectId;
@@ -49,7 +49,8 @@ pub(super) async fn replay(
     sent: MessageStatus,
     attempt: u32,
 ) -> Result<Vec<u8>, Failure> {
-    let request = u128::from_be_bytes(request_hash(None, &sent.method, &sent.arguments));
+    let principal = sent.principal.as_deref().and_then(|name| name.parse::<Principal>().ok());
+    let request = u128::from_be_bytes(request_hash(principal.as_ref(), &sent.method, &sent.arguments));
     let has_own_key = sent.key.is_some();
     let key = sent.key.unwrap_or_else(|| format!("{ANSWER_KEY}{}\0{attempt}\0{request:x}", letter.id));
     let sender = sender_of(letter)?;
@@ -60,7 +61,7 @@ pub(super) async fn replay(
         arguments: sent.arguments,
         timeout: None,
         key: Some(replay_key(sender.as_ref(), letter.sequence, &key)),
-        principal: sent.principal.and_then(|name| name.parse().ok()),
+        principal,
     };
     let makes_no_step = calls::is_query(node, &call);
     let caller = match &sender {
@@ -74,7 +75,9 @@ pub(super) async fn replay(
     if makes_no_step || answer.is_replayed {
         drop_letter(node, receiver, sender, letter.sequence).await?;
     }
-    if may_have_copies && let Err(error) = drop_copies(node, receiver, letter).await {
+    if may_have_copies
+        && let Err(error) = drop_copies(node, receiver, letter, sent.principal.as_deref()).await
+    {
         tracing::warn!(%error, %receiver, "a replayed message from outside may still have another dead letter");
     }
     Ok(result)
@@ -82,10 +85,23 @@ pub(super) async fn replay(
 
 /// Deletes the other letters of a message that a client has sent twice. The client's key cannot keep their replays from
 /// running the message again, because a refusal is recorded under it.
-async fn drop_copies(node: &Node, receiver: &ActorAddress, letter: &LetterStatus) -> Result<(), Failure> {
+async fn drop_copies(
+    node: &Node,
+    receiver: &ActorAddress,
+    letter: &LetterStatus,
+    client: Option<&str>,
+) -> Result<(), Failure> {
     let letters: Vec<LetterStatus> = node.ask_about(receiver, ActorQuery::Letters, None).await?;
     for copy in letters.iter().filter(|it| it.sender == letter.sender && it.id == letter.id) {
-        drop_letter(node, receiver, None, copy.sequence).await?;
+        // The id does not depend on the client. An equal message of another client is no copy, and has not run yet.
+        let is_copy = match message(node, receiver, copy).await {
+            Ok(sent) => sent.principal.as_deref() == client,
+            Err(failure) if failure.code == FailureCode::NotFound => false,
+            Err(failure) => return Err(failure),
+        };
+        if is_copy {
+            drop_letter(node, receiver, None, copy.sequence).await?;
+        }
     }
     Ok(())
 }

@@ -16,6 +16,8 @@ const DETOURS_NOTED_MAX: usize = 8;
 
 /// A condition that a node is waiting for.
 enum Condition {
+    /// The node must stop because of an unrecoverable error.
+    Recovery,
     /// The node is stopping.
     Restart,
     /// The node is draining.
@@ -42,6 +44,7 @@ enum Condition {
 impl Condition {
     fn describe(self, node: &Node) -> String {
         match self {
+            Self::Recovery => "a restart: the node must stop because of an unrecoverable error; see its log".to_owned(),
             Self::Restart => "a restart: the node is stopping".to_owned(),
             Self::Undrain => "`gritmesh node undrain` or a restart: the node is draining".to_owned(),
             Self::Cluster => "a cluster: the node has neither founded nor joined one; the first seed founds one with a majority of the seeds".to_owned(),
@@ -79,6 +82,9 @@ pub(super) fn waits_for(node: &Node) -> Vec<String> {
 
 fn conditions(node: &Node) -> Vec<Condition> {
     let mut conditions = Vec::new();
+    if node.lifecycle.must_stop() {
+        conditions.push(Condition::Recovery);
+    }
     if node.lifecycle.is_stop_announced() {
         conditions.push(Condition::Restart);
     } else if node.lifecycle.is_draining() {

@@ -60,16 +60,24 @@ pub(super) fn run(
             announce(&nodes, output, program);
             std::future::pending::<()>().await;
         };
+        let fatal = futures::future::select_all(nodes.iter().map(|node| Box::pin(fatal_error(node))));
         tokio::select! {
             biased;
             // `dev` has no settings to reload. A SIGHUP means that the terminal was closed, so it stops the
             // nodes, too.
             _ = signals.next() => output.note("stopping all nodes"),
+            (error, _, _) = fatal => return Err(error),
             () = all_ready => {}
         }
         signals.stop(&nodes).await;
         Ok(())
     })
+}
+
+/// Waits until a node must stop. Returns the error that ends the command.
+async fn fatal_error(node: &Node) -> CommandError {
+    let reason = node.fatal().await;
+    CommandError::Broken(format!("{}: {reason}", node.info().name))
 }
 
 fn http_port(base: Option<u16>, index: u16) -> Result<u16, CommandError> {

@@ -33,6 +33,7 @@ const LIBRARIES: [(&str, LevelFilter); 8] = [
 type Replace = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error>>;
 
 /// The log of this process. Its filter can change at run time.
+#[cfg_attr(test, derive(Default))]
 pub(super) struct Log {
     /// Changes the filter. `None` if the program has its own subscriber.
     replace: Option<Replace>,

@@ -41,7 +41,8 @@ pub(super) fn run(
     }
     process::configure();
     let builder = register(NodeBuilder::new().settings(settings.clone()));
-    block_on(serve(builder, output, Reloading { arguments, settings, log }))
+    let registered = builder.current().clone();
+    block_on(serve(builder, output, Reloading { arguments, settings, registered, log }))
 }
 
 async fn serve(
@@ -97,7 +98,10 @@ async fn started(
 /// The command line and the settings in use, which a reload of the settings needs.
 struct Reloading<'a> {
     arguments: &'a UpArguments,
+    /// The settings that were loaded at the start.
     settings: Settings,
+    /// The same settings after the application's `register` has run.
+    registered: Settings,
     log: Log,
 }
 
@@ -108,7 +112,7 @@ impl Reloading<'_> {
             tracing::error!(reason, "the settings cannot be reloaded; the old ones still apply");
         };
         let settings = match self.arguments.layers().load() {
-            Ok(settings) => settings,
+            Ok(settings) => self.keep_registered(settings),
             Err(error) => return refuse(one_line(&error)),
         };
         let secrets = match node.reload(&settings).await {
@@ -126,6 +130,17 @@ impl Reloading<'_> {
         if !keys.is_empty() {
             tracing::warn!(keys = keys.join(", "), "some changed settings apply only after a restart");
         }
+    }
+
+    /// Restores the token and the secrets that `register` has set. It runs only once, so no reload can repeat it.
+    fn keep_registered(&self, mut reloaded: Settings) -> Settings {
+        if self.registered.token != self.settings.token {
+            reloaded.token.clone_from(&self.registered.token);
+        }
+        if self.registered.secret != self.settings.secret {
+            reloaded.secret.clone_from(&self.registered.secret);
+        }
+        reloaded
     }
 }
 
@@ -180,4 +195,57 @@ async fn announce_ready(node: &Node, output: &Output) {
         output.line(&format!("ready    after {took_s:.1} s, in cluster {cluster}, {active} node(s)"));
     }
     std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
+    use super::*;
+    use crate::cli::arguments::{Cli, Verb};
+    use crate::config::SecretString;
+
+    /// Whether the node refuses an administrative request with this token.
+    async fn refuses(node: &Node, token: &str) -> bool {
+        let request = format!(
+            "POST /v1/actors/counter/a/resume HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
+             Content-Length: 0\r\nAuthorization: Bearer {token}\r\n\r\n"
+        );
+        let mut stream = TcpStream::connect(node.http_address().unwrap()).await.unwrap();
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.unwrap();
+        answer.starts_with("HTTP/1.1 401")
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reload_keeps_the_token_and_the_secret_of_the_application() {
+        let Verb::Up(arguments) = Cli::try_parse_from(["gritmesh", "up"]).unwrap().verb else {
+            panic!("the command is `up`");
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("token");
+        std::fs::write(&file, "first").unwrap();
+        let settings = arguments.layers().load().unwrap();
+        let token = SecretString::new(format!("@{}", file.display()));
+        let builder = NodeBuilder::new().settings(Settings { token, ..settings.clone() });
+        let builder = builder.data(folder.path().join("data")).listen("127.0.0.1:0").http("127.0.0.1:0");
+        let registered = builder.current().clone();
+        let mut reloading = Reloading { arguments: &arguments, settings, registered, log: Log::default() };
+        let node = crate::samples::register(builder).start().await.unwrap();
+        node.ready_within(Duration::from_secs(30)).await.unwrap();
+
+        std::fs::write(&file, "second").unwrap();
+        reloading.reload(&node).await;
+        assert!(refuses(&node, "first").await, "the node still has a token");
+        assert!(!refuses(&node, "second").await, "the node has read the file again");
+
+        let with_secret = |text| Settings { secret: vec![SecretString::new(text)], ..Settings::default() };
+        let (own, loaded) = (with_secret("of the application"), with_secret("of the file"));
+        assert_eq!(reloading.keep_registered(loaded.clone()).secret, loaded.secret);
+        reloading.registered = own.clone();
+        assert_eq!(reloading.keep_registered(loaded).secret, own.secret);
+    }
 }

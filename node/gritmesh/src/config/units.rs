@@ -8,6 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use humantime::DurationError;
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 
 /// A number of bytes, written `4096`, `64KiB`, `2GiB` or `1GB`.
@@ -122,7 +123,26 @@ pub(super) fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Str
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let wrong =
         |error| format!("`{text}` is not a duration ({error}): write it as `500ms`, `30s`, `5m` or `7d`");
-    humantime::parse_duration(text.trim()).map_err(wrong)
+    check_sum(text.trim()).and_then(|()| humantime::parse_duration(text.trim())).map_err(wrong)
+}
+
+/// Checks that the sum of a duration's parts, such as `1h` and `30m`, does not overflow. `humantime` 2.4 panics
+/// if it is exactly 2^64 seconds. A single part never causes that panic.
+fn check_sum(text: &str) -> Result<(), DurationError> {
+    let (mut sum, mut start) = (Duration::ZERO, 0);
+    while start < text.len() {
+        let unit = text[start..].find(char::is_alphabetic).map_or(text.len(), |at| start + at);
+        let end =
+            text[unit..].find(|letter: char| letter.is_ascii_digit()).map_or(text.len(), |at| unit + at);
+        let part = humantime::parse_duration(&text[start..end]).map_err(|error| match error {
+            DurationError::InvalidCharacter(at) => DurationError::InvalidCharacter(start + at),
+            DurationError::NumberExpected(at) => DurationError::NumberExpected(start + at),
+            other => other,
+        })?;
+        sum = sum.checked_add(part).ok_or(DurationError::NumberOverflow)?;
+        start = end;
+    }
+    Ok(())
 }
 
 pub(super) fn parse_number(text: &str) -> Result<u64, String> {
@@ -212,6 +232,15 @@ mod tests {
         assert_eq!(parse_duration(" 1m 30s "), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("1w 2d"), Ok(Duration::from_secs(9 * 24 * 60 * 60)));
         assert!(parse_duration("30").unwrap_err().contains("write it as"));
+    }
+
+    #[test]
+    fn a_duration_that_overflows_is_an_error() {
+        for text in ["18446744073709551615s 1000ms", "500ms18446744073709551615.5s"] {
+            assert!(parse_duration(text).unwrap_err().contains("too large"), "{text}");
+        }
+        assert_eq!(parse_duration("18446744073709551615s 999999999ns"), Ok(Duration::MAX));
+        assert!(parse_duration("1h 30m!").unwrap_err().contains("invalid character at 6"));
     }
 
     proptest! {

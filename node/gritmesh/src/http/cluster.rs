@@ -166,10 +166,12 @@ pub(super) struct Actors {
     path = "/v1/actors",
     tag = "Actors",
     params(ActorsQuery),
-    responses((status = 200, description = "Some of the actors, and how many there are", body = Actors), Refusal)
+    responses((status = 200, description = "Some of the actors, and how many there are", body = Actors), Refusal),
+    security(("token" = []))
 )]
 pub(super) async fn actors(
     State(state): State<SharedState>,
+    _: Operator,
     QueryParameters(query): QueryParameters<ActorsQuery>,
 ) -> Result<Response, Problem> {
     let limit = query.limit.unwrap_or(ACTORS_SHOWN).min(ACTORS_SHOWN_MAX);

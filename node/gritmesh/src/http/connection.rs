@@ -26,6 +26,9 @@ use super::write_observer::{STALL_TIME_MAX, WriteObserver};
 /// request's head.
 const KEEP_ALIVE_MIN: Duration = Duration::from_secs(1);
 
+/// Longest keep-alive timeout: a year. Hyper adds the timeout to the present time, and panics on overflow.
+const KEEP_ALIVE_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 /// Maximum size of a request's head. A request with a larger head gets 431.
 pub(super) const HEAD_BYTES_MAX: usize = 64 * 1024;
 
@@ -42,7 +45,7 @@ impl Connector {
     pub(super) fn new(router: Router, keep_alive: Duration) -> Self {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new())
-            .header_read_timeout(keep_alive.max(KEEP_ALIVE_MIN))
+            .header_read_timeout(keep_alive.clamp(KEEP_ALIVE_MIN, KEEP_ALIVE_MAX))
             .max_buf_size(HEAD_BYTES_MAX)
             .half_close(true);
         Self { router, http, stall_max: STALL_TIME_MAX }
@@ -119,6 +122,19 @@ mod tests {
         let (_client, connection, _) = asked(Duration::from_millis(50)).await;
         let error = connection.await.unwrap_err();
         assert!(format!("{error:?}").contains("TimedOut"), "{error:?}");
+    }
+
+    #[tokio::test]
+    async fn a_huge_keep_alive_timeout_does_no_harm() {
+        let connector = Connector::new(Router::new().route("/", get(async || "up")), Duration::MAX);
+        let (stream, mut client) = duplex(1024);
+        let idle_connections = Arc::new(IdleConnections::default());
+        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+        client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        let _serving = tokio::spawn(connector.serve(stream, peer, idle_connections.register(peer.ip())));
+        let mut head = [0; 12];
+        client.read_exact(&mut head).await.unwrap();
+        assert_eq!(&head, b"HTTP/1.1 200");
     }
 
     #[tokio::test]

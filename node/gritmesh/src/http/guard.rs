@@ -58,6 +58,8 @@ async fn pass(state: &AppState, route: &str, request: Request, next: Next) -> Re
         inputs.check_query(request.uri())?;
     }
     let _permit = admit(state, route)?;
+    // A stopping node waits longer for these requests. An upload does not count, because its client sets the pace.
+    let _running = (!is_streamed(route)).then(|| state.running.subscribe());
     Ok(next.run(request).await)
 }
 

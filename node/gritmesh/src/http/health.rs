@@ -24,23 +24,25 @@ pub(super) fn is_vital(route: &str) -> bool {
     [LIVE, READY, METRICS].contains(&route)
 }
 
-/// Answers as long as the process runs
+/// Reports whether the node can keep running
 ///
 /// The node's view of other nodes does not matter: an orchestrator must not restart a node because others are down.
 #[utoipa::path(
     get,
     path = LIVE,
     tag = "Health",
-    responses((status = 200, description = "The process runs", body = Alive), Refusal)
+    responses((status = 200, description = "The process runs", body = Alive), (status = 503, description = "The node must stop because of an unrecoverable error", body = Alive), Refusal)
 )]
-pub(super) async fn live() -> Json<Alive> {
-    Json(Alive { alive: true })
+pub(super) async fn live(State(state): State<SharedState>) -> Response {
+    let alive = !state.core.must_stop();
+    let status = if alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(Alive { alive })).into_response()
 }
 
 /// The answer of a process that runs.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Alive {
-    /// Always true
+    /// False if the node must stop
     alive: bool,
 }
 

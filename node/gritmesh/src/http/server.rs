@@ -8,7 +8,7 @@ use hyper_util::server::graceful::GracefulShutdown;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::clock_range::{is_clock_valid, while_clock_valid};
 use super::connection::Connector;
@@ -17,8 +17,8 @@ use super::refused_connections::RefusedConnections;
 use super::router::router;
 use super::state::HttpOptions;
 
-/// How long running requests may take when the server closes.
-const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a closing server waits after the last running request has ended, so that the answer can be written.
+const WRITE_TIME: Duration = Duration::from_millis(500);
 
 /// The server counts as unused after it has had no open connection for this time. The time is not zero, because a
 /// client without keep-alive has no connection between two requests.
@@ -33,6 +33,8 @@ pub(crate) struct Server {
     address: SocketAddr,
     stop: watch::Sender<bool>,
     open: watch::Receiver<Open>,
+    /// Has one receiver for each running request.
+    running: watch::Sender<()>,
     ended: watch::Receiver<()>,
     accepting: AbortHandle,
 }
@@ -74,12 +76,24 @@ impl Server {
         }
     }
 
-    /// Accepts no more connections, and waits until the running requests are answered or `end` is reached.
-    pub(crate) async fn close(&self, end: Instant) {
+    /// Accepts no more connections, and waits until the open ones have ended, but not beyond `end`. Clients that still
+    /// send or receive get `transfer_time`. Only a running request extends the wait, up to `call_timeout`.
+    pub(crate) async fn close(&self, transfer_time: Duration, call_timeout: Duration, end: Instant) {
         self.stop.send_replace(true);
+        let calls_end = Instant::now() + call_timeout;
+        let overdue = async {
+            sleep(transfer_time.saturating_sub(WRITE_TIME)).await;
+            // If this times out, the requests that still run lose their answers.
+            let _ = timeout_at(calls_end, self.running.closed()).await;
+            sleep(WRITE_TIME).await;
+        };
         let mut ended = self.ended.clone();
-        // This wait ends when the task that accepts connections ends, because that closes the channel.
-        let _ = timeout_at(end, ended.changed()).await;
+        tokio::select! {
+            biased;
+            // This wait ends when the task that accepts connections ends, because that closes the channel.
+            _ = ended.changed() => {}
+            _ = timeout_at(end, overdue) => tracing::warn!("HTTP requests did not end in time and are aborted"),
+        }
         self.accepting.abort();
     }
 }
@@ -93,18 +107,19 @@ impl Drop for Server {
 /// Serves HTTP on a listener that is bound to `address`.
 pub(crate) fn serve(listener: TcpListener, address: SocketAddr, setup: HttpOptions) -> Server {
     let (stop, stopped) = watch::channel(false);
-    let (running, ended) = watch::channel(());
+    let (alive, ended) = watch::channel(());
     let (count, open) = watch::channel(Open::now(0));
     let connections_max = setup.connections_max;
     let keep_alive = setup.keep_alive;
     let (router, state) = router(setup);
+    let running = state.running.clone();
     let connector = Connector::new(router, keep_alive);
     let accepting = tokio::spawn(async move {
         let refused_connections = RefusedConnections::new(state, connections_max).await;
         accept(listener, connector, connections_max, refused_connections, stopped, &count).await;
-        drop(running);
+        drop(alive);
     });
-    Server { address, stop, open, ended, accepting: accepting.abort_handle() }
+    Server { address, stop, open, running, ended, accepting: accepting.abort_handle() }
 }
 
 async fn accept(
@@ -169,7 +184,6 @@ async fn accept(
         count.send_replace(Open::now(connections.len()));
     }
     drop(listener);
-    if timeout(CLOSE_TIME_MAX, graceful.shutdown()).await.is_err() {
-        tracing::warn!("HTTP requests did not end in time and are aborted");
-    }
+    // `Server::close` limits this wait: it aborts this task.
+    graceful.shutdown().await;
 }

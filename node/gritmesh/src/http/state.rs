@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_transport::Peers;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::bodies::Bodies;
 use super::declared_inputs::DeclaredInputs;
@@ -52,6 +52,8 @@ pub(super) struct AppState {
     /// Permits for requests other than calls and messages. These requests use them when `requests` has no
     /// permits left.
     pub(super) reserve: Semaphore,
+    /// Has one receiver for each request that has arrived completely and has no answer yet.
+    pub(super) running: watch::Sender<()>,
     /// Permits for reading bundles.
     pub(super) bundles: Arc<Semaphore>,
     pub(super) delayed_messages: DelayedMessages,
@@ -73,6 +75,7 @@ impl AppState {
             bodies: Bodies::new(setup.connections_max),
             reserve: Semaphore::new(RESERVED_REQUESTS),
             requests: Semaphore::new(limits.http_requests.min(Semaphore::MAX_PERMITS)),
+            running: watch::Sender::new(()),
             bundles: Arc::new(Semaphore::new(BUNDLES_READ)),
             delayed_messages: DelayedMessages::new(),
             metrics: HttpMetrics::new(peers, setup.data),

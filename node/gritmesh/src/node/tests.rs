@@ -1,6 +1,7 @@
 //! Tests of the start and the end of a node inside another program, whose runtime outlives the node.
 
 mod forgetting;
+mod stopping;
 
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -18,6 +18,7 @@
 //! **Deliberately absent.** A search for an earlier letter of the same message. If a client sends a message again under
 //! its key, both copies may become letters. The letters have the same id, so their replays run the message only once.
 //! After a refused replay, that holds only because the successful one deletes the other letters in a second step.
+//! Equal messages of different clients have the same id, too, so a replay also compares their principals.
 
 use std::ops::Range;
 

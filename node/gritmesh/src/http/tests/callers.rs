@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{Answer, Started, start, start_on};
@@ -148,6 +148,44 @@ async fn only_a_trusted_proxy_names_the_client() {
         let pay = |headers: &[(&str, &str)]| node.request("POST", "/v1/call/till/a/pay_in", headers, b"1");
         assert_eq!([pay(&[headers[0], key]).value, pay(&[headers[0], key]).value], [json!(1), json!(1)]);
         assert_eq!(pay(&[key]).status, repeated, "{proxies}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_leaves_the_equal_letter_of_another_client() {
+    let trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+    let node = start(|builder| {
+        let settings = Settings { trusted_proxies, ..builder.current().clone() };
+        builder.settings(settings).register::<Till>()
+    })
+    .await;
+    node.ready().await;
+    // A skipped message records no answer, so its key is free for the next client.
+    assert_eq!(node.post("/v1/actors/till/a/pause", "").status, 200);
+    let (clients, mut orders) = (["ann", "bob"], Vec::<Value>::new());
+    for (index, client) in clients.into_iter().enumerate() {
+        let headers = [("X-Forwarded-User", client), ("Idempotency-Key", "k")];
+        let is_accepted = || node.request("POST", "/v1/send/till/a/sign", &headers, b"").status == 202;
+        until("the message is accepted", is_accepted).await;
+        let mut order = Value::Null;
+        let waits = || {
+            let stuck = node.get("/v1/stuck?kind=message").value["stuck"][0].clone();
+            order = json!({ "sender": "outside", "sequence": stuck["sequence"] });
+            stuck["code"] == "paused" && !orders.contains(&order)
+        };
+        until("it waits", waits).await;
+        assert_eq!(node.post("/v1/actors/till/a/letters/skip", &order.to_string()).status, 200);
+        let is_letter = || node.get("/v1/actors/till/a/letters").value[index]["method"] == "sign";
+        until("it is a letter", is_letter).await;
+        orders.push(order);
+    }
+    assert_eq!(node.post("/v1/actors/till/a/resume", "").status, 200);
+    until("the till opens", || node.post("/v1/call/till/a/open", "").status == 200).await;
+    for (client, mut order) in clients.into_iter().zip(orders) {
+        // With given arguments, a replay does not use the client's key, so it deletes the copies of its letter.
+        order["with"] = json!([]);
+        let replayed = node.post("/v1/actors/till/a/letters/replay", &order.to_string());
+        assert_eq!((replayed.status, replayed.value), (200, json!(format!("client {client}"))));
     }
 }
 

@@ -54,12 +54,44 @@ async fn one_node_reports_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_list_of_actors_needs_the_token_because_it_shows_all_tenants() {
+    let node = start(|builder| {
+        let token = crate::config::SecretString::new("t0ken");
+        let settings = crate::config::Settings { token, ..builder.current().clone() };
+        builder.settings(settings)
+    })
+    .await;
+    node.ready().await;
+    assert_eq!(node.request("POST", "/v1/call/counter/alice/add", &[("X-Tenant", "acme")], b"1").status, 200);
+    for path in ["/v1/actors?type=counter", "/v1/actors?type=counter&all"] {
+        assert_eq!(node.get(path).problem(), (401, "unauthorized"), "{path}");
+        let listed = node.request("GET", path, &[("Authorization", "Bearer t0ken")], b"").value;
+        assert_eq!(listed["actors"][0]["address"], "acme:counter/alice", "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_live_before_it_is_ready() {
     let node = start(|builder| builder.seeds(["127.0.0.1:1"])).await;
     assert_eq!(node.get("/livez").value, json!({"alive": true}));
     let waiting = node.get("/readyz");
     assert_eq!((waiting.status, &waiting.value["ready"]), (503, &json!(false)));
     assert!(waiting.value["waits_for"][0].as_str().unwrap().contains("a cluster"), "{waiting:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_must_stop_is_neither_live_nor_ready() {
+    let node = start_ready().await;
+    let deposit = || node.post("/v1/call/account/a/deposit", "1").status;
+    assert_eq!(deposit(), 200);
+    node.node.close_disk();
+    assert_ne!(deposit(), 200);
+    tokio::time::timeout(Duration::from_secs(20), node.node.fatal()).await.expect("the disk has failed");
+    let (live, ready) = (node.get("/livez"), node.get("/readyz"));
+    assert_eq!((live.status, &live.value), (503, &json!({"alive": false})));
+    assert_eq!((ready.status, &ready.value["ready"]), (503, &json!(false)));
+    assert!(ready.value["waits_for"][0].as_str().unwrap().contains("the node must stop"), "{ready:?}");
+    assert!(node.node.inner_metrics().contains("\ngritmesh_ready 0\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
