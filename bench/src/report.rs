@@ -136,7 +136,7 @@ const LINES: &[Line] = &[
         )],
     ),
     (
-        "a sandboxed module of 300 KB pushed until all of three nodes run it / rolled back",
+        "a sandboxed module of 330 KB pushed until all of three nodes run it / rolled back",
         &["guest_push", "guest_rollback"],
         &[],
     ),
