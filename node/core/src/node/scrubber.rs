@@ -17,6 +17,7 @@
 //! `docs/decisions/0018-a-scrubber-and-no-hash-trees.md` has the reasons.
 
 mod progress;
+mod replacement;
 #[cfg(any(test, feature = "worlds"))]
 pub(crate) mod world;
 
@@ -37,8 +38,8 @@ use super::{Node, objects};
 use crate::engine::Event;
 use crate::objects::{claim_page, claims_of, read_claim};
 use crate::records::SCRUB;
-use crate::shard::ShardEvent;
 use progress::Stage;
+use replacement::Replacement;
 
 /// Starts the task of the scrubber, unless it is disabled. The task ends with the node.
 pub(super) fn start(node: &Arc<Node>) {
@@ -82,6 +83,8 @@ struct Scrubber {
     damaged_pieces: BTreeSet<Piece>,
     /// For each damaged object or piece that was checked again, whether it is repaired. A restart repeats these checks.
     rechecked: Vec<bool>,
+    /// The replica whose damage the last page has shown. The next page waits for it, so there is at most one.
+    replacement: Option<Replacement>,
 }
 
 impl Scrubber {
@@ -96,6 +99,7 @@ impl Scrubber {
             has_failed: false,
             damaged_pieces: BTreeSet::new(),
             rechecked: Vec::new(),
+            replacement: None,
         };
         // Stores when the wait for the first round began. Otherwise each restart would begin the wait again, and a node
         // that restarts often would never reach its first round.
@@ -103,8 +107,16 @@ impl Scrubber {
         scrubber
     }
 
-    /// Checks the next page of stored data. Returns how long to pause before the next page.
+    /// Checks a page, or continues a replacement. Returns how long to pause before the next step.
     fn step(&mut self, node: &Node) -> Duration {
+        let short = node.options.limits.scrub.page_pause;
+        let pause = if self.replacement.is_none() { self.check_next(node) } else { short };
+        self.replacement.take_if(|replacement| replacement.advance(node));
+        if self.replacement.is_none() { pause } else { short }
+    }
+
+    /// Checks the next page of stored data. Returns how long to pause before the next page.
+    fn check_next(&mut self, node: &Node) -> Duration {
         let (limits, now_ms) = (&node.options.limits.scrub, node.unix_time().0);
         let bytes = match self.progress.stage {
             Stage::Waiting if self.progress.is_due(now_ms, limits.round_every) => {
@@ -218,16 +230,7 @@ impl Scrubber {
                 }
                 node.damaged(damage);
             }
-            None if node.cluster.others_are_alive(shard) => {
-                node.machines.tell_shard(shard, ShardEvent::RecordsDamaged(error.to_string()));
-            }
-            // Another replica is down, so the damaged replica is not quarantined yet. In quarantine, it would never
-            // vote again. The shard could then have no majority, or lose the only copy of a change. The next round
-            // finds the damage again.
-            None => tracing::warn!(
-                %shard, %error,
-                "the records of a replica are damaged: it is replaced when all other replicas of its shard are up"
-            ),
+            None => self.replacement = Some(Replacement::new(node, shard, error.to_string())),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Data that nobody reads is damaged, and the scrubber must find it.
 //!
 //! It repairs packs and pieces, reports those without an intact copy, and has a replica with an unreadable row replaced,
-//! but not while another replica is down.
+//! but not while another replica is down. No call fails if that replica leads.
 
 use std::time::Duration;
 
@@ -67,6 +67,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drill.report_unrepaired();
     }
     match shards {
+        1 if seed % 8 == 7 => drill.replace_leader(),
         1 => drill.replace_replica(),
         _ => drill.pass_unreadable_claim(victim),
     }
@@ -168,6 +169,19 @@ impl Drill {
         }
         let is_replaced = eventually(&mut self.sim, DEADLINE, |sim| row(sim, victim, table, &key).is_some());
         assert!(is_replaced, "a row of {} stays unreadable on n{victim}; n{leader} led", table.as_str());
+    }
+
+    /// A row of the leader becomes unreadable, while another actor always has a step in flight.
+    fn replace_leader(&mut self) {
+        let [leader, caller, _] = roles(&mut self.sim, &mut self.rng);
+        let (key, _) = rows(&self.sim, leader, disk_tables::HEAD).swap_remove(0);
+        self.sim.world_mut().damage_record(NodeIndex(leader), disk_tables::HEAD, &key);
+        let (busy, until) = (running(&self.sim, caller).actor::<Tally>("busy"), self.sim.now() + DEADLINE);
+        while row(&self.sim, leader, disk_tables::HEAD, &key).is_none() {
+            assert!(self.sim.now() < until, "a head stays unreadable on the leader n{leader}");
+            let ended = self.sim.block_on(async { busy.increment(1).await }).expect("a call ends");
+            assert!(ended.is_ok(), "a call fails while the leader n{leader} is replaced: {ended:?}");
+        }
     }
 
     /// The scrubber repairs the pieces on both sides of a claim that cannot be read.
