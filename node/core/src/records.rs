@@ -20,8 +20,7 @@ pub struct StoredRecords {
     pub cluster: Option<ClusterId>,
     /// The node's new incarnation: one more than the last.
     pub incarnation: Incarnation,
-    /// The node to which the replicas on this disk belong. It differs from the current node if the node's key was
-    /// lost and replaced.
+    /// The node to which the replicas on this disk belong. No other node may start on this disk.
     pub owner: Option<NodeId>,
     /// The token ranges of the shards.
     pub(crate) table: Option<ShardTable>,
@@ -36,7 +35,10 @@ pub enum RecordError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// A record has the wrong length or contains impossible values.
-    #[error("record `{key}` of the data directory is damaged; restore it, or start with an empty directory")]
+    #[error(
+        "record `{key}` of the data directory is damaged: start with an empty directory; restore a backup only if this \
+         is the only node, or together with all others"
+    )]
     Damaged {
         /// The key of the record.
         key: &'static str,

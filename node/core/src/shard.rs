@@ -286,7 +286,8 @@ impl Shard {
             let shard = self.id;
             tracing::error!(
                 %shard, why,
-                "records of the only voter of a shard are damaged: restore a backup, unless the shard gets more voters"
+                "records of the only voter of a shard are damaged: restore the backups of all nodes, unless the shard \
+                 gets more voters"
             );
             out.push(Effect::Count(Metric::Damaged));
             return Ok(());

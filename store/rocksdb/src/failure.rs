@@ -18,9 +18,16 @@ pub(crate) fn is_no_space(error: &rocksdb::Error) -> bool {
     text.contains(NO_SPACE)
 }
 
+/// Whether RocksDB found no space, usually no inode, to create a file of the write-ahead log. It never resumes after
+/// this, and returns the same error for all later writes. So a retry cannot succeed, and the node must restart.
+fn is_log_not_created(error: &rocksdb::Error) -> bool {
+    let text: &str = error.as_ref();
+    text.contains("While open a file for appending") && text.contains(&format!(".log: {NO_SPACE}"))
+}
+
 /// Converts an error of an operation on an open database.
 pub(crate) fn translate(error: &rocksdb::Error, operation: &'static str, path: &Path) -> DiskError {
-    if is_no_space(error) {
+    if is_no_space(error) && !is_log_not_created(error) {
         return DiskError::Full;
     }
     match error.kind() {

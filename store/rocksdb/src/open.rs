@@ -48,6 +48,7 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
         // number is reset.
         synced.set(0);
     } else if synced.get().is_some_and(|number| database.latest_sequence_number() < number) {
+        // RocksDB has already discarded the log behind the damage. Checking first would read the log twice at each start.
         return Err(OpenError::Journal { directory: directory.to_owned(), synced: path.join(SYNCED) });
     }
     ensure_format(&database, tables, directory)?;
@@ -68,7 +69,7 @@ fn check_tables(directory: &Path, path: &Path, tables: &[Table]) -> Result<(), O
         return Ok(());
     }
     let families = has_node.then_some(node);
-    let database = DB::open_cf_for_read_only(&rocksdb::Options::default(), path, families, false);
+    let database = DB::open_cf_for_read_only(&options::read_only(), path, families, false);
     let database = database.map_err(failed)?;
     if has_node && let Some(format) = read_format(&database, directory)? {
         // The database has unknown tables, so this version cannot open it regardless of the format number.

@@ -13,7 +13,8 @@ use crate::space::{WriteKind, free_bytes};
 
 const MIB: u64 = 1 << 20;
 
-/// The reason why a data directory cannot be used. No intact record in it was changed. Every message says what to do.
+/// The reason why a data directory cannot be used. Every message says what to do. No intact record in the directory was
+/// changed, except after [`OpenError::Journal`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
@@ -76,8 +77,8 @@ pub enum OpenError {
     },
     /// The data does not match its checksums, or is incomplete.
     #[error(
-        "the data directory {} is damaged ({detail}): restore it, or start with an empty one and let the other \
-         replicas fill it",
+        "the data directory {} is damaged ({detail}): start with an empty one and let the other replicas fill it; \
+         restore a backup only if this is the only node, or together with all others",
         directory.display()
     )]
     Corrupt {
@@ -86,11 +87,12 @@ pub enum OpenError {
         /// The damaged part, as far as it is known.
         detail: String,
     },
-    /// The write-ahead log ends before the last synced change. So it is damaged, not only torn by a crash.
+    /// The write-ahead log ends before the last synced change. So it is damaged, not only torn by a crash. The
+    /// attempt to open the directory has discarded all records behind the damage, including intact ones.
     #[error(
         "the journal of the data directory {} is damaged, and its newest changes are lost: start with an empty directory and \
-         let the other replicas fill it, or restore a backup; if this is the only node, delete `{}` to continue without \
-         these changes",
+         let the other replicas fill it; restore a backup only if this is the only node, or together with all others; if \
+         this is the only node, you can also delete `{}` to continue without these changes",
         directory.display(),
         synced.display()
     )]
@@ -101,7 +103,11 @@ pub enum OpenError {
         synced: PathBuf,
     },
     /// A file of the previous release is damaged.
-    #[error("{} is damaged: restore it, or start with an empty directory", path.display())]
+    #[error(
+        "{} is damaged: start with an empty directory; restore a backup only if this is the only node, or together with \
+         all others",
+        path.display()
+    )]
     Damaged {
         /// The damaged file.
         path: PathBuf,
@@ -109,7 +115,7 @@ pub enum OpenError {
     /// There is not enough free space to open the directory.
     #[error(
         "no space left for the data directory {}: its file system has {free_mib} MiB free, and {needed_mib} MiB are needed \
-         to start: delete files there, or enlarge the file system",
+         to start: enlarge the file system, or delete other files on it, but none of the database",
         directory.display()
     )]
     Full {
@@ -146,14 +152,18 @@ impl OpenError {
     }
 
     pub(crate) fn of_database(directory: &Path, error: &rocksdb::Error) -> Self {
-        if failure::is_no_space(error) {
-            return Self::full(directory, WriteKind::Change.leaves(RESERVE_BYTES));
+        let (is_no_space, needed) = (failure::is_no_space(error), WriteKind::Change.leaves(RESERVE_BYTES));
+        if is_no_space && free_bytes(directory) < needed {
+            return Self::full(directory, needed);
         }
         let directory = directory.to_owned();
         let text: &str = error.as_ref();
         let detail = text.lines().next().unwrap_or_default().to_owned();
         // The RocksDB binding provides no error code of the operating system, so this code searches the error's text.
-        if text.contains("While lock file") || text.contains("lock hold by current process") {
+        if is_no_space {
+            let detail = format!("{detail}: its file system needs more free inodes or more free space");
+            Self::Database { directory, detail }
+        } else if text.contains("While lock file") || text.contains("lock hold by current process") {
             Self::InUse { directory }
         } else if text.contains("Permission denied") || text.contains("Read-only file system") {
             Self::Permission { path: directory }

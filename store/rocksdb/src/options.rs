@@ -68,6 +68,11 @@ const PIECE_DELETES: (usize, usize) = (1024, 512);
 /// string, because the Rust binding has no function for it.
 const UNCACHE_DELETED_FILES: &str = "uncache_aggressiveness=300";
 
+/// Flushes a memtable when it has this many range deletions. Each deleted actor adds one to the table of objects. After
+/// each, the next read sorts all range deletions of the memtable again. It is set as a string, because the Rust binding
+/// has no function for it.
+const FLUSH_RANGE_DELETIONS: &str = "memtable_max_range_deletions=1000";
+
 /// The age at which a file is compacted even if nothing else triggers a compaction, so that deleted records
 /// do not take space forever. The time is long, because these compactions write most of a table again.
 const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
@@ -77,13 +82,18 @@ const RECLAIMED_AFTER_SECONDS: u64 = 30 * 24 * 60 * 60;
 /// again.
 const LOG_DELETES: (usize, usize) = (4096, 2048);
 
+/// Makes RocksDB record each finished file of the write-ahead log in its manifest, and refuse a database that lacks one.
+/// The module `synced` cannot detect that, because the newer files still reach the last change. Without the second
+/// option, each synced write would record the file again and sync the manifest, until the next flush.
+const TRACK_WAL_FILES: &str = "track_and_verify_wals_in_manifest=true;background_close_inactive_wals=true";
+
 pub(crate) fn database(options: &Options) -> rocksdb::Options {
     // Turns off `fallocate`. With it, each new file of the write-ahead log reserves up to 18 MB, and a compaction
     // reserves the size of its input. That can double a small database for a moment. The option is set as a string,
     // because the Rust binding has no function for it.
     let mut database = rocksdb::Options::default()
-        .get_options_from_string("allow_fallocate=false")
-        .expect("RocksDB has this option");
+        .get_options_from_string(format!("allow_fallocate=false;{TRACK_WAL_FILES}"))
+        .expect("RocksDB has these options");
     database.create_if_missing(true);
     database.create_missing_column_families(true);
     database.set_paranoid_checks(true);
@@ -109,6 +119,14 @@ pub(crate) fn database(options: &Options) -> rocksdb::Options {
     database
 }
 
+/// The options for opening a database without changing it.
+pub(crate) fn read_only() -> rocksdb::Options {
+    let mut options = rocksdb::Options::default();
+    // Otherwise RocksDB tries to remove the recorded files from its manifest. If it may only read, it then crashes.
+    options.set_track_and_verify_wals_in_manifest(true);
+    options
+}
+
 pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     let mut options = rocksdb::Options::default();
     options.set_compression_type(DBCompressionType::Lz4);
@@ -128,6 +146,8 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
         // The bloom filter avoids most reads of missing keys.
         AccessPattern::Lookups => blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false),
         AccessPattern::BulkLookups => {
+            options =
+                options.get_options_from_string(FLUSH_RANGE_DELETIONS).expect("RocksDB has this option");
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
             memtable = MEMTABLE_BYTES_BIG;
         }
@@ -174,6 +194,42 @@ mod tests {
 
     use super::*;
     use crate::snapshot::family;
+
+    #[test]
+    fn range_deletions_do_not_pile_up_in_a_memtable() {
+        let (folder, budget) = (tempfile::tempdir().unwrap(), Options::default());
+        let cache = Cache::new_lru_cache(budget.cache_bytes);
+        let families = [(tables::BULK.as_str(), table(tables::BULK, &cache))];
+        let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
+        let objects = family(&opened, tables::BULK);
+        for key in 0..1_010_u32 {
+            opened.delete_range_cf(objects, key.to_be_bytes(), (key + 1).to_be_bytes()).unwrap();
+        }
+        // The write after the last one that fits begins a new memtable, without waiting for the flush.
+        let entries = opened.property_int_value_cf(objects, "rocksdb.num-entries-active-mem-table");
+        assert_eq!(entries.unwrap(), Some(10));
+    }
+
+    #[test]
+    fn a_finished_file_of_the_log_is_recorded_only_once() {
+        let (folder, budget) = (tempfile::tempdir().unwrap(), Options::default());
+        let cache = Cache::new_lru_cache(budget.cache_bytes);
+        let families = [(tables::QUEUE.as_str(), table(tables::QUEUE, &cache))];
+        let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
+        let queue = family(&opened, tables::QUEUE);
+        // The first full memtable of this table finishes a file of the log, but is not flushed.
+        (0..21).for_each(|key| opened.put_cf(queue, [key], vec![key; 1 << 20]).unwrap());
+        let current = std::fs::read_to_string(folder.path().join("CURRENT")).unwrap();
+        let manifest_bytes = || std::fs::metadata(folder.path().join(current.trim())).unwrap().len();
+        let mut synced = rocksdb::WriteOptions::default();
+        synced.set_sync(true);
+        let before = manifest_bytes();
+        let [first, second] = [b"1", b"2"].map(|key| {
+            opened.put_cf_opt(queue, key, b"entry", &synced).unwrap();
+            manifest_bytes()
+        });
+        assert!(before < first && first == second, "{before}, {first}, {second}");
+    }
 
     #[test]
     fn compactions_of_pieces_leave_nothing_in_the_cache() {

@@ -90,7 +90,7 @@ impl Quarantine {
             Some(_) => tracing::error!(
                 %shard, why,
                 "the records of a replica are damaged: it is inactive until the shard's leader replaces it; \
-                 if no other replica is left, stop the node and restore a backup of its data directory"
+                 if no other replica is left, stop the cluster and restore the backups of all its nodes"
             ),
             None => tracing::error!(
                 %shard, why,

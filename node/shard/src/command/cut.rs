@@ -100,6 +100,7 @@ impl CutCommand {
         let mut rows = Vec::with_capacity(2 * (self.steps.len() + self.loose.len()) + self.located.len() + 1);
         if self.reason == CutReason::Deletion {
             // The command contains every loose object that the actor still needs, so all stored ones are deleted first.
+            // Even a history that was never cut may have some, from a repair or an interrupted transfer.
             let (from, to) = keys::loose_objects(token);
             rows.push(Change::DeleteRange { table: disk_tables::OBJECT, from, to });
         }

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::sync_channel;
 
 use gritmesh_runtime::disk_conformance::tables;
-use gritmesh_runtime::{Batch, DiskError, Reads};
-use gritmesh_store_rocksdb::{OpenError, RocksDisk};
+use gritmesh_runtime::{Batch, Disk, DiskError, Reads, Table};
+use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
 
 use crate::{SMALL, open, put, write};
 
@@ -126,4 +127,47 @@ fn a_log_that_is_torn_behind_the_last_sync_is_accepted() {
     drop(disk);
     let all = open(folder.path()).scan(tables::KEYED, &[]..&[0xff], usize::MAX).unwrap();
     assert_eq!(all.len(), found.len() + 10);
+}
+
+/// A directory with synced records in two files of the write-ahead log, and the older of these files.
+fn with_two_journals() -> (tempfile::TempDir, PathBuf) {
+    let folder = tempfile::tempdir().unwrap();
+    // The second start flushes the record of the format.
+    drop(open(folder.path()));
+    let options = Options { memtable_bytes: 64 << 20, ..SMALL };
+    let disk = RocksDisk::open(folder.path(), &tables::ALL, options).unwrap();
+    let row = || put(tables::BULK, b"key", b"value");
+    write(&disk, Batch::synced(vec![put(tables::OTHER, b"rare", b"kept"), row()])).unwrap();
+    let older = newest_journal(folder.path());
+    // Loading a key that is in the memtable flushes its table, and begins a new file. The other table keeps the old one.
+    let (done, wait) = sync_channel(1);
+    disk.load(vec![row()].into(), Box::new(move |result| done.send(result).expect("the test waits")));
+    wait.recv().unwrap().unwrap();
+    write_numbered(&disk, 0..1, true);
+    drop(disk);
+    assert_ne!(newest_journal(folder.path()), older);
+    (folder, older)
+}
+
+#[test]
+fn a_missing_older_file_of_the_log_is_reported_when_opening() {
+    let (folder, older) = with_two_journals();
+    let bytes = fs::read(&older).unwrap();
+    fs::remove_file(&older).unwrap();
+    let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL).unwrap_err();
+    assert!(
+        matches!(&error, OpenError::Corrupt { detail, .. } if detail.contains("Missing WAL")),
+        "{error:?}"
+    );
+    assert!(error.to_string().contains("restore a backup only if this is the only node"), "{error}");
+    fs::write(&older, bytes).unwrap();
+    let found = open(folder.path()).get(tables::OTHER, b"rare").unwrap();
+    assert_eq!(found, Some(b"kept".to_vec()), "the refusal has changed nothing");
+}
+
+#[test]
+fn a_version_with_fewer_tables_refuses_a_directory_with_an_older_file_of_the_log() {
+    let (folder, _) = with_two_journals();
+    let error = RocksDisk::open(folder.path(), &[Table::NODE], SMALL).unwrap_err();
+    assert!(matches!(error, OpenError::Newer { .. }), "{error:?}");
 }

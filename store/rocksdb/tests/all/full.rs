@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use gritmesh_runtime::disk_conformance::tables;
 use gritmesh_runtime::{Batch, Change, Disk, DiskError, Reads};
-use gritmesh_store_rocksdb::{Options, RocksDisk};
+use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
 
 use crate::{SMALL, open, put, write};
 
@@ -29,11 +29,13 @@ impl Mount {
     }
 
     fn of_size(size_mib: usize) -> Option<Self> {
+        Self::with_options(&format!("size={size_mib}m"))
+    }
+
+    fn with_options(options: &str) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={size_mib}m"), "tmpfs"])
-            .arg(folder.path())
-            .output();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(folder.path()).output();
         match mounted {
             Ok(output) if output.status.success() => Some(Self { folder }),
             other => {
@@ -206,4 +208,20 @@ fn a_disk_that_other_files_fill_recovers_by_itself() {
     assert_holds_up_to(&disk, refused + 1);
     drop(disk);
     assert_holds_up_to(&open(&mount.data()), refused + 1);
+}
+
+/// RocksDB never resumes after it has failed to create a file of its log, so `Full` would be retried forever.
+#[test]
+fn a_disk_without_inodes_fails_and_the_next_start_says_why() {
+    let Some(mount) = Mount::with_options("size=160m,nr_inodes=100") else { return };
+    let disk = open_with_reserve(&mount.data(), 0);
+    let create = |number: u32| fs::write(mount.folder.path().join(number.to_string()), "");
+    assert!((0..100).try_for_each(create).is_err(), "the inodes are used up");
+    let failed = (0..100).find_map(|number| write_object(&disk, number).err());
+    assert!(matches!(failed, Some(DiskError::Io { .. })), "{failed:?}");
+    drop(disk);
+    let error = RocksDisk::open(&mount.data(), &tables::ALL, SMALL).unwrap_err();
+    assert!(matches!(&error, OpenError::Database { detail, .. } if detail.contains("inodes")), "{error:?}");
+    (0..50).for_each(|number| fs::remove_file(mount.folder.path().join(number.to_string())).unwrap());
+    assert!(open(&mount.data()).get(tables::BULK, &0u32.to_be_bytes()).unwrap() == Some(object(0)));
 }

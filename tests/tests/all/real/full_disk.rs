@@ -163,7 +163,7 @@ fn a_node_without_room_to_start_says_how_much_it_needs() {
         "no space left",
         "110 MiB free",
         "128 MiB are needed",
-        "delete files there, or enlarge the file system",
+        "enlarge the file system, or delete other files on it, but none of the database",
     ] {
         assert!(stderr.contains(text), "{text:?} is missing in {stderr:?}");
     }
