@@ -12,6 +12,7 @@
 //! **Deliberately absent.** Writing. The caller puts the changes of an entry into one batch with the index of the
 //! last applied entry. That batch needs no sync of its own, because lost entries are applied again.
 
+mod acknowledged;
 mod outcome;
 mod step_rows;
 
@@ -27,6 +28,7 @@ use crate::level::{FIRST_LEVEL, PURGE_LEVEL};
 use crate::purge_record::PurgeRecord;
 use crate::rows::HeadRow;
 use crate::sabotage::StateSabotage;
+use acknowledged::AcknowledgedPairs;
 use step_rows::{outputs, reminder};
 
 pub use outcome::Outcome;
@@ -57,8 +59,8 @@ pub struct ShardStateMachine {
     /// The log index and the actor of each head change, oldest first. `drop_old` evicts heads in this order.
     set: VecDeque<(u64, ActorKey)>,
     sabotage: StateSabotage,
-    /// The last acknowledged sequence number for each pair of sender and receiver.
-    acknowledged: BTreeMap<(ActorKey, ActorKey), u64>,
+    /// The last acknowledged sequence number for recent pairs of sender and receiver.
+    acknowledged: AcknowledgedPairs,
     /// The shard's format level.
     level: u8,
     /// The record of the purged actors; `None` until a command needs it.
@@ -91,7 +93,7 @@ impl ShardStateMachine {
             heads: BTreeMap::new(),
             set: VecDeque::new(),
             sabotage: StateSabotage::None,
-            acknowledged: BTreeMap::new(),
+            acknowledged: AcknowledgedPairs::new(),
             level: FIRST_LEVEL,
             purges: None,
         }
@@ -315,7 +317,7 @@ impl ShardStateMachine {
 
     fn acknowledge(&mut self, sender: &ActorKey, receiver: &ActorKey, up_to: u64, changes: &mut Vec<Change>) {
         let pair = (sender.detached(), receiver.detached());
-        let last = self.acknowledged.get(&pair).copied();
+        let last = self.acknowledged.last(&pair);
         match last {
             Some(last) if up_to <= last => return,
             Some(last) if up_to - last <= self.limits.point_deletes => {
@@ -323,16 +325,14 @@ impl ShardStateMachine {
                     |sequence| Change::delete(disk_tables::OUTBOX, keys::outbox(sender, receiver, sequence));
                 changes.extend((last + 1..=up_to).map(row));
             }
+            // Ranges that overlap cost RocksDB quadratic time and memory, so a range begins after the last one.
             _ => changes.push(Change::DeleteRange {
                 table: disk_tables::OUTBOX,
-                from: keys::outbox(sender, receiver, 0),
+                from: keys::outbox(sender, receiver, last.map_or(0, |last| last + 1)),
                 to: keys::outbox(sender, receiver, up_to.saturating_add(1)),
             }),
         }
-        if self.acknowledged.len() >= self.limits.pairs_kept {
-            self.acknowledged.pop_first();
-        }
-        self.acknowledged.insert(pair, up_to);
+        self.acknowledged.set(pair, up_to, self.limits.pairs_kept);
     }
 
     /// Drops a pair's cached acknowledgement if this step sends a message with a sequence number at or below
@@ -341,7 +341,7 @@ impl ShardStateMachine {
     fn forget_acknowledged(&mut self, step: &StepCommand) {
         for sent in &step.outbox {
             let pair = (step.actor.clone(), sent.receiver.clone());
-            if self.acknowledged.get(&pair).is_some_and(|last| sent.sequence <= *last) {
+            if self.acknowledged.last(&pair).is_some_and(|last| sent.sequence <= last) {
                 self.acknowledged.remove(&pair);
             }
         }

@@ -326,6 +326,51 @@ fn a_head_can_be_read_before_it_is_on_disk() {
     assert_eq!(number(&replica), Some(1));
 }
 
+/// Applies an acknowledgement of the receiver `actor(of + 1)`, and returns its changes.
+fn acknowledge(replica: &mut Replica, of: u8, up_to: u64) -> Vec<Change> {
+    let stub = replica.append(&[Command::Acknowledged { sender: actor(of), receiver: actor(of + 1), up_to }]);
+    let changes = replica.apply(&stub).changes;
+    replica.tables.apply(&changes);
+    changes
+}
+
+#[test]
+fn pairs_that_have_ended_do_not_take_the_room_of_active_ones() {
+    let mut replica = Replica::new();
+    replica.state.limits.pairs_kept = 3;
+    let mut senders = [0, 1, 2, 3, 4];
+    senders.sort_by_key(|of| actor(*of));
+    // The active pairs have the smallest keys, and are the first in the cache.
+    let [one, other, ended @ ..] = senders;
+    let mut is_known =
+        |of, up_to| matches!(acknowledge(&mut replica, of, up_to)[..], [Change::Delete { .. }]);
+    assert!(!is_known(one, 1) && !is_known(other, 1));
+    for (of, up_to) in ended.into_iter().zip(2..) {
+        assert!(!is_known(of, 1));
+        assert!(is_known(one, up_to) && is_known(other, up_to));
+    }
+    assert!(is_known(ended[2], 2), "a pair that is in the cache evicts no other");
+    assert!(!is_known(ended[1], 2), "the cache is bounded");
+}
+
+#[test]
+fn the_ranges_of_acknowledgements_do_not_overlap() {
+    let range = |from, to| {
+        let [from, to] = [from, to].map(|sequence| keys::outbox(&actor(1), &actor(2), sequence));
+        [Change::DeleteRange { table: disk_tables::OUTBOX, from, to }]
+    };
+    let mut replica = Replica::new();
+    assert_eq!(acknowledge(&mut replica, 1, 100), range(0, 101));
+    assert_eq!(acknowledge(&mut replica, 1, 200), range(101, 201));
+    // A message that uses an old number again must not stay below the next range.
+    replica.commit(&[step(1, None, 1, 1)]);
+    assert_eq!(acknowledge(&mut replica, 1, 300), range(0, 301));
+    assert_eq!(replica.tables.rows_of(disk_tables::OUTBOX), 0);
+    // A snapshot may bring such a message too.
+    replica.state.reload(replica.state.applied());
+    assert_eq!(acknowledge(&mut replica, 1, 400), range(0, 401));
+}
+
 #[test]
 fn memory_is_bounded() {
     let mut replica = Replica::new();
