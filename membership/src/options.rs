@@ -1,5 +1,6 @@
 //! The options of the membership, and the state of a node when it starts.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use gritmesh_runtime::{ClusterId, NAME_BYTES_MAX, NodeInfo};
@@ -46,6 +47,9 @@ pub struct Options {
     /// If the first seed address is a host name: how many addresses the name must have before a cluster is
     /// founded. 0 if the number of nodes is unknown.
     pub expect: usize,
+    /// If this node listens on IPv4: the IPv6 addresses of its machine, with its port. The machine's name may resolve
+    /// to them. They are not this node's own, because another process may listen there.
+    pub spare_addresses: Vec<SocketAddr>,
     /// The operator's name for the cluster, or empty. Nodes with different names refuse each other.
     pub cluster_name: String,
     /// The name of the application's build that this node runs, or empty. At most 128 printable bytes.
@@ -87,6 +91,7 @@ impl Default for Options {
             announce_to_down_period: Duration::from_secs(1),
             found_after: Duration::from_secs(3),
             expect: 0,
+            spare_addresses: Vec::new(),
             cluster_name: String::new(),
             build: String::new(),
             format_level: 1,

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::{DialOrigin, DialOutcome, DialRequest, DriverCommand};
-use crate::options::{ADDRESSES_PER_HOST_MAX, DIALS_MAX, LIVENESS_TIME_MAX};
+use crate::options::{ADDRESSES_PER_HOST_MAX, DIALS_MAX, LIVENESS_TIME_MAX, LOOKUP_TIME_MAX};
 use crate::peer::Peer;
 use crate::shared::Shared;
 
@@ -46,7 +46,7 @@ pub(crate) fn start_dial(shared: &Arc<Shared>, address: &str) {
 
 async fn dial(shared: &Shared, address: &str) -> Result<(), DialError> {
     let mut failure = DialError::Resolve { address: address.to_owned(), detail: "no address".into() };
-    let targets = resolve(shared, address).await?;
+    let targets = resolve(address).await?;
     if address.parse::<SocketAddr>().is_err() && !targets.is_empty() {
         // One name may have the addresses of many nodes, including this one. The caller chooses which ones to
         // dial.
@@ -68,9 +68,9 @@ async fn dial(shared: &Shared, address: &str) -> Result<(), DialError> {
     Err(failure)
 }
 
-async fn resolve(shared: &Shared, address: &str) -> Result<Vec<SocketAddr>, DialError> {
+async fn resolve(address: &str) -> Result<Vec<SocketAddr>, DialError> {
     let failed = |detail: String| DialError::Resolve { address: address.to_owned(), detail };
-    match timeout(shared.options.connect_timeout, tokio::net::lookup_host(address)).await {
+    match timeout(LOOKUP_TIME_MAX, tokio::net::lookup_host(address)).await {
         Ok(Ok(found)) => Ok(found.take(ADDRESSES_PER_HOST_MAX).collect()),
         Ok(Err(error)) => Err(failed(error.to_string())),
         Err(_) => Err(failed("the DNS lookup timed out".into())),

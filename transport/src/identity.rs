@@ -33,6 +33,14 @@ impl Identity {
     /// # Errors
     /// If the key file cannot be read or written, is damaged, or is accessible to other users.
     pub fn load_or_create(data_dir: &Path) -> Result<Self, IdentityError> {
+        Self::load(data_dir)?.map_or_else(|| Self::create(data_dir, &data_dir.join(FILE_NAME)), Ok)
+    }
+
+    /// Loads the identity from `data_dir`. Returns `None` if there is none.
+    ///
+    /// # Errors
+    /// If the key file cannot be read, is damaged, or is accessible to other users.
+    pub fn load(data_dir: &Path) -> Result<Option<Self>, IdentityError> {
         let path = data_dir.join(FILE_NAME);
         // Reading a device or a pipe could block indefinitely.
         if let Ok(file) = fs::metadata(&path)
@@ -42,8 +50,8 @@ impl Identity {
             return Err(IdentityError::Damaged { path, bytes });
         }
         match fs::read(&path) {
-            Ok(bytes) => Self::from_file(&path, bytes),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Self::create(data_dir, &path),
+            Ok(bytes) => Self::from_file(&path, bytes).map(Some),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(IdentityError::Io { operation: "reading", path, source }),
         }
     }

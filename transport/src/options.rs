@@ -44,6 +44,10 @@ pub(crate) const PEERS_MAX: usize = 16_384;
 /// dropped and counted. A node has few seed addresses, so it does not reach this limit.
 pub(crate) const DIALS_MAX: usize = 256;
 
+/// Timeout for the lookup of a host name. A resolver waits 5 s for a dead name server before it asks the next one, and
+/// may do so several times. The shutdown does not wait for a lookup.
+pub(crate) const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// Maximum number of reported addresses for one host name. All nodes of a cluster may be behind one name.
 pub(crate) const ADDRESSES_PER_HOST_MAX: usize = 1024;
 

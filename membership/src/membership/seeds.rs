@@ -53,6 +53,9 @@ pub(super) struct Name {
     resolved: BTreeMap<SocketAddr, Instant>,
     /// Since when the addresses have been the same.
     since: Instant,
+    /// Whether a later lookup has left the addresses unchanged. A lookup may take longer than the addresses must stay
+    /// the same, so the time alone proves nothing.
+    is_confirmed: bool,
 }
 
 impl Name {
@@ -64,7 +67,8 @@ impl Name {
             }
         }
         self.resolved.retain(|_, at| now - *at < settle);
-        if !before.iter().eq(self.resolved.keys()) {
+        self.is_confirmed = before.iter().eq(self.resolved.keys());
+        if !self.is_confirmed {
             self.since = now;
         }
     }
@@ -84,7 +88,7 @@ impl Name {
     ) -> Option<(Vec<SocketAddr>, Instant)> {
         let lowest = self.resolved.keys().next()?;
         let settled = now - self.since >= settle && self.resolved.len() >= expect.max(1);
-        (settled && own.contains(lowest))
+        (settled && self.is_confirmed && own.contains(lowest))
             .then(|| (self.addresses().filter(|address| !own.contains(address)).collect(), self.since))
     }
 }
@@ -382,6 +386,17 @@ mod tests {
         name.update(at(8), &addresses(&[1]), SETTLE);
         name.update(at(9), &addresses(&[1]), SETTLE);
         assert_eq!(others(&name, at(9), 1, 0), Some(vec![]));
+    }
+
+    #[test]
+    fn one_slow_lookup_does_not_make_a_name_stable() {
+        let mut name = Name::default();
+        name.update(at(5), &addresses(&[1]), SETTLE);
+        assert_eq!(others(&name, at(10), 1, 0), None);
+        name.update(at(11), &addresses(&[1, 2]), SETTLE);
+        assert_eq!(others(&name, at(16), 1, 0), None);
+        name.update(at(17), &addresses(&[1, 2]), SETTLE);
+        assert_eq!(others(&name, at(17), 1, 0), Some(addresses(&[2])));
     }
 
     #[test]

@@ -81,7 +81,7 @@ mod upgrade;
 use std::fmt;
 use std::sync::Arc;
 
-use gritmesh_runtime::{Environment, NodeId, NodeInfo};
+use gritmesh_runtime::{Environment, NodeInfo};
 
 pub use dynamic_call::{DynamicAnswer, DynamicCall};
 
@@ -104,9 +104,6 @@ pub struct Node {
     environment: Environment,
     info: NodeInfo,
     options: NodeOptions,
-    /// The node id that owns the replicas on this disk, if it differs from this node's id. The ids differ if a
-    /// node has lost its key and therefore has a new id.
-    previous_owner: Option<NodeId>,
     metrics: Arc<Metrics>,
     machines: Machines,
     cluster: ClusterView,

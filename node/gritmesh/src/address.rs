@@ -99,14 +99,11 @@ fn is_name(host: &str) -> bool {
 /// Returns the address at which other nodes reach this node. [`check_addresses`] must have accepted the
 /// settings.
 pub(crate) async fn advertised(settings: &Settings, listen: SocketAddr) -> Result<IpAddr, StartError> {
-    let is_fit = |ip: &IpAddr| !listen.ip().is_unspecified() || ip.is_ipv4() == listen.is_ipv4();
     if !settings.advertise.is_empty() {
         let text = &settings.advertise;
         let lookup = || async { tokio::net::lookup_host((text.as_str(), 0)).await.map(Vec::from_iter) };
-        let found = resolve_with_retries(text, ADVERTISE_RETRIES, lookup).await.and_then(|found| {
-            let fit = found.iter().map(SocketAddr::ip).find(is_fit);
-            fit.ok_or_else(|| io::Error::other("the host has no address of the same IP version as `listen`"))
-        });
+        let found = resolve_with_retries(text, ADVERTISE_RETRIES, lookup).await;
+        let found = found.and_then(|found| choose_of_host(text, &found, listen));
         return found.map_err(|source| StartError::Advertise { text: text.clone(), source });
     }
     if !listen.ip().is_unspecified() {
@@ -117,6 +114,27 @@ pub(crate) async fn advertised(settings: &Settings, listen: SocketAddr) -> Resul
     let found = found.ok_or(StartError::NoAddress { listen })?;
     tracing::info!(address = %found, "advertising this address to other nodes; if they cannot reach it, set `advertise`");
     Ok(found)
+}
+
+/// Chooses the address to advertise among those of `host`, the value of `advertise`.
+fn choose_of_host(host: &str, found: &[SocketAddr], listen: SocketAddr) -> io::Result<IpAddr> {
+    // Debian resolves the name of a machine to 127.0.1.1 on that machine. So loopback counts only if the operator
+    // clearly means it.
+    let allows_loopback = listen.ip().is_loopback()
+        || host.parse::<IpAddr>().is_ok()
+        || host.trim_end_matches('.').eq_ignore_ascii_case("localhost");
+    let is_fit = |ip: &IpAddr| !listen.ip().is_unspecified() || ip.is_ipv4() == listen.is_ipv4();
+    let mut reason = "the host has no address of the same IP version as `listen`".to_owned();
+    for ip in found.iter().map(SocketAddr::ip).filter(is_fit) {
+        if ip.is_unspecified() {
+            reason = format!("{ip} stands for all addresses; name one of them, or leave out `--advertise`");
+        } else if ip.is_loopback() && !allows_loopback {
+            reason = format!("it resolves to loopback ({ip}); give an IP address, or correct /etc/hosts");
+        } else {
+            return Ok(ip);
+        }
+    }
+    Err(io::Error::other(reason))
 }
 
 /// Retries a DNS lookup until it succeeds or the time limit ends.
@@ -215,6 +233,14 @@ pub(crate) fn own_addresses(listen: &str, bound: SocketAddr, advertised: SocketA
     own.sort();
     own.dedup();
     own
+}
+
+/// Returns the IPv6 addresses of this machine with the node's port, if the node listens on IPv4. A node on IPv6 gets no
+/// such list: a node on IPv4 may share its machine and port, and then both would have the lowest address of a name.
+pub(crate) fn spare_addresses(bound: SocketAddr) -> Vec<SocketAddr> {
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    let spare = interfaces.iter().map(if_addrs::Interface::ip).filter(|ip| bound.is_ipv4() && ip.is_ipv6());
+    spare.map(|ip| SocketAddr::new(ip, bound.port())).collect()
 }
 
 #[cfg(test)]

@@ -268,7 +268,7 @@ impl Node {
     async fn stop_gracefully(self) {
         let started = Instant::now();
         let timeouts = &self.inner.timeouts;
-        let plan = StopPlan::new(timeouts);
+        let plan = StopPlan::new(timeouts, self.hands_over());
         let end = started + timeouts.shutdown;
         self.inner.core.announce_stop();
         self.inner.client.end();
@@ -283,8 +283,8 @@ impl Node {
             web.close(TRANSFER_TIME_MAX, timeouts.call, started + plan.requests_end).await;
         }
         let drained = (Instant::now() + timeouts.drain).min(started + plan.handover_end);
-        let hands_over = !timeouts.drain.is_zero() && self.has_other_members();
-        if hands_over && timeout_at(drained, self.inner.core.prepare_stop()).await.is_err() {
+        // Members may have joined or left since the plan was made.
+        if self.hands_over() && timeout_at(drained, self.inner.core.prepare_stop()).await.is_err() {
             tracing::warn!(
                 "not all shards were handed over in time; other nodes will take them over as if this node had died"
             );
@@ -310,9 +310,9 @@ impl Node {
         self.inner.disk.close();
     }
 
-    /// Whether the cluster has other members, which could take the shards.
-    fn has_other_members(&self) -> bool {
-        self.view().active().count() > 1
+    /// Whether a stop includes a handover. That needs other members, which could take the shards.
+    fn hands_over(&self) -> bool {
+        !self.inner.timeouts.drain.is_zero() && self.view().active().count() > 1
     }
 }
 

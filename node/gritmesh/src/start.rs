@@ -32,7 +32,7 @@ use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
 use gritmesh_transport::{self as transport, Identity, ListenError, Peers};
 use tokio::net::TcpListener;
 
-use crate::address::{NO_HTTP, advertised, check_addresses, own_addresses};
+use crate::address::{NO_HTTP, advertised, check_addresses, own_addresses, spare_addresses};
 use crate::bundle_loader::BundleLoader;
 use crate::config::Settings;
 use crate::files::{self, Files};
@@ -176,6 +176,7 @@ fn node_options(settings: &Settings, bound: SocketAddr, peer_address: SocketAddr
     options.sharding.replace_after = settings.timeouts.replace_after;
     options.membership.found_after = settings.timeouts.found_after;
     options.membership.expect = settings.expect;
+    options.membership.spare_addresses = spare_addresses(bound);
     options.membership.cluster_name.clone_from(&settings.cluster);
     options
 }
@@ -202,9 +203,12 @@ async fn open(directory: PathBuf, files: Files) -> Result<Arc<RocksDisk>, OpenEr
 /// Stores the new incarnation, and returns the node's identity.
 async fn record_start(disk: &dyn Disk, data: &Path, start: &StoredRecords) -> Result<Identity, StartError> {
     refuse_key_without_database(data, start)?;
+    refuse_database_without_key(data, start)?;
     write_synced(disk, gritmesh_core::incarnation(start.incarnation)).await?;
     let identity = Identity::load_or_create(data)?;
-    claim_disk(disk, start, identity.node_id()).await?;
+    if start.owner.is_none() {
+        write_synced(disk, gritmesh_core::owner(identity.node_id())).await?;
+    }
     Ok(identity)
 }
 
@@ -217,19 +221,14 @@ fn refuse_key_without_database(directory: &Path, start: &StoredRecords) -> Resul
     Ok(())
 }
 
-/// Records that the disk belongs to this node, unless it has an owner already.
-async fn claim_disk(disk: &dyn Disk, start: &StoredRecords, node: NodeId) -> Result<(), DiskError> {
-    match start.owner {
-        None => write_synced(disk, gritmesh_core::owner(node)).await?,
-        Some(owner) if owner == node => {}
-        Some(owner) => tracing::error!(
-            owner = %owner.short(),
-            node = %node.short(),
-            "`identity.key` was lost or replaced, and the replicas in the data directory belong to another node: \
-             restore it from a backup, or start with an empty directory"
-        ),
+/// Under a new id, a node would delete the replicas of the old one. If the old key were restored after that, the node
+/// would count as a copy of replicas that it no longer has.
+fn refuse_database_without_key(directory: &Path, start: &StoredRecords) -> Result<(), StartError> {
+    let Some(owner) = start.owner else { return Ok(()) };
+    match Identity::load(directory)? {
+        Some(identity) if identity.node_id() == owner => Ok(()),
+        _ => Err(StartError::DatabaseWithoutKey { directory: directory.to_owned(), owner }),
     }
-    Ok(())
 }
 
 async fn write_synced(disk: &dyn Disk, record: Change) -> Result<(), DiskError> {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use gritmesh_actor::RegistryError;
 use gritmesh_core::RecordError;
-use gritmesh_runtime::DiskError;
+use gritmesh_runtime::{DiskError, NodeId};
 use gritmesh_store_rocksdb::OpenError;
 use gritmesh_transport::IdentityError;
 
@@ -39,6 +39,19 @@ pub enum StartError {
         /// The data directory.
         directory: PathBuf,
     },
+    /// The database exists, but the key of the node to which it belongs is lost or replaced.
+    #[error(
+        "the data directory {} belongs to node {}, but `identity.key` was lost or replaced: restore it from a backup, \
+         or, if other nodes have the data, start with an empty directory and run `gritmesh node replace`",
+        directory.display(),
+        owner.short()
+    )]
+    DatabaseWithoutKey {
+        /// The data directory.
+        directory: PathBuf,
+        /// The node to which the database belongs.
+        owner: NodeId,
+    },
     /// An address does not parse.
     #[error("`{text}` is not an address to listen on: give `--{setting}` as HOST:PORT")]
     Address {
@@ -55,14 +68,15 @@ pub enum StartError {
         /// The given seed address.
         text: String,
     },
-    /// The host in `advertise` does not resolve.
+    /// The host in `advertise` has no address that other nodes could reach.
     #[error(
-        "`{text}` is not a host at which others could reach this node: give `--advertise` as HOST, without a port"
+        "`{text}` is not a host at which others could reach this node: give `--advertise` as a HOST that they can \
+         reach, without a port"
     )]
     Advertise {
-        /// The host that does not resolve.
+        /// The given host.
         text: String,
-        /// Why the host does not resolve.
+        /// Why the host is of no use.
         source: io::Error,
     },
     /// The machine has no address that the node could advertise.

@@ -40,6 +40,26 @@ fn a_full_queue_refuses_envelopes_and_recovers() {
 }
 
 #[test]
+fn a_lookup_may_take_longer_than_a_connection() {
+    let a = Endpoint::start_with(|options| options.connect_timeout = Duration::from_millis(50));
+    let next_says = |part: &str| {
+        let event = format!("{:?}", a.next_event());
+        assert!(event.contains(part), "{event}");
+    };
+    let held = a.hold_lookups();
+    a.peers.dial("localhost:1");
+    // Two connections time out, one after the other, while the lookup waits.
+    let mute = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = mute.local_addr().unwrap().to_string();
+    for _ in 0..2 {
+        a.peers.dial(&address);
+        next_says(&address);
+    }
+    drop(held);
+    next_says("Resolved");
+}
+
+#[test]
 fn counters_match_the_traffic() {
     let (a, b) = (Endpoint::start(), Endpoint::start());
     a.connect(&b);

@@ -62,8 +62,8 @@ impl Endpoint {
     }
 
     pub(crate) fn start_with(change: impl FnOnce(&mut Options)) -> Self {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(2).max_blocking_threads(1).enable_all().build().unwrap();
         let loopback: SocketAddr = ([127, 0, 0, 1], 0).into();
         let mut options = Options::new(loopback, Secrets::none(), hello());
         change(&mut options);
@@ -73,6 +73,13 @@ impl Endpoint {
         let (sender, events) = sync_channel(EVENTS_MAX);
         peers.run(Arc::new(Recorder(sender)));
         Self { peers, info, runtime: Some(runtime), events }
+    }
+
+    /// Occupies the only thread that looks up host names, until the result is dropped.
+    pub(crate) fn hold_lookups(&self) -> SyncSender<()> {
+        let (held, released) = sync_channel(0);
+        drop(self.runtime.as_ref().unwrap().spawn_blocking(move || released.recv()));
+        held
     }
 
     pub(crate) fn next_event(&self) -> Event {

@@ -195,3 +195,29 @@ fn several_names_of_this_node_count_once(seed: &Seed) {
     assert!(!founds_with(&mut bench, &names, &[]), "one of two nodes is no majority");
     assert!(founds_with(&mut bench, &names, &[2]));
 }
+
+#[test]
+fn the_ipv6_address_of_this_machine_need_not_answer_if_there_are_further_seeds() {
+    let six = |number: u16| SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, number], 7946));
+    // Every name has an address of each version. The first one has the IPv6 address of machine `first`.
+    let founds_among = |names: &[(&str, u16)], first: u16, answering: Option<u16>| {
+        let options = Options { spare_addresses: vec![six(1)], ..Options::default() };
+        let seeds = names.iter().map(|(name, _)| (*name).to_owned()).collect();
+        let start =
+            Start { info: info(1), types: Vec::new(), cluster: None, seeds, own_addresses: vec![address(1)] };
+        let mut bench = Bench::started(&Seed::from_number(1), options, start);
+        let mut effects = Vec::new();
+        for _ in 0..2 {
+            for &(name, number) in names {
+                let addresses = [six(if number == 1 { first } else { number }), info(number).peer_address];
+                effects.extend(bench.handle(Event::Resolved { name, addresses: &addresses }));
+            }
+        }
+        assert!(dialled(&effects).contains(&six(first).to_string().as_str()), "a node may listen there");
+        founds_with(&mut bench, &[], answering.as_slice())
+    };
+    assert!(founds_among(&THREE, 1, Some(3)));
+    assert!(!founds_among(&THREE, 1, None), "the other seeds may have a cluster");
+    assert!(!founds_among(&THREE, 4, Some(3)), "the address of another machine must answer");
+    assert!(!founds_among(&THREE[..1], 1, None), "a stopped node at that address may have a cluster");
+}

@@ -15,6 +15,10 @@
 //!
 //! If the list has further seeds, a majority of the list must also have answered that it has no cluster. The name
 //! may belong to this node alone, and if its disk was replaced, only the other seeds know its former cluster.
+//!
+//! With further seeds, a name's [spare addresses](crate::Options::spare_addresses) do not count unless a peer has
+//! them. Otherwise a node on IPv4 would wait forever for an answer from the IPv6 address of its own machine. IPv4
+//! addresses are lower than IPv6 addresses, so this never changes which node may found the cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -38,9 +42,19 @@ impl Cluster {
         found: &[SocketAddr],
         context: &mut Context,
     ) {
-        for address in self.seeds.handle_resolved(context.now, name, found, context.options.found_after) {
-            let connected = self.peers.values().any(|peer| peer.address == address);
-            if !connected {
+        let options = &context.options;
+        let is_connected = |address: SocketAddr| self.peers.values().any(|peer| peer.address == address);
+        // A single seed has no majority that protects an existing cluster, so all its addresses must answer.
+        let has_further_seeds = self.seeds.len() > 1;
+        let (vacant, counted): (Vec<SocketAddr>, Vec<SocketAddr>) = found.iter().partition(|address| {
+            // A lookup may add a scope to a link-local address.
+            let plain = SocketAddr::new(address.ip(), address.port());
+            has_further_seeds && options.spare_addresses.contains(&plain) && !is_connected(plain)
+        });
+        let others = self.seeds.handle_resolved(context.now, name, &counted, options.found_after);
+        // The vacant addresses are dialled too, because a node may start there.
+        for address in others.into_iter().chain(vacant) {
+            if !is_connected(address) {
                 context.out.push(Effect::Dial { address: address.to_string() });
             }
         }

@@ -75,13 +75,11 @@ impl Node {
             limits: options.limits.control,
         };
         let (environment, steady) = with_steady_clock(environment, &options);
-        let previous_owner = stored_records.owner.filter(|owner| *owner != info.node_id);
         let control = Control::new(environment.clock.now(), environment.seed.child("control").rng(), start)?;
         let metrics = Arc::new(Metrics::new());
         let watch = options.handler_watch.clone();
         let failed = FailedMessages::new(&registry, &environment, Arc::clone(&metrics), watch);
         let node = Arc::new_cyclic(|node| Self {
-            previous_owner,
             machines: Machines::new(
                 node,
                 control,

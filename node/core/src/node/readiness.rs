@@ -72,12 +72,7 @@ pub(super) fn is_ready(node: &Node) -> bool {
 
 /// Describes the conditions that a node is waiting for.
 pub(super) fn waits_for(node: &Node) -> Vec<String> {
-    let conditions = conditions(node).into_iter();
-    let mut waits_for: Vec<String> = conditions.map(|condition| condition.describe(node)).collect();
-    if !waits_for.is_empty() {
-        waits_for.extend(lost_key(node));
-    }
-    waits_for
+    conditions(node).into_iter().map(|condition| condition.describe(node)).collect()
 }
 
 fn conditions(node: &Node) -> Vec<Condition> {
@@ -141,9 +136,8 @@ fn notes(node: &Node, ready: bool) -> Vec<String> {
             "the disk is full: changes are refused until {reserve} MiB are free; now there are {free} MiB"
         ));
     }
-    match ready {
-        true => notes.extend(lost_key(node)),
-        false => notes.extend(node.log.refusals()),
+    if !ready {
+        notes.extend(node.log.refusals());
     }
     notes
 }
@@ -165,16 +159,6 @@ fn note_members(node: &Node, routes: &Routes, notes: &mut Vec<String>) {
         let (peer, over) = (node.cluster.name_of(*peer), node.cluster.names_of(relays));
         format!("{peer} does not answer this node: calls to it go through {over}; check the network")
     }));
-}
-
-/// Names the key that this node has lost, if the replicas on its disk belong to another node.
-fn lost_key(node: &Node) -> Option<String> {
-    let previous_owner = node.previous_owner?;
-    Some(format!(
-        "the key of node {}, to which the replicas in the data directory belong: `identity.key` was lost or replaced; \
-         restore it from a backup of the data directory, or start with an empty one",
-        previous_owner.short()
-    ))
 }
 
 /// The number of shards with a live leader.

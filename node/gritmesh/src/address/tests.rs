@@ -108,6 +108,27 @@ fn loopback_is_advertised_only_if_all_seeds_are_on_loopback() {
     assert_eq!(choose(LISTEN, &at(&["127.0.0.1"]), to_loopback, &[]), Some(ip("127.0.0.1")));
 }
 
+#[test]
+fn a_host_to_advertise_leads_to_loopback_only_on_purpose() {
+    let chosen = |host: &str, found: &[&str]| choose_of_host(host, &at(found), LISTEN);
+    let error = chosen("a", &["127.0.1.1", "fd00::10"]).unwrap_err().to_string();
+    assert!(error.contains("127.0.1.1") && error.contains("/etc/hosts"), "{error}");
+    assert_eq!(chosen("a", &["127.0.1.1", "fd00::10", "10.97.0.10"]).unwrap(), ip("10.97.0.10"));
+    for host in ["localhost", "LocalHost.", "127.0.0.1"] {
+        assert_eq!(chosen(host, &["127.0.0.1"]).unwrap(), ip("127.0.0.1"), "{host}");
+    }
+    let loopback = at(&["127.0.1.1"]);
+    assert_eq!(choose_of_host("a", &loopback, loopback[0]).unwrap(), ip("127.0.1.1"));
+}
+
+#[test]
+fn an_unspecified_address_is_never_advertised() {
+    for (host, listen) in [("0.0.0.0", "0.0.0.0"), ("::", "::"), ("0.0.0.0", "127.0.0.1")] {
+        let error = choose_of_host(host, &at(&[host]), at(&[listen])[0]).unwrap_err().to_string();
+        assert!(error.contains("all addresses"), "{error}");
+    }
+}
+
 #[tokio::test]
 async fn an_unresolved_name_is_retried() {
     let retry_policy =
@@ -143,4 +164,19 @@ fn a_node_that_listens_on_all_addresses_recognises_each_as_its_own() {
     for ip in own_interfaces().into_iter().filter(IpAddr::is_ipv4) {
         assert!(own.contains(&format!("{ip}:7946")), "{own:?}");
     }
+}
+
+/// Another node may listen on the same port in the other IP version.
+#[test]
+fn addresses_of_the_other_ip_version_are_spare_and_only_for_a_node_on_ipv4() {
+    let own = own_addresses("0.0.0.0:7946", LISTEN, SocketAddr::new(ip("10.97.0.10"), 7946));
+    let spare = spare_addresses(LISTEN);
+    assert!(
+        spare.iter().all(|address| address.is_ipv6() && !own.contains(&address.to_string())),
+        "{spare:?}"
+    );
+    for ip in own_interfaces().into_iter().filter(IpAddr::is_ipv6) {
+        assert!(spare.contains(&SocketAddr::new(ip, 7946)), "{spare:?}");
+    }
+    assert!(spare_addresses(SocketAddr::new(ip("::"), 7946)).is_empty());
 }

@@ -76,7 +76,7 @@ fn put(arguments: &PutArguments, output: &Output) -> Result<(), CommandError> {
     let stored = upload.complete(&arguments.access.client(WHOLE_TIME_MAX)?, &id)?;
     bar.finish_and_clear();
     if arguments.pin {
-        retries.post(&client, &path_of(&id, "/pin"), JSON, b"")?;
+        retries.post_resumable(&client, &path_of(&id, "/pin"), JSON, b"")?;
     }
     if output.is_json() {
         output.json(&stored);

@@ -147,7 +147,7 @@ impl<'a> Upload<'a> {
     pub(super) fn complete(&self, patient: &HttpClient, object: &str) -> Result<Value, ApiError> {
         let body = json!({ "upload": self.id }).to_string();
         let path = path_of(object, "/complete");
-        self.retries.post(patient, &path, JSON, body.as_bytes())
+        self.retries.post_resumable(patient, &path, JSON, body.as_bytes())
     }
 }
 
@@ -182,6 +182,18 @@ impl Retries<'_> {
         body: &[u8],
     ) -> Result<Value, ApiError> {
         client.post_with_retries(path, media_type, body, |attempt| self.run(attempt))
+    }
+
+    /// Like [`Self::post`], but also repeats the request if no node answers. Use it only after a node has answered,
+    /// so that a wrong address still fails at once.
+    pub(super) fn post_resumable(
+        self,
+        client: &HttpClient,
+        path: &str,
+        media_type: &str,
+        body: &[u8],
+    ) -> Result<Value, ApiError> {
+        client.post_with_retries(path, media_type, body, |attempt| self.run(|| attempt().map_err(resumable)))
     }
 
     /// Repeats a request while the cluster cannot serve it, for example because a shard has no majority.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::server::graceful::GracefulShutdown;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -26,6 +26,10 @@ const QUIET_TIME: Duration = Duration::from_millis(500);
 
 /// The pause after a failed `accept`, for example when the process runs out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How many unsent bytes the kernel queues for a connection. Bytes in flight do not count, so fast links stay fast.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
 /// A running server. Dropping it closes all connections at once.
 #[derive(Debug)]
@@ -166,9 +170,7 @@ async fn accept(
             // descriptor that the new connection needs.
             connections.join_next().await;
         }
-        // Disables Nagle's algorithm, because clients wait for small answers. If this call fails, answers
-        // are only slower.
-        let _ = stream.set_nodelay(true);
+        set_options(&stream);
         let tracker = idle_connections.register(peer.ip());
         let connection = graceful.watch(connector.serve(stream, peer, Arc::clone(&tracker)));
         connections.spawn(async move {
@@ -186,4 +188,38 @@ async fn accept(
     drop(listener);
     // `Server::close` limits this wait: it aborts this task.
     graceful.shutdown().await;
+}
+
+/// Sets the socket options of a connection. The connection also works without them, so errors are ignored.
+fn set_options(stream: &TcpStream) {
+    // Disables Nagle's algorithm, because clients wait for small answers.
+    let _ = stream.set_nodelay(true);
+    // Otherwise Linux queues up to 4 MiB, and wakes the writer only after a third of that has left. The timeouts of
+    // writes would then end the connection of a client that reads slowly but steadily.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+}
+
+#[cfg(target_os = "linux")]
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_queues_little_for_a_client_that_does_not_read() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpSocket::new_v4().unwrap();
+        client.set_recv_buffer_size(64 * 1024).unwrap();
+        let _client = client.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        set_options(&stream);
+        stream.writable().await.unwrap();
+        let mut queued = 0;
+        while let Ok(written) = stream.try_write(&[0; 8192]) {
+            queued += written;
+        }
+        assert!((1..512 * 1024).contains(&queued), "{queued}");
+    }
 }

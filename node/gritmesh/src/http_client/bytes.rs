@@ -34,7 +34,7 @@ impl HttpClient {
     ) -> Result<Value, ApiError> {
         let may_have_run = Cell::new(false);
         let attempt = || {
-            self.try_each_target(|target| {
+            let answered = self.try_each_target(|target| {
                 let request = self.with_all_headers(self.agent.post(target.url(path)));
                 answer(target, request.header("Content-Type", media_type).send(body)).map_err(|error| {
                     if matches!(error, RequestError::Unanswered(_)) {
@@ -42,7 +42,11 @@ impl HttpClient {
                     }
                     repeated(error)
                 })
-            })
+            });
+            if answered.as_ref().is_err_and(|api_error| api_error.code() == "unknown_outcome") {
+                may_have_run.set(true);
+            }
+            answered
         };
         retry(&attempt).map_err(|api_error| {
             // These errors say that nothing has changed, which is known only of the last request.

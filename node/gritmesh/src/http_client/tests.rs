@@ -153,6 +153,19 @@ fn a_refusal_does_not_hide_an_earlier_attempt_that_may_have_run() {
 }
 
 #[test]
+fn a_later_attempt_does_not_hide_that_a_node_did_not_know_the_outcome() {
+    const UNKNOWN: &str = "HTTP/1.1 504 Timeout\r\nContent-Length: 26\r\nConnection: close\r\n\r\n\
+                           {\"code\":\"unknown_outcome\"}";
+    let (node, serving) = serve_once(UNKNOWN);
+    let posted = among(&[&node]).post_with_retries("/x", "application/json", b"{}", |attempt| {
+        assert_eq!(attempt().unwrap_err().code(), "unknown_outcome");
+        serving.join().unwrap();
+        attempt()
+    });
+    assert_eq!(posted.unwrap_err().code(), "unknown_outcome");
+}
+
+#[test]
 fn headers_of_the_user_replace_those_of_the_client() {
     let (node, serving) = serve_once(DONE);
     let headers = vec!["X-Proxy: one".parse().unwrap(), "authorization: Basic two".parse().unwrap()];

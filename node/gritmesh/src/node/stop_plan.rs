@@ -19,11 +19,13 @@ pub(super) struct StopPlan {
 }
 
 impl StopPlan {
-    pub(super) fn new(timeouts: &Timeouts) -> Self {
+    /// Without `hands_over`, the plan keeps no time for a handover.
+    pub(super) fn new(timeouts: &Timeouts, hands_over: bool) -> Self {
         let reserve = RESERVE_MAX.min(timeouts.shutdown / 10);
         let handover_end = timeouts.shutdown.saturating_sub(reserve);
         // Only a part of a long `drain` is kept free. The handover also gets what the earlier phases do not use.
-        let requests_end = handover_end.saturating_sub(timeouts.drain.min(timeouts.shutdown / 3));
+        let kept = if hands_over { timeouts.drain.min(timeouts.shutdown / 3) } else { Duration::ZERO };
+        let requests_end = handover_end.saturating_sub(kept);
         let lame_duck_end = timeouts.lame_duck.min(requests_end.saturating_sub(reserve));
         Self { lame_duck_end, requests_end, handover_end }
     }

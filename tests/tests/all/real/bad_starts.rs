@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::process::{Cluster, Finished, Node, Ports, finish, finish_command, gritmesh, until};
+use crate::process::{Cluster, Finished, Node, Ports, finish, finish_command, gritmesh};
 
 /// Runs a node that cannot start, and returns its message.
 #[track_caller]
@@ -180,32 +180,31 @@ fn a_name_to_advertise_that_is_not_known_yet_is_tried_again() {
     assert_eq!(node.process().ended().code(), Some(0));
 }
 
-/// The cluster has only one node, so no other node has copies of its replicas. With a new key, the node
-/// cannot use its replicas, and waits until the old key is restored.
+/// Under a new id, the node would delete its replicas. A refused start changes nothing, so the old key brings
+/// them back.
 #[test]
 fn a_lost_key_is_named_with_the_remedy() {
     let mut cluster = Cluster::start(1);
-    let node = &mut cluster.nodes[0];
-    let id = node.status()["node_id"].as_str().unwrap()[..8].to_owned();
-    node.kill();
-    let key = node.data.join("identity.key");
-    fs::rename(&key, node.data.join("kept")).unwrap();
-    // Every start reports the loss, not only the one that creates the new key.
-    for _ in 0..2 {
-        node.start();
-        let line = node.process().logs("identity.key");
-        assert!(line.contains("ERROR") && line.contains(&id) && line.contains("backup"), "{line}");
-        let answer = until("it waits for its key", || {
-            let answer = node.web.get("/readyz")?;
-            answer.text.contains("identity.key").then_some(answer)
-        });
-        assert!(answer.status == 503 && answer.text.contains(&id), "{}", answer.text);
-        node.kill();
-    }
-    fs::rename(node.data.join("kept"), key).unwrap();
-    node.start();
-    node.until_ready();
-    assert!(!node.process().stderr().contains("identity.key"));
+    assert_eq!(cluster.add_one(0, "counter/alice"), 1);
+    let id = cluster.nodes[0].status()["node_id"].as_str().unwrap()[..8].to_owned();
+    cluster.nodes[0].kill();
+    let (key, kept) = (cluster.nodes[0].data.join("identity.key"), cluster.folder.path().join("kept"));
+    let assert_refused = || {
+        let line =
+            refusal(cluster.folder.path(), ["--data", "node-1", "--listen", "127.0.0.1:0", "--http", "off"]);
+        assert_says(&line, &["node-1", &id, "`identity.key`", "backup", "empty directory", "node replace"]);
+    };
+    fs::rename(&key, &kept).unwrap();
+    assert_refused();
+    assert!(!key.exists(), "a refused start creates no key");
+    let of_another_node = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/0.1/identity.key");
+    fs::copy(of_another_node, &key).unwrap();
+    assert_refused();
+    fs::rename(kept, key).unwrap();
+    cluster.nodes[0].start();
+    cluster.until_whole();
+    assert_eq!(cluster.nodes[0].member_texts("incarnation")["node-1"], "2", "refused starts do not count");
+    assert_eq!(cluster.add_one(0, "counter/alice"), 2);
 }
 
 /// Under its old id, the node would count as a copy of replicas that it no longer has.

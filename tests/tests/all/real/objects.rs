@@ -200,6 +200,25 @@ fn an_upload_sends_smaller_bodies_after_a_timeout() {
 }
 
 #[test]
+fn an_upload_survives_broken_connections_during_its_last_requests() {
+    let (folder, (id, _)) = (tempfile::tempdir().unwrap(), cut(b"hello"));
+    let (mut seen, (asked, requests)) = (BTreeSet::new(), sync_channel(16));
+    let node = start_fake_node(move |head, _| {
+        if head.starts_with("POST /v1/grit/missing") {
+            return json_answer("200 OK", &json!({ "upload": "1", "missing": [] }));
+        }
+        let path = head.split(' ').nth(1).unwrap();
+        asked.send(path.to_owned()).unwrap();
+        // The first request for each path gets no answer.
+        if seen.insert(path.to_owned()) { String::new() } else { json_answer("200 OK", &json!({})) }
+    });
+    fs::write(folder.path().join("file"), "hello").unwrap();
+    finish(folder.path(), ["grit", "put", "file", "--pin", "--node", &node]).succeeded();
+    let expected = ["complete", "complete", "pin", "pin"].map(|end| format!("/v1/grit/objects/{id}/{end}"));
+    assert_eq!(requests.try_iter().collect::<Vec<_>>(), expected);
+}
+
+#[test]
 fn an_upload_to_an_address_without_a_node_fails_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let put = finish(folder.path(), ["grit", "put", "-", "--node", "127.0.0.1:1"]);

@@ -116,7 +116,8 @@ fn activate(
     });
     progress.show(format!("the nodes load version {version} of `{name}`"));
     let (patient, order) = (client(ACTIVATION_TIME_MAX)?, order.to_string());
-    // The same bundle always results in the same build, so it is safe to repeat the request.
+    // The same bundle always results in the same build, so it is safe to repeat the request. But the command does not
+    // wait for a lost connection to return: a late repetition could undo a rollback that someone made meanwhile.
     let value = progress.retries().post(&patient, "/v1/activate", JSON, order.as_bytes())?;
     Ok(until_loaded(&patient, value, progress)?)
 }

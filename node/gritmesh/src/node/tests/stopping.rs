@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{PATIENCE, Reports, builder, start};
 use crate::Node;
-use crate::config::Timeouts;
+use crate::config::{Settings, Timeouts};
 use crate::node::stop_plan::StopPlan;
 
 /// The head of a call that gets no answer before its timeout. Its body has two bytes.
@@ -50,7 +50,7 @@ async fn a_closing_server_waits_for_running_calls_but_not_for_slow_clients() {
 fn each_phase_leaves_time_for_the_later_ones() {
     let ends = |times: [u64; 3]| {
         let [lame_duck, drain, shutdown] = times.map(Duration::from_secs);
-        let plan = StopPlan::new(&Timeouts { lame_duck, drain, shutdown, ..Timeouts::default() });
+        let plan = StopPlan::new(&Timeouts { lame_duck, drain, shutdown, ..Timeouts::default() }, true);
         [plan.lame_duck_end, plan.requests_end, plan.handover_end].map(|end| end.as_secs())
     };
     assert_eq!(ends([5, 10, 60]), [5, 45, 55], "the defaults leave a call its whole timeout");
@@ -59,4 +59,22 @@ fn each_phase_leaves_time_for_the_later_ones() {
     assert_eq!(ends([120, 120, 30]), [14, 17, 27]);
     assert_eq!(ends([120, 10, 180]), [120, 165, 175]);
     assert_eq!(ends([0, 0, 60]), [0, 55, 55]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_other_members_keeps_no_time_for_a_handover() {
+    let (reports, mut reported): (Reports, _) = mpsc::channel(2);
+    let data = TempDir::new().unwrap();
+    let builder = builder(&data).http("127.0.0.1:0");
+    let timeouts = Timeouts { shutdown: Duration::from_secs(1), ..Timeouts::default() };
+    let settings = Settings { timeouts, ..builder.current().clone() };
+    let node = start(builder.settings(settings).provide(Arc::new(reports))).await;
+    let _calling = send(&node, &format!("{WAIT}[]")).await;
+    assert_eq!(timeout(PATIENCE, reported.recv()).await, Ok(Some("began")));
+
+    let started = Instant::now();
+    node.shutdown().await;
+    // The call gets all the time except the tenth for the departure.
+    assert!(started.elapsed() >= Duration::from_millis(900), "{:?}", started.elapsed());
+    assert_eq!(timeout(PATIENCE, reported.recv()).await, Ok(Some("ended")));
 }
