@@ -1,7 +1,9 @@
 //! Parses the arguments of `#[actor]`, `#[handlers]` and `#[fields]`.
 
+use std::panic::catch_unwind;
 use std::time::Duration;
 
+use humantime::DurationError;
 use proc_macro2::TokenStream;
 use syn::meta::ParseNestedMeta;
 use syn::parse::Parser;
@@ -211,7 +213,8 @@ fn seconds(literal: &LitStr) -> Result<u64> {
 pub(crate) fn milliseconds(literal: &LitStr) -> Result<u64> {
     match u64::try_from(duration(literal)?.as_millis()) {
         Ok(ms @ 1..) => Ok(ms),
-        _ => Err(Error::new(literal.span(), "this duration must be at least a millisecond")),
+        Ok(0) => Err(Error::new(literal.span(), "this duration must be at least a millisecond")),
+        Err(_) => Err(Error::new(literal.span(), "this duration is too long")),
     }
 }
 
@@ -219,7 +222,9 @@ pub(crate) fn milliseconds(literal: &LitStr) -> Result<u64> {
 /// units as this attribute.
 fn duration(literal: &LitStr) -> Result<Duration> {
     let text = literal.value();
-    humantime::parse_duration(text.trim()).map_err(|error| {
+    // `humantime` 2.4 panics if the parts add up to exactly 2^64 seconds.
+    let parsed = catch_unwind(|| humantime::parse_duration(text.trim()));
+    parsed.unwrap_or(Err(DurationError::NumberOverflow)).map_err(|error| {
         let wrong = format!("`{text}` is not a duration ({error}): write it as `500ms`, `30s`, `5m` or `7d`");
         Error::new(literal.span(), wrong)
     })

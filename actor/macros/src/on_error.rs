@@ -196,6 +196,8 @@ mod tests {
             ("#[on_error(retry)] #[on_error(accept)]", "one `#[on_error(..)]` is enough"),
             ("#[on_error(retry(times = 5))]", "`retry` accepts `attempts`"),
             ("#[on_error(retry(age = \"soon\"))]", "`soon` is not a duration"),
+            ("#[on_error(retry(age = \"18446744073709551615s 1000ms\"))]", "too large"),
+            ("#[on_error(retry(age = \"18446744073709551615s\"))]", "too long"),
             ("#[on_error(retry(backoff = \"0s\"))]", "at least a millisecond"),
             ("#[on_error(retry(backoff_max = \"1m\"))]", "`backoff_max` needs `backoff`"),
             ("#[on_error(retry(backoff = \"1m\", backoff_max = \"1s\"))]", "is less than"),

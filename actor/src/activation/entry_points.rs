@@ -5,7 +5,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Waker};
 
-use gritmesh_runtime::{ActorAddress, Token};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Token};
 
 use crate::activation::behaviour::{Job, Turn, TurnEnd};
 use crate::activation::erased::{ActivationPhase, ActivationStatus, AnyActivation};
@@ -120,6 +120,15 @@ impl<S: Send + 'static> Recipient for Activation<S> {
     }
 
     fn receive(self: Arc<Self>, mut call: Envelope<EncodedCall<'_>>) {
+        // Stored work may have been queued for a durable activation that another build has replaced since. A volatile
+        // actor makes no step, so the message would be lost, and the reminder would repeat.
+        if call.header.origin.needs_durable_actor() && !self.behaviour.info().durable {
+            let actor_type = self.info.address.actor_type();
+            let detail =
+                format!("type `{actor_type}` is volatile in this build: stored work needs a durable one");
+            let failure = Failure::new(FailureCode::UnknownMethod, detail);
+            return self.info.host.answer(call.payload.reply_to, Err(failure));
+        }
         call.header.origin.keep_arguments(call.payload.arguments);
         self.behaviour.receive(&self, call);
     }

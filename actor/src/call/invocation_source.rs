@@ -147,6 +147,11 @@ impl InvocationSource {
         matches!(self, Self::Outside { .. } | Self::Message { .. } | Self::Reminder { .. })
     }
 
+    /// Whether the actor's own shard stores this work, which only a durable actor can complete.
+    pub(crate) const fn needs_durable_actor(&self) -> bool {
+        matches!(self, Self::Outside { .. } | Self::Reminder { .. })
+    }
+
     /// Returns the identifier of this invocation of `actor`. A retry has the same identifier. Idempotency
     /// keys, the sequence numbers of messages and the names of reminders are unique only within one actor, so
     /// the identifier depends on the actor.

@@ -45,6 +45,7 @@ impl<A> StateCell<A> {
             commits,
             initial: None,
             has_unknown: false,
+            may_have_removed: !codec.removed().is_empty(),
             oldest_value: own,
             next_value: (0, Vec::new()),
             saves: 0,
@@ -120,6 +121,8 @@ pub(crate) struct DurableState {
     initial: Option<Vec<u8>>,
     /// Whether a newer build wrote plain fields that this build does not know. Each step preserves them.
     has_unknown: bool,
+    /// Whether the store may still have a collection that this build has declared as removed.
+    may_have_removed: bool,
     /// The oldest version that may have written a value in a collection. It is the version of this build if no
     /// value needs a migration.
     oldest_value: u32,
@@ -188,6 +191,7 @@ impl DurableState {
             commits: Arc::clone(&self.commits),
             initial: None,
             has_unknown: false,
+            may_have_removed: false,
             oldest_value: self.oldest_value,
             next_value: (0, Vec::new()),
             saves: 0,
@@ -307,6 +311,10 @@ impl DurableState {
             Ok(())
         });
         flushed.map_err(SaveError::Store)?;
+        for collection in self.removed_collections(codec, state).map_err(SaveError::Store)? {
+            collections.push((collection, Flushed::default()));
+            blobs.push(ChangedBlobs { collection, is_complete: true, ..ChangedBlobs::default() });
+        }
         let encoded = self.encode(codec, state, stored.as_deref())?;
         if encoded.len() > STATE_BYTES_MAX {
             let detail = format!(

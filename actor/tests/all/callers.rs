@@ -180,6 +180,25 @@ fn messages_and_reminders_of_durable_actors_name_them() {
     assert_eq!((sent.len(), sent[0].from.to_string()), (1, "vault/a".into()));
 }
 
+/// Such work arrives if it was queued for a durable activation when a build made the type volatile.
+#[test]
+fn a_volatile_actor_refuses_reminders_and_stored_messages_from_outside() {
+    let (world, host) = world();
+    let (name, key) = ("m".into(), b"k".as_slice().into());
+    let message = InvocationSource::Outside { name, key, request: None, refusals: 0, principal: None };
+    let (name, set_by) = ("r".into(), [0; 32]);
+    let reminder = InvocationSource::Reminder { name, due_unix_ms: 1, set_by, skip: false, refusals: 0 };
+    for origin in [message, reminder] {
+        let refused = call(&host, "porter/a", "ring", |header| header.with_origin(origin)).unwrap_err();
+        assert!(
+            refused.code == FailureCode::UnknownMethod && refused.detail.contains("volatile"),
+            "{refused}"
+        );
+    }
+    let porter = host.actor::<Porter>("a");
+    assert_eq!(world.block_on(async move { porter.last().await }), Ok(String::new()));
+}
+
 #[test]
 fn an_internal_method_cannot_be_called_from_outside() {
     let (world, host) = world();

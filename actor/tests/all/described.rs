@@ -134,6 +134,39 @@ fn native_and_described_builds_share_states_and_callers() {
     assert_eq!(read, Ok((11, Some("native".into()))), "the program does not know the note");
 }
 
+/// A guest program that uses nothing of its state.
+struct Idler;
+
+impl GuestProgram for Idler {
+    fn start(&self, _: GuestCall, access: GuestAccess) -> BoxFuture<GuestProgress> {
+        let answer = Ok(codec::encode(&0_u64).unwrap());
+        let reply = GuestReply { answer, fields: None, no_retry: false, deletes: false };
+        Box::pin(std::future::ready(GuestProgress::Ended(Ok(reply), access)))
+    }
+}
+
+#[test]
+fn a_removed_collection_is_dropped_unless_the_type_still_has_it() {
+    let world = World::default();
+    let store = LocalHost::new(world.clone(), world.clone(), Registry::new());
+    store.attach_store();
+    let entries_after_step = |of: Arc<dyn ActorType>| {
+        let mut types = Registry::new();
+        types.add(of).unwrap();
+        let host = LocalHost::new(world.clone(), world.clone(), types);
+        host.share_store(store.store());
+        let adder = host.actor::<NativeAdder>("1");
+        world.block_on(async move { adder.add(5).await }).unwrap();
+        store.store().committed("adder/1").collections["log"].len()
+    };
+    assert_eq!(entries_after_step(described(true)), 1);
+    let mut next = description(true);
+    next.schema.removed.push("log".into());
+    assert_eq!(entries_after_step(next.clone().into_type(Arc::new(Idler)).unwrap()), 1);
+    next.schema.state.remove("log");
+    assert_eq!(entries_after_step(next.into_type(Arc::new(Idler)).unwrap()), 0);
+}
+
 #[test]
 fn bad_descriptions_are_refused() {
     let refusal = |change: fn(&mut TypeDescription)| {

@@ -107,7 +107,11 @@ pub(super) fn codec(schema: &TypeSchema, collections: &[CollectionInfo]) -> Stat
     if !schema.migrated_collections.is_empty() {
         codec.guest_collections = collections.to_vec().leak();
     }
-    let codec = codec.versioned(schema.version, schema.readable_from);
+    // The state has only the collections that a handler has used, so a step cannot tell which others the type has.
+    let is_gone = |name: &&String| schema.state.get(*name).is_none_or(|shape| !shape.value().is_collection());
+    let removed: Vec<&'static str> =
+        schema.removed.iter().filter(is_gone).map(|name| &*name.clone().leak()).collect();
+    let codec = codec.removing(removed.leak()).versioned(schema.version, schema.readable_from);
     if schema.migrates { codec.migrating(keep_older) } else { codec }
 }
 

@@ -159,3 +159,71 @@ impl fmt::Debug for UntypedTestActor {
         write!(f, "UntypedTestActor({})", self.address)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use gritmesh_actor_macros::{actor, handlers};
+    use serde::{Deserialize, Serialize};
+
+    use super::{UntypedTestActor, encoded};
+    use crate::activation::host::objects::ATTACHMENTS;
+    use crate::api::attachments::AttachmentError;
+    use crate::api::collections::Map;
+    use crate::api::context::Context;
+    use crate::api::registry::Registry;
+    use crate::durable::large_blob::LargeBlob;
+    use crate::durable::migration::MIGRATE;
+
+    #[actor(name = "wall", crate = crate)]
+    #[derive(Default, Serialize, Deserialize)]
+    struct Wall {
+        newest: LargeBlob,
+        photos: Map<u8, LargeBlob>,
+    }
+
+    #[handlers(crate = crate)]
+    impl Wall {
+        async fn hang(&mut self, place: u8, ctx: &mut Context<'_>) -> Result<(), AttachmentError> {
+            let mut photo = ctx.objects().create_blob().await?;
+            photo.write(b"a photo").await?;
+            self.newest = photo.finish().await?;
+            self.photos.insert(&place, &self.newest).unwrap();
+            Ok(())
+        }
+    }
+
+    /// The next build. It also tries to remove the list of attachments, which is not its own.
+    #[actor(name = "wall", version = 1, removed("photos", "$attachments"), crate = crate)]
+    #[derive(Default, Serialize, Deserialize)]
+    struct BareWall {
+        newest: LargeBlob,
+        dusted: u64,
+    }
+
+    #[handlers(crate = crate)]
+    impl BareWall {
+        fn dust(&mut self) {
+            self.dusted += 1;
+        }
+    }
+
+    #[test]
+    fn a_build_that_removes_a_collection_releases_its_blobs() {
+        let (old, new) = (Registry::new().with::<Wall>(), Registry::new().with::<BareWall>());
+        let attached =
+            |wall: &mut UntypedTestActor| wall.call::<Vec<String>>(ATTACHMENTS, &()).unwrap().len();
+        for method in ["dust", MIGRATE] {
+            let mut wall = UntypedTestActor::new(Arc::clone(old.get("wall").unwrap()), "1");
+            for place in 0..2_u8 {
+                wall.call_encoded("hang", encoded(&(place,))).unwrap();
+            }
+            wall.replace_type(Arc::clone(new.get("wall").unwrap()));
+            assert_eq!(attached(&mut wall), 3);
+            wall.call_encoded(method, encoded(&())).unwrap();
+            wall.passivate();
+            assert_eq!(attached(&mut wall), 1, "after `{method}`, only the plain field has a blob");
+        }
+    }
+}

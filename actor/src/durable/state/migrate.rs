@@ -1,8 +1,12 @@
-//! Migrates a stored state to the version of this build, in steps of limited size.
+//! Migrates a stored state to the version of this build, in steps of limited size. Also finds the collections that this
+//! build has removed.
+
+use std::collections::BTreeSet;
 
 use gritmesh_runtime::Failure;
 
 use super::{DurableState, SaveError, StateChanges};
+use crate::activation::host::objects::ATTACHMENTS;
 use crate::activation::panics::catch_panic;
 use crate::durable::migration_budget::MigrationBudget;
 use crate::durable::state_codec::{StateCodec, mismatch};
@@ -88,5 +92,35 @@ impl DurableState {
         }
         self.next_value = (number, Vec::new());
         Ok(true)
+    }
+
+    /// The collections that this build has declared as removed, and that still have entries in the store.
+    pub(super) fn removed_collections<A>(
+        &mut self,
+        codec: &StateCodec<A>,
+        state: &mut A,
+    ) -> Result<Vec<&'static str>, Failure> {
+        let mut found = Vec::new();
+        if !self.may_have_removed {
+            return Ok(found);
+        }
+        // A name with a dot is an inner field. The list of attachments does not belong to the type.
+        let is_field = |name: &&str| !name.contains('.') && *name != ATTACHMENTS;
+        let mut names: BTreeSet<&'static str> = codec.removed().iter().copied().filter(is_field).collect();
+        // A collection that the type still has keeps its entries, also under a former name.
+        codec.visit(state, &mut |collection, _| {
+            for name in collection.names {
+                names.remove(name);
+            }
+            Ok(())
+        })?;
+        for name in names {
+            if !self.persistence.read(name)?.is_empty() {
+                found.push(name);
+            }
+        }
+        // This turn may still be rolled back. So the search ends only when the store has none of them.
+        self.may_have_removed = !found.is_empty();
+        Ok(found)
     }
 }

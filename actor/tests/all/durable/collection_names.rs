@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use gritmesh_actor::schema::{Impact, Shape};
-use gritmesh_actor::{Actor, CallError, Map, Registry, RegistryError, actor, handlers};
+use gritmesh_actor::{
+    Actor, CallError, Map, Registry, RegistryError, STATE_BYTES_MAX, StateError, actor, handlers,
+};
 use gritmesh_runtime::FailureCode;
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -15,11 +17,11 @@ use crate::virtual_time::World;
 
 /// Defines a build in which the collection of seats has another name.
 macro_rules! hall {
-    ($module:ident, $(#[$attribute:meta])* $seats:ident) => {
+    ($module:ident, $(#[$attribute:meta])* $seats:ident $(, $removed:literal)*) => {
         mod $module {
             use super::*;
 
-            #[actor(name = "hall", crate = gritmesh_actor)]
+            #[actor(name = "hall", removed($($removed),*), crate = gritmesh_actor)]
             #[derive(Default, Serialize, Deserialize)]
             pub(super) struct Hall {
                 steps: u64,
@@ -55,6 +57,12 @@ hall!(
     places
 );
 hall!(forgetful, places);
+hall!(
+    careless,
+    #[serde(alias = "seats")]
+    places,
+    "seats"
+);
 
 fn host<A: Actor>(world: &World, store: &MemoryStore) -> Arc<LocalHost> {
     let host = LocalHost::new(world.clone(), world.clone(), Registry::new().with::<A>());
@@ -105,6 +113,54 @@ fn entries_under_two_names_are_never_mixed_or_hidden() {
     assert!(detail.contains("stored as `seats` and as `places`"), "{detail}");
     assert_eq!(set!(world, store, forgetful, 2, false), Ok(vec![]));
     assert_eq!(set!(world, store, aliased, 3, true), Ok(vec![1, 3]));
+}
+
+#[test]
+fn the_former_name_of_a_collection_cannot_be_removed() {
+    let (world, store) = (World::default(), MemoryStore::default());
+    assert_eq!(set!(world, store, first, 1, true), Ok(vec![1]));
+    assert_eq!(set!(world, store, careless, 2, true), Ok(vec![1, 2]));
+    assert_eq!(set!(world, store, first, 3, true), Ok(vec![1, 2, 3]));
+}
+
+/// A build that has removed the seats.
+#[actor(name = "hall", removed("seats"), crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct EmptyHall {
+    steps: u64,
+    text: String,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl EmptyHall {
+    fn write(&mut self, bytes: usize) -> Result<(), StateError> {
+        self.text = "x".repeat(bytes);
+        if bytes == 0 { Err(StateError::OutOfRange { index: 0, len: 0 }) } else { Ok(()) }
+    }
+
+    #[query]
+    fn counted(&self) -> u64 {
+        self.steps
+    }
+}
+
+#[test]
+fn the_next_step_drops_a_collection_that_is_declared_as_removed() {
+    let (world, store) = (World::default(), MemoryStore::default());
+    assert_eq!(set!(world, store, first, 1, true), Ok(vec![1]));
+    let empty = host::<EmptyHall>(&world, &store);
+    let hall = empty.actor::<EmptyHall>("a");
+    assert_eq!(world.block_on(async move { hall.counted().await }), Ok(1));
+    let seats = || store.committed("hall/a").collections["seats"].len();
+    assert_eq!(seats(), 1, "a query drops nothing");
+    // The handler refuses the first call. The second one is undone when its state is saved.
+    for (bytes, succeeds) in [(0, false), (STATE_BYTES_MAX, false), (1, true), (2, true)] {
+        let hall = empty.actor::<EmptyHall>("a");
+        assert_eq!(world.block_on(async move { hall.write(bytes).await }).is_ok(), succeeds);
+        assert_eq!(seats(), usize::from(!succeeds), "after {bytes} bytes");
+    }
+    assert!(store.committed("hall/a").steps.last().unwrap().collections.is_empty(), "one step drops it");
+    assert_eq!(set!(world, store, first, 2, true), Ok(vec![2]));
 }
 
 #[actor(crate = gritmesh_actor)]

@@ -56,6 +56,7 @@ impl Findings<'_> {
         self.of_lost_migrations(builds);
         self.of_migrated_collections(builds);
         self.of_migrated_inner_fields(builds);
+        self.of_migrated_plain_fields(builds);
         if old.older_form.is_some()
             && new.older_form.is_none()
             && (1..=old.readable_from).contains(&new.readable_from)
@@ -84,7 +85,9 @@ impl Findings<'_> {
 
     fn of_new_field(&mut self, builds: Builds<'_>, name: &str, is: &Shape) {
         let Builds { old, new } = builds;
-        if builds.share_form(name) && old.removed.iter().any(|removed| removed == name) {
+        // The old build also reaches a new collection, which `migrate_back` does not hide.
+        let is_reached = builds.share_form(name) || (builds.share_states() && is.value().is_collection());
+        if is_reached && old.removed.iter().any(|removed| removed == name) {
             let detail = "the old build has declared this name as `removed`, so its steps delete the field: use another name";
             self.add(Impact::Breaks, name, detail);
         }
@@ -153,6 +156,28 @@ impl Findings<'_> {
                      `readable_from`, so that the old build does not change such states"
                 );
                 self.add(Impact::Breaks, name, detail);
+            }
+        }
+    }
+
+    /// Finds migrated plain fields whose new form the old build gets, but cannot load.
+    fn of_migrated_plain_fields(&mut self, builds: Builds<'_>) {
+        let (old, new) = (&builds.old.state, &builds.new.state);
+        for (name, was) in old {
+            let is_own_field = parent_of(name, old).is_none() && collection_of(name, old).is_none();
+            if !(is_own_field && builds.migrates(name) && builds.share_form(name)) {
+                continue;
+            }
+            let reason = match new.get(name) {
+                Some(is) => incompatibility(is, was),
+                None => matches!(was, Shape::Required(_)).then(|| "a required field is missing".to_owned()),
+            };
+            if let Some(reason) = reason {
+                let detail = format!(
+                    "for the old build, {reason}: it cannot load migrated states, although `readable_from` says so. \
+                     Write `migrate_back`, or remove `readable_from`"
+                );
+                self.add(Impact::Waits, name, detail);
             }
         }
     }

@@ -66,7 +66,11 @@ fn change_state(rng: &mut Rng) {
     let expected = if !loads(&was) && (is_key || !is_migrated) {
         vec![(true, Impact::Breaks)]
     } else if is_migrated {
-        vec![(is_shared && is.extra.is_some(), Impact::Breaks), (is_in_map && is_shared, Impact::Note)]
+        vec![
+            (is_shared && is.extra.is_some(), Impact::Breaks),
+            (!is_in_map && is_shared && !loads(&is), Impact::Waits),
+            (is_in_map && is_shared, Impact::Note),
+        ]
     } else {
         vec![
             (is_shared && is.extra.is_some(), Impact::Breaks),
