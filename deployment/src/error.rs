@@ -119,7 +119,10 @@ pub enum DeploymentError {
     #[error("no build is drained or failed, so there is nothing to prune")]
     NothingToPrune,
     /// The cluster has too many builds.
-    #[error("the cluster has {builds} builds already: prune some of them")]
+    #[error(
+        "the cluster has {builds} builds, which is the limit: remove one with `gritmesh deploy prune BUILD`, such as an \
+         inactive or failed one, or one whose actor types other bundles have taken over"
+    )]
     TooMany {
         /// The number of builds that the cluster already has.
         builds: usize,

@@ -148,10 +148,17 @@ impl BuildTable {
             let (current, _) = self.of_type(actor_type);
             current.is_some_and(|current| current.build.build_id == build.build.build_id)
         };
+        let is_alone = self.builds().filter(|it| it.build.name == *name).count() == 1;
         match state {
             BuildState::Fetching | BuildState::Verifying => vec!["it is being activated".to_owned()],
             BuildState::Ramping => vec![format!("it runs {ramp_percent} % of the actors of `{name}`")],
-            BuildState::Current => vec![format!("it is the current build of `{name}`")],
+            BuildState::Current if types.iter().any(|of| is_last(&of)) => {
+                vec![format!("it is the current build of `{name}`")]
+            }
+            // Other bundles have taken over all its types.
+            BuildState::Current if is_alone => Vec::new(),
+            // Without a current build, a ramp of another build would get all actors at once.
+            BuildState::Current => vec![format!("the other builds of `{name}` must be pruned first")],
             BuildState::Inactive | BuildState::Draining | BuildState::Drained | BuildState::Failed => {
                 let last = types.iter().filter(is_last);
                 last.map(|of| format!("no newer build has the actor type `{of}`")).collect()

@@ -274,6 +274,12 @@ impl BuildTable {
         if !dry_run {
             self.decision += 1;
             self.builds[at].pruned = true;
+            if found.state == BuildState::Current {
+                // Forget the whole bundle. A rollback would take its types back, and without a current build
+                // nothing would check the stored states.
+                self.builds.retain(|it| it.build.name != found.name);
+                self.assigned = self.decision;
+            }
             // A pruned build stays in the table only if a rollback can return to it.
             self.builds.retain(|it| !it.pruned || !it.replaced.is_empty());
         }

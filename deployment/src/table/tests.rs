@@ -331,6 +331,44 @@ fn a_type_belongs_to_one_owner() {
     assert!(matches!(bad, Err(DeploymentError::BadName { .. })), "{bad:?}");
 }
 
+/// Activates a first version of another bundle, which takes over the type `cart`.
+fn take_over_as(name: &str) -> DeploymentRequest {
+    let mut request = activate(name, "1");
+    if let DeploymentRequest::Activate { take_over, .. } = &mut request {
+        *take_over = true;
+    }
+    request
+}
+
+#[test]
+fn a_full_table_gets_room_from_a_current_build_that_has_lost_its_types() {
+    let mut deployer = Deployer::default();
+    let mut builds = Vec::new();
+    for number in 0..100 {
+        let build = deployer.request(take_over_as(&format!("cart{number}"))).unwrap();
+        assert_eq!(deployer.load(&build), BuildState::Current);
+        builds.push(build);
+    }
+    assert_eq!(deployer.request(take_over_as("fix")), Err(DeploymentError::TooMany { builds: 100 }));
+    assert_eq!(deployer.request(prune(None)), Err(DeploymentError::NothingToPrune));
+    assert!(matches!(deployer.request(prune(builds.last())), Err(DeploymentError::Needed { .. })));
+    deployer.request(prune(builds.first())).unwrap();
+    deployer.request(take_over_as("fix")).unwrap();
+}
+
+#[test]
+fn a_current_build_is_pruned_last_and_ends_the_rollbacks_of_its_bundle() {
+    let mut deployer = Deployer::default();
+    let (one, two) = (deployer.deploy("1"), deployer.deploy("2"));
+    let shop = deployer.request(take_over_as("shop")).unwrap();
+    deployer.load(&shop);
+    assert!(matches!(deployer.request(prune(Some(&two))), Err(DeploymentError::Needed { .. })));
+    deployer.request(prune(Some(&one))).unwrap();
+    deployer.request(prune(Some(&two))).unwrap();
+    assert_eq!(deployer.table.objects().collect::<Vec<_>>(), ["shop1"]);
+    assert_eq!(deployer.request(roll_back()), Err(DeploymentError::UnknownBuild { build: "cart".into() }));
+}
+
 fn event() -> impl Strategy<Value = (u8, u8, u8)> {
     (0..7_u8, 0..4_u8, any::<u8>())
 }

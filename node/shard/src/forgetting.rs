@@ -166,7 +166,7 @@ pub fn quiet_peers(
 }
 
 /// Whether a head shows that its step has deleted the actor.
-pub(crate) fn is_deleted(head: &HeadRow) -> bool {
+pub fn is_deleted(head: &HeadRow) -> bool {
     head.deleted == head.number || HeadRow { remainder: None, ..*head }.is_tombstone()
 }
 

@@ -90,7 +90,7 @@ pub use delivery::{
     WaitingMessage,
 };
 pub use error::ShardStateError;
-pub use forgetting::{ForgettingLimits, LastOfPeer, QuietPeers, ReleasedPeers, quiet_peers};
+pub use forgetting::{ForgettingLimits, LastOfPeer, QuietPeers, ReleasedPeers, is_deleted, quiet_peers};
 pub use history::{Damage, Histories, HistoryLimits, Proposal, Proposer};
 pub use horizon::{CutReason, Horizon};
 pub use keys::ActorKey;

@@ -155,11 +155,11 @@ pub fn show(
 }
 
 /// The plain fields of an actor after its newest step, as MessagePack; `None` if no step has set any yet.
-/// This reads less than [`show`].
+/// Also returns whether any of its collections has entries. This reads less than [`show`].
 ///
 /// # Errors
 /// [`ShardStateError::NotFound`] if the actor has no step.
-pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Vec<u8>>, ShardStateError> {
+pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<(Option<Vec<u8>>, bool), ShardStateError> {
     let head = read_head(actor, reads)?.ok_or(ShardStateError::NotFound)?;
     let objects = match StepObjects::read(reads, actor, &head.id) {
         // The actor was purged between the two reads.
@@ -168,7 +168,9 @@ pub fn newest_state(reads: &dyn Reads, actor: &ActorKey) -> Result<Option<Vec<u8
     };
     let core = SortedMap::tree(&objects, Some(objects.step().core()));
     let state = core.get_bytes(STATE).map_err(|error| objects.explain(error))?;
-    Ok(state.filter(|state| !state.is_empty()))
+    // The core names only collections that have entries.
+    let first = core.entries_from(FIELD).next().transpose().map_err(|error| objects.explain(error))?;
+    Ok((state.filter(|state| !state.is_empty()), first.is_some_and(|(name, _)| name.starts_with(FIELD))))
 }
 
 /// The deployed build whose code made the newest step of an actor. `None` if the actor has no step, or if the code

@@ -100,6 +100,26 @@ mod fleeting {
     }
 }
 
+/// A build whose carts store only a collection, and therefore no version.
+mod itemized {
+    use gritmesh_actor::{Map, actor, handlers};
+    use serde::{Deserialize, Serialize};
+
+    #[actor(name = "cart", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Cart {
+        items: Map<u64, u64>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Cart {
+        fn run(&mut self) -> (u64, u64) {
+            self.items.insert(&0, &1).unwrap();
+            (0, 7)
+        }
+    }
+}
+
 fn start(seed: u64) -> Sim {
     let builds = [
         ("one", Registry::new().with::<one::Cart>()),
@@ -107,6 +127,7 @@ fn start(seed: u64) -> Sim {
         ("three", Registry::new().with::<three::Cart>()),
         ("versioned", Registry::new().with::<versioned::Cart>()),
         ("fleeting", Registry::new().with::<fleeting::Cart>()),
+        ("itemized", Registry::new().with::<itemized::Cart>()),
         ("wider", Registry::new().with::<wider::Cart>().with::<wider::Coupon>()),
     ];
     Sim::new(seed).nodes(3).deployable(builds).start()
@@ -247,10 +268,20 @@ fn a_rollback_of_a_ramp_or_to_a_pruned_build_is_refused_if_states_would_be_unrea
 
 #[test]
 fn a_rollback_to_a_volatile_type_is_refused_if_states_are_stored() {
+    roll_back_to_volatile("one", 1);
+}
+
+#[test]
+fn a_rollback_to_a_volatile_type_is_refused_if_only_collections_are_stored() {
+    roll_back_to_volatile("itemized", 7);
+}
+
+/// A cart of this durable build stops a rollback. After a forced rollback, the cart keeps the build.
+fn roll_back_to_volatile(build: &str, number: u64) {
     let mut sim = start(6);
     deploy(&mut sim, "fleeting").unwrap();
-    let (client, durable) = (sim.client(), deploy(&mut sim, "one").unwrap());
-    assert_eq!(builds_of(&mut sim, "ann"), [1, 1, 1]);
+    let (client, durable) = (sim.client(), deploy(&mut sim, build).unwrap());
+    assert_eq!(builds_of(&mut sim, "ann"), [number; 3]);
     sim.advance(Duration::from_secs(2));
     let mut roll_back = |force| {
         let request = DeploymentRequest::Rollback { name: "shop".to_owned(), force };
@@ -304,12 +335,59 @@ fn a_reminder_that_is_not_due_yet_keeps_the_only_build_with_its_method() {
 }
 
 #[test]
+fn a_stored_message_to_an_actor_without_steps_keeps_the_only_durable_build() {
+    let mut sim = start(7);
+    let durable = deploy(&mut sim, "one").unwrap();
+    sim.advance(Duration::from_secs(20));
+    let node = Arc::clone(sim.node(0).unwrap());
+    // The message becomes due after the next deployment, and before two rounds of pruning have passed.
+    let delay = Duration::from_secs(15);
+    sim.block_on(async move { node.send_durably(run("ann"), delay).await }).unwrap().unwrap();
+    deploy(&mut sim, "fleeting").unwrap();
+    sim.advance(Duration::from_secs(100));
+    let needs = why_not_pruned(&mut sim, &durable).unwrap();
+    assert_eq!(needs, ["`run` of cart/ann waits, and its type is volatile in the current code"]);
+}
+
+#[test]
 fn the_same_content_under_another_version_does_not_keep_the_old_build() {
     let mut sim = start(8);
     let old = deploy(&mut sim, "one").unwrap();
     deploy_bundle(&mut sim, ("again", b"one"), None).unwrap();
     builds_of(&mut sim, "ann");
     assert_eq!(why_not_pruned(&mut sim, &old), Ok(Vec::new()));
+}
+
+#[test]
+fn a_current_build_that_has_lost_its_types_is_pruned_unless_a_state_needs_it() {
+    for (content, is_needed) in [("two", false), ("fleeting", true)] {
+        let mut sim = start(8);
+        let (client, old) = (sim.client(), deploy(&mut sim, "one").unwrap());
+        builds_of(&mut sim, "ann");
+        let deployments = client.deployments();
+        let request = DeploymentRequest::Activate {
+            name: "other".to_owned(),
+            version: content.to_owned(),
+            object: sim.block_on(deployments.store(content.as_bytes().to_vec())).unwrap().unwrap(),
+            types: Vec::new(),
+            schema: String::new(),
+            ramp: None,
+            if_current: None,
+            take_over: true,
+        };
+        sim.block_on(deployments.decide(request)).unwrap().unwrap();
+        sim.advance(Duration::from_secs(100));
+        let pruned = sim.block_on(deployments.prune(Some(old.build_id), false)).unwrap();
+        match pruned {
+            Ok(_) => assert!(!is_needed, "the only build that can read a state is pruned"),
+            Err(failure) => {
+                assert!(
+                    is_needed && failure.detail.contains("cannot read the state of cart/ann"),
+                    "{failure}"
+                );
+            }
+        }
+    }
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Forgetting {
             actors.last().filter(|_| actors.len() == limit).map(|(_, address, _)| address.to_string());
         self.pauses_until = self.after.is_none().then(|| now + limits.shard.forgetting.quiet);
         // Most actors have short histories, and then need no further read.
-        actors.retain(|(_, _, steps)| *steps >= limits.shard.forgetting.steps);
+        actors.retain(|(_, _, head)| head.number >= limits.shard.forgetting.steps);
         actors.retain(|(actor, _, _)| self.postponed.lock().is_due(actor));
         if actors.is_empty() {
             return;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use gritmesh_runtime::ActorAddress;
-use gritmesh_shard::{ActorKey, ShardStateError, newest_state};
+use gritmesh_shard::{ActorKey, ShardStateError, is_deleted, newest_state};
 
 use super::Node;
 use super::stored::{FIXED_BYTES, Heads, SCANNED_MAX, fits, join};
@@ -40,14 +40,14 @@ pub(super) async fn page(
     let until = node.environment.clock.now() + PAGE_TIME_MAX;
     let (mut scanned, mut bytes) = (0, 0);
     let mut heads = Heads::after(node, query);
-    for (key, address, steps) in &mut heads {
+    for (key, address, head) in &mut heads {
         scanned += 1;
-        if fits(query, &address) {
+        if fits(query, &address) && !is_deleted(&head) {
             page.evaluated += 1;
             if let Some((version, skipped)) = evaluate(node, expression, &key, &address) {
                 let (actor, node) = (address.to_string(), node.info.name.clone());
                 bytes += actor.len() + node.len() + skipped.as_ref().map_or(0, String::len) + FIXED_BYTES;
-                page.actors.push(FoundStatus { actor, steps, node, version, skipped });
+                page.actors.push(FoundStatus { actor, steps: head.number, node, version, skipped });
             }
             if page.evaluated.is_multiple_of(EVALUATED_AT_ONCE) {
                 yield_once().await;
@@ -72,14 +72,16 @@ fn evaluate(
     key: &ActorKey,
     address: &ActorAddress,
 ) -> Option<(Option<u32>, Option<String>)> {
-    let state = match newest_state(&*node.environment.disk, key) {
-        Ok(state) => state,
+    let (state, has_entries) = match newest_state(&*node.environment.disk, key) {
+        Ok(newest) => newest,
         // The shard has just moved to another node.
         Err(ShardStateError::NotFound) => return None,
         Err(error) => return Some((None, Some(format!("its state cannot be read: {error}")))),
     };
     let version = state.as_deref().map(gritmesh_actor::stored_version);
-    match expression.matches(address, version, state.as_deref()) {
+    // Collections without plain fields count as version 0, and rollbacks must find them. The result still has no
+    // version: only a migration shows whether their values are outdated.
+    match expression.matches(address, version.or_else(|| has_entries.then_some(0)), state.as_deref()) {
         Ok(true) => Some((version, None)),
         Ok(false) => None,
         Err(reason) => Some((version, Some(reason))),

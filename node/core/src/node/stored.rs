@@ -7,7 +7,7 @@
 //! ends at the earliest actor at which any node has stopped, because all nodes have scanned at least that far.
 
 use gritmesh_runtime::{ActorAddress, Reads, Token};
-use gritmesh_shard::{ActorKey, stored_actors};
+use gritmesh_shard::{ActorKey, HeadRow, is_deleted, stored_actors};
 
 use super::Node;
 use crate::requests::LISTED_BYTES_MAX;
@@ -28,11 +28,11 @@ pub(super) const FIXED_BYTES: usize = 48;
 pub(super) fn page(node: &Node, query: &StoredQuery, limit: usize) -> StoredPage {
     let mut page = StoredPage { actors: Vec::new(), scanned_to: None, shards: 0 };
     let (mut heads, mut scanned, mut bytes) = (Heads::after(node, query), 0, 0);
-    for (_, address, steps) in &mut heads {
+    for (_, address, head) in &mut heads {
         scanned += 1;
-        if fits(query, &address) {
+        if fits(query, &address) && !is_deleted(&head) {
             let node = node.info.name.clone();
-            let status = StoredStatus { actor: address.to_string(), steps, node };
+            let status = StoredStatus { actor: address.to_string(), steps: head.number, node };
             bytes += status.actor.len() + status.node.len() + FIXED_BYTES;
             page.actors.push(status);
         }
@@ -44,8 +44,8 @@ pub(super) fn page(node: &Node, query: &StoredQuery, limit: usize) -> StoredPage
     StoredPage { shards: heads.shards, ..page }
 }
 
-/// Iterates over the heads in the shards that a node leads. Yields each actor's key, its address, and the number of its
-/// steps.
+/// Iterates over the heads in the shards that a node leads. Yields each actor's key, address and head. Deleted actors
+/// are included, because cuts and purges must find them.
 pub(super) struct Heads<'a> {
     disk: &'a dyn Reads,
     /// The token ranges of the shards that still have heads to read, in reverse order.
@@ -59,7 +59,7 @@ pub(super) struct Heads<'a> {
     pub(super) shards: u32,
 }
 
-type Head = (ActorKey, ActorAddress, u64);
+type Head = (ActorKey, ActorAddress, HeadRow);
 
 impl<'a> Heads<'a> {
     /// Starts after the actor `query.after`, or at the first head if there is none.

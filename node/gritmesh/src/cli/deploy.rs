@@ -242,7 +242,7 @@ fn why_not_pruned(arguments: &BuildArguments, output: &Output) -> Result<(), Com
     reasons.iter().for_each(|reason| output.line(reason));
     if reasons.is_empty() {
         output.line(
-            "nothing needs this build: it will be pruned; a rollback can load it again if it was current",
+            "nothing needs this build: it can be pruned; a rollback can load it again if a newer version replaced it",
         );
     }
     Ok(())

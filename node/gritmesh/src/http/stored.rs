@@ -62,7 +62,7 @@ pub(super) struct Stored {
 
 /// Lists durable actors that have a state, in memory or not, page by page
 ///
-/// With `where`, a page may be short or empty although there are more actors: `next` says where to continue.
+/// A page may be short or empty although there are more actors: `next` says where to continue.
 #[utoipa::path(
     get,
     path = "/v1/stored",

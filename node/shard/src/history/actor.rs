@@ -205,6 +205,23 @@ impl ActorHistory {
         Ok(forgets_senders || forgets_receivers)
     }
 
+    /// Whether the newest step has plain fields or collections.
+    fn has_values(&self) -> bool {
+        self.state.is_some() || self.core.len() > 1
+    }
+
+    /// Whether a step only records that a deleted actor has refused a call or message. Such a step must delete the
+    /// actor again, or an empty actor would stay forever. The answer and the dead letter have rows of their own, which
+    /// outlast the step and delay the purge. A step that succeeds begins a new actor, whose history must be kept.
+    fn stays_deleted(&self, draft: &Draft) -> bool {
+        let is_refusal = draft.dead_letter.is_some() || matches!(draft.answer, Some(Err(_)));
+        let has_effects = draft.state.is_some()
+            || !draft.collections.is_empty()
+            || !draft.sends.is_empty()
+            || !draft.reminders.is_empty();
+        is_refusal && !has_effects && !self.has_values() && self.newest.is_some_and(|newest| newest.deletes)
+    }
+
     /// Wraps `on_commit`, so that a refused step marks the history as broken.
     fn track_outcome(&self, on_commit: OnCommit) -> OnCommit {
         let (broken, undecided) = (Arc::clone(&self.broken), Arc::clone(&self.undecided));
@@ -328,7 +345,8 @@ impl Persistence for ActorHistory {
         if let Some(code) = self.broken.get() {
             return on_commit(Err(aborted(*code)));
         }
-        let Some(draft) = step else { return self.observe(on_commit) };
+        let Some(mut draft) = step else { return self.observe(on_commit) };
+        draft.deletes |= self.stays_deleted(&draft);
         let mut objects = Vec::with_capacity(4);
         if draft.method == FORGET_PEERS && matches!(draft.origin, InvocationSource::Call) {
             match self.forget_peers(&mut objects) {
@@ -345,7 +363,7 @@ impl Persistence for ActorHistory {
             InvocationSource::Message { from, .. } if !draft.sends.is_empty() => Some(ActorKey::of(from)),
             _ => None,
         };
-        let deletes_state = draft.deletes && (self.state.is_some() || self.core.len() > 1);
+        let deletes_state = draft.deletes && self.has_values();
         let frees_space = deletes_state || self.pool.proposer.frees_space(&self.address, &draft.method);
         match self.build_step(draft, objects) {
             Ok((step, volatile)) => {

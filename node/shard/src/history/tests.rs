@@ -462,7 +462,7 @@ fn a_large_state_is_readable_after_steps_that_do_not_change_it() {
     let shown = crate::show(&*shard.replica.tables, &address(ALICE), None).unwrap();
     assert_eq!((shown.number, shown.state.as_deref(), shown.peers), (2, Some(&state[..]), (0, 1)));
     let newest = |name| crate::newest_state(&*shard.replica.tables, &ActorKey::of(&address(name)));
-    assert_eq!(newest(ALICE).unwrap(), Some(state));
+    assert_eq!(newest(ALICE).unwrap(), (Some(state), false));
     assert!(matches!(newest(BOB), Err(crate::ShardStateError::NotFound)));
     let mut history = shard.open(ALICE);
     let (on_commit, result) = on_commit();

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use gritmesh_actor::{DedupResult, Draft, InvocationSource, Outgoing};
-use gritmesh_runtime::FailureCode;
+use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_testkit::MemoryDisk;
 use proptest::prelude::*;
 
@@ -125,6 +125,61 @@ fn an_actor_with_anything_else_is_not_purged() {
         drafts.into_iter().for_each(|draft| drop(commit(&mut shard, ALICE, draft)));
         shard.cut(1, &CutLimits::PRODUCTION);
         assert_eq!(plan(&shard, ALICE), None);
+    }
+}
+
+fn refusal() -> Failure {
+    Failure::new(FailureCode::ActorError, "no such account")
+}
+
+/// A call with an idempotency key that changes nothing.
+fn keyed_call(answer: Result<Vec<u8>, Failure>) -> Draft {
+    let origin = InvocationSource::Keyed { key: b"k".as_slice().into(), request: None };
+    Draft { answer: Some(answer), ..Draft::new("cancel".into(), origin) }
+}
+
+#[test]
+fn a_deleted_actor_that_refuses_is_purged_after_its_answers_and_letters() {
+    let mut shard = shard();
+    commit(&mut shard, ALICE, state_draft(b"open"));
+    delete(&mut shard, ALICE);
+    let call = keyed_call(Err(refusal()));
+    let letter = Draft { dead_letter: Some(refusal()), ..Draft::new("pay".into(), message(1, 1, 0)) };
+    commit(&mut shard, ALICE, call.clone());
+    commit(&mut shard, ALICE, letter.clone());
+    shard.cut(u64::MAX, &CutLimits::PRODUCTION);
+    assert!(read_head(&key(ALICE), &*shard.replica.tables).unwrap().unwrap().is_tombstone());
+    let mut history = shard.open(ALICE);
+    assert_eq!(history.deduplicate(&call.origin), DedupResult::CachedReply(Err(refusal())));
+    assert_eq!(history.deduplicate(&letter.origin), DedupResult::Duplicate);
+    assert_eq!(shard.replica.tables.rows_of(disk_tables::DEAD_LETTER), 1);
+    let answer = key(ALICE).with(&keys::idempotency_suffix(b"k"));
+    for removal in [
+        Command::ExpireIdempotencyRecords { keys: vec![answer.into()] },
+        Command::DropDeadLetter { receiver: key(ALICE), sender: key(BOB), sequence: 1 },
+    ] {
+        assert_eq!(plan(&shard, ALICE), None, "before {removal:?}");
+        shard.replica.commit(&[removal]);
+    }
+    purge_now(&mut shard, ALICE);
+    assert_eq!(rows(&shard.replica.tables).len(), 1);
+}
+
+#[test]
+fn only_a_refusal_right_after_a_deletion_deletes_again() {
+    let refused = || keyed_call(Err(refusal()));
+    let with_state = |draft: Draft| Draft { state: Some(vec![1]), ..draft };
+    let empty = Draft::new("look".into(), InvocationSource::Call);
+    for (before, last) in [
+        (vec![], refused()),
+        (vec![deletion()], keyed_call(Ok(Vec::new()))),
+        (vec![deletion()], with_state(refused())),
+        (vec![deletion(), empty], refused()),
+        (vec![with_state(deletion())], refused()),
+    ] {
+        let mut shard = shard();
+        before.into_iter().for_each(|draft| drop(commit(&mut shard, ALICE, draft)));
+        assert!(matches!(commit(&mut shard, ALICE, last), Outcome::Stepped(step) if !step.deletes));
     }
 }
 

@@ -17,8 +17,8 @@ pub type RowPage<T> = (Vec<T>, Option<Vec<u8>>);
 /// The maximum number of rows on a page. They are read in about a millisecond.
 const PAGE_ROWS: usize = 500;
 
-/// Lists the durable actors that have a stored state in a range of tokens, in key order. Each comes with its
-/// number of steps. Starts after the actor `after` and returns at most `limit` actors.
+/// Lists the durable actors that have a head in a range of tokens, in key order. This includes deleted actors
+/// until they are purged. Starts after the actor `after` and returns at most `limit` actors.
 ///
 /// # Errors
 /// If the disk cannot be read, or a row is damaged.
@@ -27,7 +27,7 @@ pub fn stored_actors(
     tokens: (Token, Token),
     after: Option<&ActorKey>,
     limit: usize,
-) -> Result<Vec<(ActorKey, ActorAddress, u64)>, ShardStateError> {
+) -> Result<Vec<(ActorKey, ActorAddress, HeadRow)>, ShardStateError> {
     let range = keys::token_range(tokens.0, tokens.1);
     // No actor's key is a prefix of another, so this key plus a zero byte sorts before the next actor.
     let behind = after.map(|after| after.with(&[0])).filter(|behind| *behind > range.start);
@@ -39,7 +39,7 @@ pub fn stored_actors(
     let read = |(key, row): (Vec<u8>, Vec<u8>)| {
         let key = ActorKey::read(key.into())?;
         let address = key.address()?;
-        Ok((key, address, HeadRow::decode(row)?.number))
+        Ok((key, address, HeadRow::decode(row)?))
     };
     rows.into_iter().map(read).collect()
 }

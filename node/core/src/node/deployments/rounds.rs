@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gritmesh_actor::Actor;
 use gritmesh_deployment::{
-    Build, BuildState, DeployedBuild, DeploymentEvent, DeploymentRequest, DeploymentSurvey,
+    Build, BuildState, BuildTable, DeployedBuild, DeploymentEvent, DeploymentRequest, DeploymentSurvey,
 };
 use gritmesh_runtime::{Failure, NodeId};
 use gritmesh_shard::head;
@@ -174,10 +174,7 @@ fn has_stragglers(build: &DeployedBuild, event: &DeploymentEvent, reports: &[Dep
 /// Finds out whether replaced builds are still needed, and prunes those that have not been needed for a whole round.
 async fn prune(node: &Arc<Node>) {
     let table = node.hosting.builds.table();
-    let is_replaced =
-        |build: &&DeployedBuild| matches!(build.build.state, BuildState::Draining | BuildState::Drained);
-    let replaced: Vec<&DeployedBuild> = table.builds().filter(is_replaced).collect();
-    for build in replaced {
+    for build in to_survey(&table) {
         let (needs, build_id) = (why_needed(node, build).await, build.build.build_id.clone());
         let event = match (build.build.state, needs.is_empty()) {
             (BuildState::Drained, true) => {
@@ -195,9 +192,39 @@ async fn prune(node: &Arc<Node>) {
     }
 }
 
+/// The replaced builds whose state a survey can change. A survey asks all nodes, and may read many actors.
+fn to_survey(table: &BuildTable) -> Vec<&DeployedBuild> {
+    let may_change = |build: &&DeployedBuild| match build.build.state {
+        BuildState::Draining => table.why_needed(build).is_empty(),
+        state => state == BuildState::Drained,
+    };
+    table.builds().filter(may_change).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_build_with_a_type_is_not_surveyed() {
+        let mut table = BuildTable::default();
+        for (version, actor_type) in [("1", "coupon"), ("2", "cart"), ("3", "cart")] {
+            let request = DeploymentRequest::Activate {
+                name: "shop".to_owned(),
+                version: version.to_owned(),
+                object: version.to_owned(),
+                types: vec![actor_type.to_owned()],
+                schema: String::new(),
+                ramp: None,
+                if_current: None,
+                take_over: false,
+            };
+            let event = DeploymentEvent::Requested(request, DeploymentSurvey::default());
+            let build_id = table.handle(0, event).unwrap().build_id;
+            table.handle(0, DeploymentEvent::Loaded { build_id, loaded: 1, nodes: 1 }).unwrap();
+        }
+        assert_eq!(to_survey(&table), [table.find("2").unwrap()]);
+    }
 
     #[test]
     fn a_node_that_stays_behind_asks_each_member_in_turn() {

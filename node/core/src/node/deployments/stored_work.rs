@@ -4,7 +4,8 @@
 //! If the schemas are compatible, no actor is read.
 //!
 //! **Deliberately absent.** A search for states that the newer code cannot read although their version matches. Such a
-//! state looks like any other until the newer code loads it.
+//! state looks like any other until the newer code loads it. A search for messages from outside that are not due yet:
+//! the pages of reminders omit them.
 
 use std::ops::RangeInclusive;
 
@@ -33,7 +34,8 @@ pub(super) async fn find(
             let found = search.reminder(name, |it| is_only_in(&**old, newer.as_deref(), &it.method)).await?;
             reasons.extend(found.map(|found| {
                 let (name, actor, method) = (found.name, found.actor, found.method);
-                format!("reminder `{name}` of {actor} will call `{method}`, and the current code lacks this method")
+                let lack = describe_lack(&**old, newer.as_deref());
+                format!("reminder `{name}` of {actor} will call `{method}`, and {lack}")
             }));
         }
     }
@@ -47,12 +49,24 @@ fn has_more_methods(old: &dyn ActorType, newer: Option<&dyn ActorType>) -> bool 
     names.any(|method| is_only_in(old, newer, method))
 }
 
-/// Whether the old code has this method, and the newer code lacks it.
+/// Whether the old code has this method, and the newer code cannot run stored calls of it.
 pub(super) fn is_only_in(old: &dyn ActorType, newer: Option<&dyn ActorType>, method: &str) -> bool {
     let has_it = |of_type: &dyn ActorType| {
         !of_type.check(method, &[]).is_err_and(|failure| failure.code == FailureCode::UnknownMethod)
     };
-    has_it(old) && !newer.is_some_and(has_it)
+    has_it(old) && (is_made_volatile(old, newer) || !newer.is_some_and(has_it))
+}
+
+/// Says why the newer code cannot run a method for which [`is_only_in`] holds.
+pub(super) fn describe_lack(old: &dyn ActorType, newer: Option<&dyn ActorType>) -> &'static str {
+    match is_made_volatile(old, newer) {
+        true => "its type is volatile in the current code",
+        false => "the current code lacks this method",
+    }
+}
+
+fn is_made_volatile(old: &dyn ActorType, newer: Option<&dyn ActorType>) -> bool {
+    old.info().durable && newer.is_some_and(|newer| !newer.info().durable)
 }
 
 /// The state versions that the old code can read but the newer code cannot.

@@ -9,7 +9,7 @@ use super::builds_here::Bundle;
 use super::follow::loaded;
 use super::report::{DeploymentReport, ask_all, own};
 use super::search::{ANSWER_TIME, Search, SearchError};
-use super::stored_work::{self, is_only_in};
+use super::stored_work::{self, describe_lack, is_only_in};
 use crate::deployments::LoadedBuild;
 use crate::node::Node;
 use crate::status::{StuckKind, StuckStatus};
@@ -22,6 +22,8 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
         other.build.state.is_running()
             && other.build.object == *object
             && other.build.build_id != build.build.build_id
+            // A current build that has lost its types may be pruned at the same time.
+            && !table.why_needed(other).is_empty()
     };
     if table.builds().any(runs_same_code) {
         return reasons;
@@ -38,9 +40,12 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
         reasons.extend(why_not_known(node, object, &reports));
         return reasons;
     };
-    // An operator can make a replaced build inactive, so an inactive build may have run.
-    let may_have_run =
-        matches!(build.build.state, BuildState::Draining | BuildState::Drained | BuildState::Inactive);
+    // An operator can make a replaced build inactive, so an inactive build may have run. Other bundles can take
+    // over the types of a current build.
+    let may_have_run = matches!(
+        build.build.state,
+        BuildState::Draining | BuildState::Drained | BuildState::Inactive | BuildState::Current
+    );
     let work = waiting_work(node, &loaded, may_have_run).await;
     reasons.extend(work.unwrap_or_else(|error| vec![format!("the waiting work is not known: {error}")]));
     reasons
@@ -92,10 +97,9 @@ async fn stuck_work(node: &Node, search: &Search<'_>, old: &LoadedBuild) -> Resu
             None => false,
         };
         let found = search.stuck(of_type.info().name, needs_old).await?;
+        let lack = describe_lack(&**of_type, newer.as_deref());
         reasons.extend(found.into_iter().map(|stuck| match &stuck.method {
-            Some(method) => {
-                format!("`{method}` of {} waits, and the current code lacks this method", stuck.actor)
-            }
+            Some(method) => format!("`{method}` of {} waits, and {lack}", stuck.actor),
             None => format!("the current code cannot read the state of {}", stuck.actor),
         }));
     }

@@ -25,10 +25,7 @@ pub(super) struct StoredList {
 
 pub(super) fn run(arguments: &ActorArguments, output: &Output) -> Result<(), CommandError> {
     let client = arguments.connection.client()?;
-    let listed = match &arguments.expression {
-        None => fetch(&client, arguments, arguments.after.as_deref(), arguments.limit)?,
-        Some(_) => search(&client, arguments)?,
-    };
+    let listed = search(&client, arguments)?;
     if output.is_json() {
         output.json(&serde_json::to_value(&listed).expect("a list has a JSON form"));
         return Ok(());
@@ -62,7 +59,7 @@ fn print(listed: &StoredList, is_search: bool, output: &Output) {
 }
 
 /// Requests pages until there are enough actors. A page may have fewer actors than requested, even if it is
-/// not the last page.
+/// not the last page. After many deletions it may be empty, even without a filter.
 fn search(client: &HttpClient, arguments: &ActorArguments) -> Result<StoredList, ApiError> {
     let bar = ProgressBar::new_spinner();
     let mut listed = fetch(client, arguments, arguments.after.as_deref(), arguments.limit)?;

@@ -442,6 +442,22 @@ async fn stored_actors_are_listed_page_by_page() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_actor_is_not_listed_while_its_tombstone_stays() {
+    let node = start_ready().await;
+    // The answer to a call with a key keeps the tombstone.
+    keyed(&node, "/v1/call/counter/a/add", "k", "1");
+    node.post("/v1/call/counter/b/add", "1");
+    let stored = |query: &str| addresses(&node.get(&format!("/v1/stored?type=counter{query}")));
+    until("both are in the tables", || stored("") == ["counter/a", "counter/b"]).await;
+    assert_eq!(node.post("/v1/actors/counter/a/delete", "").status, 200);
+    until("the deleted actor leaves the list", || stored("") == ["counter/b"]).await;
+    assert_eq!(stored("&where=true"), ["counter/b"]);
+    assert_eq!(node.get("/v1/actors/counter/a/log").status, 200, "the tombstone is still there");
+    node.post("/v1/call/counter/a/add", "1");
+    until("a new actor with this address is listed", || stored("") == ["counter/a", "counter/b"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_disk_shows_whose_data_it_has() {
     let node = start_ready().await;
     node.post("/v1/call/counter/alice/add", "1");

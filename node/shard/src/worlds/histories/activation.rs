@@ -31,6 +31,8 @@ pub(super) struct Activation {
     pub(super) data: ActorData,
     /// Whether the newest step has values. During a turn, `data` already has the changes of the next step.
     has_values: bool,
+    /// Whether the history knows that the newest step has deleted the actor.
+    is_deleted: bool,
     /// The rows that this activation has written or deleted, each with the number of its step.
     pub(super) rows: BTreeMap<Place, (usize, Option<Bytes>)>,
     /// The number of dead letters at load time plus those that this activation has made, and the limit of letters.
@@ -51,6 +53,8 @@ impl Activation {
             number: steps.len(),
             data: steps.last().map(|step| step.data.clone()).unwrap_or_default(),
             has_values: steps.last().is_some_and(|step| step.data.has_values()),
+            // At the first format level, a head does not record that the actor's first step is a deletion.
+            is_deleted: steps.len() > 1 && steps.last().is_some_and(|step| step.deletes),
             rows: BTreeMap::new(),
             letters: (leader.written().letters(actor).len(), limits.letters),
             is_broken: Rc::default(),
@@ -74,7 +78,7 @@ impl Activation {
         leader: &mut Leader,
         rows: impl FnOnce(ObjectId, &mut ActorData) -> Vec<(Place, Option<Bytes>)>,
     ) -> Checked<Box<StepCommand>> {
-        let (deletes, (on_commit, result)) = (draft.deletes, on_commit());
+        let (deletes, (on_commit, result)) = (draft.deletes || self.stays_deleted(&draft), on_commit());
         let volatile = draft.sends.iter().filter(|sent| !sent.durable).count();
         let caused_by = match &draft.origin {
             InvocationSource::Message { from, .. } if !draft.sends.is_empty() => Some(ActorKey::of(from)),
@@ -86,10 +90,12 @@ impl Activation {
         let Command::Step(step) = proposal.command.clone() else {
             return Err("a proposal is no step".into());
         };
+        same("whether the step deletes the actor", step.deletes, deletes)?;
         same("whether a full disk accepts the step", proposal.frees_space, deletes && self.has_values)?;
         same("the cause of the messages", &proposal.caused_by, &caused_by)?;
         same("the messages to volatile actors", proposal.volatile.len(), volatile)?;
         self.has_values = self.data.has_values();
+        self.is_deleted = deletes;
         let rows = rows(step.head, &mut self.data);
         self.number += 1;
         self.rows.extend(rows.iter().map(|(place, row)| (place.clone(), (self.number, row.clone()))));
@@ -100,6 +106,13 @@ impl Activation {
             ProposedStep { model, on_commit: proposal.on_commit, is_broken: Rc::clone(&self.is_broken) };
         leader.propose(self.actor, proposal.command, Some(proposed));
         Ok(step)
+    }
+
+    /// Whether a deleted actor refuses a call or message, and does nothing else.
+    fn stays_deleted(&self, draft: &Draft) -> bool {
+        let is_refusal = draft.dead_letter.is_some() || matches!(draft.answer, Some(Err(_)));
+        let rest = Draft { dead_letter: None, ..draft.clone() };
+        self.is_deleted && !self.has_values && is_refusal && rest.is_empty()
     }
 
     /// Checks that the history makes no step after a refused one.

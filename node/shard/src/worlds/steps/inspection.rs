@@ -33,9 +33,9 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
     }
     counts.sort_by(|one, other| one.0.as_bytes().cmp(other.0.as_bytes()));
     let limit = pick(rng, &[1, 2, 9]);
-    same("the first actors", &stored_actors(shard.reads(), ALL, None, limit)?[..], &counts[..limit.min(3)])?;
+    same("the first actors", &counted(shard.reads(), None, limit)?[..], &counts[..limit.min(3)])?;
     for (at, (key, actor, _)) in counts.iter().enumerate() {
-        same("the next actors", &stored_actors(shard.reads(), ALL, Some(key), 9)?[..], &counts[at + 1..])?;
+        same("the next actors", &counted(shard.reads(), Some(key), 9)?[..], &counts[at + 1..])?;
         let (tokens, first) = ((actor.token(), actor.token()), &counts[0].0);
         let listed = stored_actors(shard.reads(), tokens, Some(first), 9)?;
         same("the actors of a later shard", listed.len(), usize::from(at > 0))?;
@@ -55,6 +55,16 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
         &pauses[..limit.min(pauses.len())],
     )?;
     same("a page of paused actors", paused_page(shard.reads(), ALL, None)?.0, pauses)
+}
+
+/// The stored actors, each with its number of steps.
+fn counted(
+    reads: &dyn Reads,
+    after: Option<&ActorKey>,
+    limit: usize,
+) -> Checked<Vec<(ActorKey, ActorAddress, u64)>> {
+    let heads = stored_actors(reads, ALL, after, limit)?;
+    Ok(heads.into_iter().map(|(key, actor, head)| (key, actor, head.number)).collect())
 }
 
 /// Makes some steps, and returns them newest first.
@@ -84,7 +94,7 @@ fn make_steps(rng: &mut Rng, shard: &mut SimpleShard, actor: &ActorAddress) -> C
         let shown = show(shard.reads(), actor, None)?;
         let senders = received.iter().filter(|last| **last > 0).count() as u64;
         same("the newest step", (shown.number, &shown.state, shown.peers.0), (number, &state, senders))?;
-        same("the newest state", &newest_state(shard.reads(), &ActorKey::of(actor))?, &state)?;
+        same("the newest state", &newest_state(shard.reads(), &ActorKey::of(actor))?.0, &state)?;
     }
     Ok(steps)
 }

@@ -64,8 +64,10 @@ impl Model {
 
     /// Whether a build is needed even if no work on the nodes needs it.
     pub(super) fn is_needed(&self, build: &Build) -> bool {
+        let has_others = self.builds().any(|it| it.build.name == build.name && it.build != *build);
         is_loading(build.state)
-            || build.state.is_running()
+            || build.state == BuildState::Ramping
+            || (build.state == BuildState::Current && has_others)
             || build.types.iter().any(|of| self.last_with(of) == Some(build))
     }
 
@@ -275,6 +277,9 @@ impl Model {
         }
         if !dry_run {
             self.records[at].is_pruned = true;
+            if build.state == BuildState::Current {
+                self.returns.remove(&build.name);
+            }
             let returns: Vec<&String> = self.returns.values().flatten().collect();
             self.records.retain(|it| !it.is_pruned || returns.contains(&&it.build.build_id));
         }
