@@ -66,7 +66,8 @@ impl Name {
                 self.resolved.insert(*address, now);
             }
         }
-        self.resolved.retain(|_, at| now - *at < settle);
+        // The addresses of this lookup stay even if `settle` is zero.
+        self.resolved.retain(|_, at| *at == now || now - *at < settle);
         self.is_confirmed = before.iter().eq(self.resolved.keys());
         if !self.is_confirmed {
             self.since = now;

@@ -221,3 +221,14 @@ fn the_ipv6_address_of_this_machine_need_not_answer_if_there_are_further_seeds()
     assert!(!founds_among(&THREE, 4, Some(3)), "the address of another machine must answer");
     assert!(!founds_among(&THREE[..1], 1, None), "a stopped node at that address may have a cluster");
 }
+
+#[test]
+fn the_addresses_of_a_name_are_dialled_if_the_founder_does_not_wait() {
+    let options = Options { found_after: Duration::ZERO, ..Options::default() };
+    let (seeds, own_addresses) = (vec!["gm:7946".into()], vec![address(2)]);
+    let start = Start { info: info(2), types: Vec::new(), cluster: None, seeds, own_addresses };
+    let mut bench = Bench::started(&Seed::from_number(1), options, start);
+    let other = info(1).peer_address;
+    let effects = bench.handle(Event::Resolved { name: "gm:7946", addresses: &[other] });
+    assert!(dialled(&effects).contains(&other.to_string().as_str()), "{effects:?}");
+}
