@@ -42,7 +42,8 @@ pub enum StartError {
     /// The database exists, but the key of the node to which it belongs is lost or replaced.
     #[error(
         "the data directory {} belongs to node {}, but `identity.key` was lost or replaced: restore it from a backup, \
-         or, if other nodes have the data, start with an empty directory and run `gritmesh node replace`",
+         unless the node has run with another key since; or, if other nodes have the data, start with an empty \
+         directory and run `gritmesh node replace`",
         directory.display(),
         owner.short()
     )]
