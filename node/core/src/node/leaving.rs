@@ -91,7 +91,7 @@ async fn wait_for_relayed_calls(node: &Node) {
     }
     let (clock, spawn) = (&node.environment.clock, &node.environment.spawn);
     let end = clock.now() + RELAYED_LIMIT;
-    let others = node.cluster.members().active().count() > 1;
+    let others = node.cluster.members().active().any(|(id, _)| *id != node.info.node_id);
     let (mut received, mut quiet_since) = (node.metrics.received.get(), clock.now());
     while others && clock.now() < end.min(quiet_since + QUIET_TIME) {
         spawn.sleep_until(clock.now() + CHECK_EVERY).await;
