@@ -67,8 +67,10 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drill.report_unrepaired();
     }
     match shards {
-        1 if seed % 8 == 7 => drill.replace_leader(),
-        1 => drill.replace_replica(),
+        1 => {
+            drill.replace_replica();
+            drill.replace_leader();
+        }
         _ => drill.pass_unreadable_claim(victim),
     }
     finish(&drill.sim)
