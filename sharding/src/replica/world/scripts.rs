@@ -15,7 +15,7 @@ mod subject;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 23] = [
+const SCRIPTS: [fn(Rng); 24] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -39,6 +39,7 @@ const SCRIPTS: [fn(Rng); 23] = [
     records::damaged_sole_voter,
     refusing::follower,
     refusing::leader,
+    leaving::end_of_move,
 ];
 
 /// Plays each script once.

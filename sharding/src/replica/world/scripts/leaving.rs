@@ -8,7 +8,8 @@ use gritmesh_testkit::pick;
 use super::records::key_of;
 use super::subject::{BASE, EPOCH, LEADER, ME, Subject, TERM, heartbeat, id, message, vote};
 use crate::disk_tables;
-use crate::replica::message::{Body, Message};
+use crate::replica::member::{Reconfiguration, ReconfigureStep};
+use crate::replica::message::{Body, LogEntry, Message};
 use crate::replica::record::{Field, delete_entries};
 use crate::replica::world::damage::flip_bit;
 use crate::replica::world::{SHARD, node};
@@ -73,6 +74,50 @@ fn check_tombstone(it: &Subject, tombstone: Tombstone, next: u64) {
     let to = ReplicaId::of(node(ME), SHARD, Epoch(next));
     let request = Message::new(SHARD, Epoch(next), id(LEADER), to, TERM + 1, vote(false, TERM, None));
     assert!(!request.header.may_join(read), "a candidate creates a replica");
+}
+
+/// A move removes the subject. Its tombstone tells a candidate that the end of the move is committed, because the
+/// remaining voters may have no other way to learn that.
+pub(super) fn end_of_move(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    let enter = ReconfigureStep::EnterJoint { promote: Vec::new(), remove: vec![id(ME), id(2)] };
+    append_change(&mut it, EPOCH.0 + 1, enter);
+    let commands = 1 + it.rng.below(3);
+    it.append(commands, 8, true);
+    let end = append_change(&mut it, EPOCH.0 + 2, ReconfigureStep::LeaveJoint);
+    assert!(!it.is_removed, "a replica leaves before the end of its move is committed");
+    // The subject applies the entry itself, or a member reports it.
+    let mut news = match it.rng.chance(0.7) {
+        true => message(LEADER, TERM, heartbeat(end, 1)),
+        false => message(LEADER, 0, Body::Removed { commit: end, commit_term: TERM }),
+    };
+    news.header.epoch = Epoch(EPOCH.0 + 2);
+    assert_eq!(it.deliver(LEADER, &news), Ok(()));
+    assert!(it.is_removed, "a replica stays after {news:?}");
+    let tombstone = it.replica.tombstone();
+    check_tombstone(&it, tombstone, EPOCH.0 + 3);
+    for pre in [true, false] {
+        let body = Body::Vote {
+            pre,
+            index: end,
+            log_term: TERM,
+            commit: end - 1,
+            commit_term: TERM,
+            transfer: None,
+        };
+        let answer = tombstone.answer(&message(LEADER, TERM + 1, body).encode());
+        let answer = answer.map(|bytes| Message::decode(&bytes).expect("the answer is valid").body);
+        let expected = Body::VoteAnswer { pre, reject: true, commit: end, commit_term: TERM };
+        assert_eq!(answer, Some(expected), "the answer of {tombstone:?} to a candidate");
+    }
+}
+
+/// The first leader appends a change, and reports all entries before it as committed. Returns the change's index.
+fn append_change(it: &mut Subject, epoch: u64, step: ReconfigureStep) -> u64 {
+    let (index, bytes) = (it.replica.status().last, Reconfiguration { epoch: Epoch(epoch), step }.encode());
+    let entries = vec![LogEntry { term: TERM, is_change: true, bytes }];
+    it.receive(LEADER, TERM, Body::Append { index, log_term: TERM, commit: index, entries });
+    index + 1
 }
 
 /// A replica without a leader asks all who could know of its removal, again and again. A blank one gives up.
