@@ -36,6 +36,7 @@ mod old_timers;
 mod relays;
 mod tables;
 mod types;
+mod versions;
 
 use std::panic::catch_unwind;
 
@@ -60,6 +61,7 @@ const FILES: &[&[Case]] = &[
     relays::CASES,
     tables::CASES,
     types::CASES,
+    versions::CASES,
 ];
 
 /// Plays about a third of the cases.

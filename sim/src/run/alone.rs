@@ -56,6 +56,8 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("collections", 1, gritmesh_actor::testing::worlds::play_collections),
     SmallWorld::new("schemas", 1, |seed| passed(gritmesh_actor::testing::worlds::play_schemas, seed)),
     SmallWorld::new("described", 1, |seed| passed(gritmesh_actor::testing::worlds::play_guests, seed)),
+    SmallWorld::new("guest-rules", 1, |seed| passed(gritmesh_actor::testing::worlds::play_guest_rules, seed)),
+    SmallWorld::new("methods", 1, |seed| passed(gritmesh_actor::testing::worlds::play_methods, seed)),
     SmallWorld::new("tested-actor", 1, |seed| {
         passed(gritmesh_actor::testing::worlds::play_tested_actor, seed)
     }),
@@ -71,6 +73,7 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("shard-time", 1, gritmesh_core::worlds::play_shard_time),
     SmallWorld::new("commits", 1, gritmesh_core::worlds::play_commits),
     SmallWorld::new("write-behind", 1, gritmesh_core::worlds::play_write_behind),
+    SmallWorld::new("backlog-reads", 1, gritmesh_core::worlds::play_backlog_reads),
     SmallWorld::new("drivers", 1, |seed| passed(gritmesh_core::worlds::play_drivers, seed)),
     SmallWorld::new("duplicates", 1, gritmesh_core::worlds::play_duplicates),
     SmallWorld::new("router", 2, gritmesh_core::worlds::play_router),

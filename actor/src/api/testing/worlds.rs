@@ -10,7 +10,7 @@
 //! at the limit of objects, and all end with a guest whose handlers are stopped.
 //!
 //! The other worlds of this package are modules below: for collections, schemas, described types, migrations, the
-//! parts of calls and `TestActor`.
+//! parts of calls, methods and `TestActor`.
 //!
 //! **Deliberately absent.** The catalog, which has its own world. Late commits.
 
@@ -20,10 +20,14 @@ mod calls;
 mod collections;
 mod diary;
 mod faults;
+mod guest_rules;
+mod guest_uploads;
 mod guests;
+mod methods;
 mod migrations;
 mod model;
 mod node;
+mod object_faults;
 mod schemas;
 mod scripted_guest;
 mod shape_change;
@@ -39,7 +43,9 @@ pub use self::calls::play_call_parts;
 pub use self::collections::play_collections;
 pub use self::diary::play_tested_actor;
 use self::faults::FAULT;
+pub use self::guest_rules::play_guest_rules;
 pub use self::guests::play_guests;
+pub use self::methods::play_methods;
 pub use self::migrations::play_migrations;
 use self::model::Model;
 use self::node::LoneNode;

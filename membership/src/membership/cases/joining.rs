@@ -130,6 +130,16 @@ fn peers_of_another_cluster_are_ignored(seed: &Seed) {
     assert_eq!(bench.handle(Event::Connected(&hello(2, Some(ClusterId([8; 16]))))), []);
     assert_eq!(bench.receive(2, &introduce(info(2))), []);
     assert_eq!(bench.machine.counters().unexpected, 2);
+    // Two nodes connect without a cluster. Then each gets its own.
+    let mut founder = Bench::new(seed, 1, None, &[]);
+    founder.handle_tick();
+    founder.handle(Event::Connected(&hello(2, None)));
+    founder.handle(Event::ClusterPersisted);
+    assert!(founder.machine.cluster().is_some_and(|own| own != CLUSTER));
+    founder.receive(2, &introduce(info(2)));
+    assert_eq!(founder.state(2), None, "a node of another cluster is a member");
+    founder.receive(2, &Message::Pull);
+    assert_eq!(founder.machine.counters().unexpected, 2, "the introduction and the request");
 }
 
 fn a_late_message_without_a_cluster_is_ignored(seed: &Seed) {

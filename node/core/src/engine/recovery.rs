@@ -9,6 +9,9 @@
 //! contain no bodies of messages. Delivery requests the bodies when it needs them ([`OutboxRead`]), and they
 //! are read in the same slices, as far as the [`BacklogWindow`] has room for them.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 

@@ -54,6 +54,39 @@ pub fn forged_answers(incarnation: u64, redirects: bool) -> Vec<u8> {
     frames
 }
 
+/// A frame with a message that has this number among the calls of a node's incarnation. It names an engine that no node
+/// has, so it does not disturb the numbers of real calls.
+pub fn forged_message(
+    (incarnation, number): (u64, u64),
+    to: &ActorAddress,
+    method: &str,
+    arguments: &[u8],
+) -> Vec<u8> {
+    let origin = InvocationSource::Call;
+    let call = Call {
+        slot: 0,
+        incarnation,
+        number,
+        engine: u8::MAX,
+        token: to.token().0,
+        shard: 0,
+        term: 0,
+        epoch: 0,
+        key: to.as_key(),
+        method,
+        arguments,
+        chain: Vec::new(),
+        timeout_us: 10_000_000,
+        one_way: true,
+        hops: 1,
+        relayed: false,
+        origin: (&origin).into(),
+    };
+    let mut frames = Vec::new();
+    frame::append(&mut frames, &WireMessage::Call(call).to_bytes(0));
+    frames
+}
+
 fn same<T: Debug + PartialEq>(read: &T, sent: &T) -> Checked {
     require(read == sent, || format!("{sent:?} arrives as {read:?}"))
 }

@@ -9,6 +9,7 @@
 
 mod backlog;
 mod copies;
+mod copy_edges;
 mod encodings;
 mod failed_reads;
 mod inspection;
@@ -18,6 +19,7 @@ mod purging;
 mod refused;
 mod room;
 mod stock;
+mod stored_objects;
 
 use gritmesh_runtime::{Rng, Seed};
 
@@ -25,7 +27,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 14] = [
+const EPISODES: [(&str, Episode); 20] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -40,6 +42,12 @@ const EPISODES: [(&str, Episode); 14] = [
     ("copies", copies::play),
     ("failed reads", failed_reads::play),
     ("damaged long messages", failed_reads::play_long_message),
+    ("copy after a crash and a purge", copy_edges::play_purge),
+    ("copy of many actors", copy_edges::play_many_actors),
+    ("copy of a large state", copy_edges::play_large_state),
+    ("objects in memory", stored_objects::play_memory),
+    ("a damaged state", stored_objects::play_damaged_state),
+    ("lost location rows", stored_objects::play_lost_locations),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

@@ -26,11 +26,14 @@ mod copy_rates;
 mod departures;
 mod deployed_types;
 mod disk_usage;
+mod failing_actors;
 mod kept_letters;
+mod large_catalog;
 mod letter_cluster;
 mod letter_times;
 mod listing_gaps;
 mod listings;
+mod lost_calls;
 mod node_requests;
 mod object_attachments;
 mod object_cluster;
@@ -77,10 +80,13 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("departures", departures::play),
     drill("deployed-types", deployed_types::play),
     drill("disk-usage", disk_usage::play),
+    drill("failing-actors", failing_actors::play),
     drill("kept-letters", kept_letters::play),
+    drill("large-catalog", large_catalog::play),
     drill("letter-times", letter_times::play),
     drill("listing-gaps", listing_gaps::play),
     drill("listings", listings::play),
+    drill("lost-calls", lost_calls::play),
     drill("node-requests", node_requests::play),
     drill("object-attachments", object_attachments::play),
     drill("object-downloads", object_downloads::play),

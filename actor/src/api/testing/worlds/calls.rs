@@ -23,6 +23,7 @@ pub fn play_call_parts(seed: u64) {
     check_retries(rng);
     check_chain(rng);
     check_identifiers(rng);
+    check_principals();
 }
 
 /// A failure keeps its meaning when a typed caller gets it, and when that caller passes it on.
@@ -117,6 +118,17 @@ fn check_identifiers(rng: &mut Rng) {
     }
     assert_eq!(requests.len(), 12, "the hashes of three clients, two methods and two arguments");
     assert_eq!(invocations.len(), 16 + 8 + 4, "the identifiers of firings, messages and calls with a key");
+}
+
+/// A principal is exactly the name that the proxy has sent. So clients with similar names share no answers.
+fn check_principals() {
+    let names = ["ann", "Ann", "ANN", "änn", "ann@example.org", "ann@example.com"];
+    for name in names {
+        assert_eq!(principal(name).as_str(), name, "the name of a principal");
+    }
+    let arguments = codec::encode_no_arguments();
+    let requests = BTreeSet::from(names.map(|name| request_hash(Some(&principal(name)), "pay", &arguments)));
+    assert_eq!(requests.len(), names.len(), "the hashes of clients with similar names");
 }
 
 fn address(number: usize) -> ActorAddress {

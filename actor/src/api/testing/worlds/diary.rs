@@ -3,6 +3,8 @@
 use std::panic::resume_unwind;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use gritmesh_actor_macros::{actor, handlers};
 use gritmesh_runtime::{FailureCode, Rng, Seed};
 use serde::{Deserialize, Serialize};
@@ -55,6 +57,14 @@ impl Diary {
         }
     }
 
+    /// Sleeps several times at once, each with a waker of its own. Returns how many sleeps end within a second.
+    async fn nap(&mut self, millis: Vec<u64>, ctx: &mut Context<'_>) -> usize {
+        let sleeps: FuturesUnordered<_> =
+            millis.into_iter().map(|it| ctx.sleep(Duration::from_millis(it))).collect();
+        let limit = ctx.sleep(Duration::from_secs(1));
+        sleeps.take_until(limit).count().await
+    }
+
     fn add(&mut self, number: u64) -> u64 {
         self.total += number;
         self.total
@@ -78,6 +88,7 @@ pub fn play_tested_actor(seed: u64) {
     }
     let mut world = World { rng, diary, pages };
     (1..20).for_each(|number| world.play_turn(number));
+    world.sleep_at_once();
 }
 
 impl World {
@@ -130,6 +141,15 @@ impl World {
         if self.rng.chance(0.2) {
             self.repeat_call(number, total);
         }
+    }
+
+    /// All sleeps of a handler end on time, also those that end at the same instant.
+    fn sleep_at_once(&mut self) {
+        let millis: Vec<u64> = (0..5).map(|_| 1 + self.rng.below(3)).collect();
+        let end = self.diary.unix_time().0 + millis.iter().copied().max().unwrap_or(0);
+        let ended = self.diary.call(|diary| diary.nap(millis.clone())).map_err(|error| error.code());
+        assert_eq!(ended, Ok(millis.len()), "how many of the sleeps of {millis:?} ms end");
+        assert_eq!(self.diary.unix_time().0, end, "the time after sleeps of {millis:?} ms");
     }
 
     /// Uses one idempotency key for two equal calls and for another one.

@@ -23,6 +23,8 @@ pub(super) struct Probe {
     pub(super) has_confirmed: bool,
     /// The collection and the size of each value that the newest call has written.
     pub(super) written: Vec<(String, usize)>,
+    /// How many parts of large objects are stored before one fails. `None` again after that failure.
+    pub(super) spared_parts: Option<u64>,
 }
 
 /// The failure of one operation of the store.

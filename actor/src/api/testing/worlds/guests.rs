@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use gritmesh_runtime::{Failure, FailureCode, Rng, Seed};
 use serde::{Deserialize, Serialize};
 
+use super::guest_uploads::check_uploads;
 use super::scripted_guest::{ANSWER, Script, ScriptedGuest, reply};
 use crate::api::collections::MAP_KEY_BYTES_MAX;
 use crate::api::described::access::GuestAccess;
@@ -50,6 +51,7 @@ pub fn play_guests(seed: u64) {
         }
     }
     migrate(&mut rng, &mut guest, &base);
+    check_uploads(&mut rng);
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {

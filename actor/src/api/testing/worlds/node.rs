@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::album::{Album, CONTENT, attachment};
 use super::faults::{FAULT, Fault, Probe, ProbedCollection, Threads};
+use super::object_faults::ProbedObjects;
 use crate::activation::directory::Directory;
 use crate::activation::encoded_payload::EncodedPayload;
 use crate::activation::erased::{ActivationPhase, AnyActivation};
@@ -36,6 +37,9 @@ use crate::durable::migration::is_built_in;
 use crate::durable::version::stored_version;
 
 pub(super) type Answer = Result<Vec<u8>, Failure>;
+
+/// The actors of this type answer each call with the bytes of its idempotency key.
+pub(super) const ECHO: &str = "echo";
 
 pub(super) struct LoneNode {
     host: Arc<ReleasingHost>,
@@ -151,11 +155,32 @@ impl LoneNode {
         self.call_with_key(method, arguments, None)
     }
 
+    /// Calls a method whose arguments are numbers, and decodes its answer.
+    pub(super) fn request<T: DeserializeOwned>(
+        &mut self,
+        method: &'static str,
+        arguments: &[u64],
+        key: Option<u64>,
+    ) -> Result<T, FailureCode> {
+        let arguments = codec::encode(arguments).expect("numbers can be encoded");
+        let answer = self.call_with_key(method, arguments, key).map_err(|failure| failure.code)?;
+        Ok(codec::decode(&answer).expect("the answer has the expected type"))
+    }
+
     fn call_with_key(&mut self, method: &'static str, arguments: Vec<u8>, key: Option<u64>) -> Answer {
+        self.call_from(InvocationSource::of_key(key.map(|key| key.to_le_bytes().into())), method, arguments)
+    }
+
+    /// Delivers a call, a message or a reminder.
+    pub(super) fn call_from(
+        &mut self,
+        origin: InvocationSource,
+        method: &'static str,
+        arguments: Vec<u8>,
+    ) -> Answer {
         self.probe().written.clear();
         self.probe().has_confirmed = false;
-        let (address, origin) =
-            (address(), InvocationSource::of_key(key.map(|key| key.to_le_bytes().into())));
+        let address = address();
         let header = Header::new(address.clone(), method.into(), Instant::MAX).with_origin(origin);
         let host = Arc::clone(&self.host) as Arc<dyn Host>;
         let (sender, mut answer) = oneshot::channel();
@@ -198,7 +223,14 @@ impl Host for ReleasingHost {
     }
 
     fn submit(self: Arc<Self>, envelope: Envelope) {
-        Arc::clone(&self.inner).submit(envelope);
+        if envelope.header.address.actor_type() != ECHO {
+            return Arc::clone(&self.inner).submit(envelope);
+        }
+        let key = match &envelope.header.origin {
+            InvocationSource::Keyed { key, .. } => key.to_vec(),
+            _ => Vec::new(),
+        };
+        envelope.payload.answer(Ok(codec::encode(&key).expect("bytes can be encoded")));
     }
 
     fn answer(&self, reply_to: ReplyTo, result: Result<Vec<u8>, Failure>) {
@@ -218,7 +250,8 @@ impl Host for ReleasingHost {
     }
 
     fn object_access(self: Arc<Self>, actor: &ActorAddress, chain: Chain) -> Option<Arc<dyn ObjectAccess>> {
-        Arc::clone(&self.inner).object_access(actor, chain)
+        let inner = Arc::clone(&self.inner).object_access(actor, chain)?;
+        Some(Arc::new(ProbedObjects { inner, probe: Arc::clone(&self.probe) }))
     }
 
     /// The message is never delivered, so its receiver does not matter.

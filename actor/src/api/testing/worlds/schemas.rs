@@ -1,13 +1,45 @@
 //! Compares the schemas of two builds. A type changes at random in a state or an argument, and the findings must say
 //! what that does to the data. All other changes come from a list.
 
+use gritmesh_actor_macros::{actor, handlers};
 use gritmesh_runtime::{Rng, Seed};
+use serde::{Deserialize, Serialize};
 
+use super::builds;
 use super::shape_change::{self, Side};
+use crate::api::collections::Map;
+use crate::api::registry::Registry;
 use crate::api::schema::{Finding, Impact, MethodSchema, Parameter, Schema, Shape, TypeSchema};
+use crate::durable::state_error::StateError;
 
 /// Each paragraph has four lines: a title, the old schema, the new schema, and the findings with parts of their texts.
 const CHANGES: &str = include_str!("schema_changes.txt");
+
+#[actor(name = "shelf", crate = crate)]
+#[derive(Default, Serialize, Deserialize)]
+struct NumberShelf {
+    prices: Map<u64, u64>,
+}
+
+#[handlers(crate = crate)]
+impl NumberShelf {
+    fn sell_out(&mut self) -> Result<(), StateError> {
+        self.prices.clear()
+    }
+}
+
+#[actor(name = "shelf", crate = crate)]
+#[derive(Default, Serialize, Deserialize)]
+struct TextShelf {
+    prices: Map<u64, String>,
+}
+
+#[handlers(crate = crate)]
+impl TextShelf {
+    fn sell_out(&mut self) -> Result<(), StateError> {
+        self.prices.clear()
+    }
+}
 
 /// Checks the comparison of schemas, and panics at the first wrong finding.
 pub fn play_schemas(seed: u64) {
@@ -19,6 +51,20 @@ pub fn play_schemas(seed: u64) {
     }
     change_types(&mut rng);
     CHANGES.split("\n\n").for_each(check_listed);
+    check_rust_collections();
+}
+
+/// The schema of a Rust type describes the values and the migrations of its collections, although they begin empty.
+fn check_rust_collections() {
+    let (old, new) = (Registry::new().with::<NumberShelf>(), Registry::new().with::<TextShelf>());
+    let findings = old.schema().compare(&new.schema());
+    let breaks = findings.iter().any(|it| it.impact == Impact::Breaks && it.place == "shelf.prices");
+    assert!(breaks, "the numbers in a map become texts, but the findings are {findings:?}");
+    for (build, migrated) in [(0, vec![]), (1, vec!["left"]), (2, vec!["left", "right"])] {
+        let schema = builds::registry(build).schema();
+        let listed = &schema.types["album"].migrated_collections;
+        assert_eq!(*listed, migrated, "the collections that build {build} migrates");
+    }
 }
 
 fn compare(old: TypeSchema, new: TypeSchema) -> Vec<Finding> {

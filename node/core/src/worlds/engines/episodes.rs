@@ -89,4 +89,13 @@ pub fn play(seed: u64) {
     let mut rng = Seed::from_number(seed).rng();
     let episode = pick(&mut rng, EPISODES);
     episode(&mut Bench::new(rng));
+    // This episode has its own draw, because a longer list would give each seed another episode.
+    let mut rng = Seed::from_number(seed).child("hibernation").rng();
+    if rng.chance(0.05) {
+        hand_overs::after_hibernation(&mut Bench::new(rng));
+    }
+    let mut rng = Seed::from_number(seed).child("deposed").rng();
+    if rng.chance(0.05) {
+        leaders::deposed_while_committing(&mut Bench::new(rng));
+    }
 }

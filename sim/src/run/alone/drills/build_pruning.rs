@@ -10,6 +10,7 @@ use gritmesh_runtime::{Failure, FailureCode, Rng};
 use super::bounds::{choices, finish};
 use super::build_actors::{HOLDING, VERSIONED};
 use super::build_cluster::{BuildCluster, SOON, ask, call_of, host, insist, leader};
+use super::build_lockers::{EXPIRING, FIRST, RELEASING};
 
 const BUNDLE_BYTES: u64 = 100;
 
@@ -45,7 +46,39 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drill.deploy_same_content(&first);
     }
     drill.lose_leader(&needed);
-    finish(&drill.cluster.sim)
+    finish(&drill.cluster.sim)?;
+    need_drained_build(seed)
+}
+
+/// Work comes to need a drained build between two rounds of pruning. An operator then prunes all unneeded builds.
+fn need_drained_build(seed: u64) -> Result<(), String> {
+    let options = NodeOptions {
+        shards: 1,
+        prune_every: Duration::from_secs(15),
+        tables_pause: Duration::from_millis(100),
+        ..NodeOptions::default()
+    };
+    let mut cluster = BuildCluster::start(seed, 1, options);
+    let drained = cluster.deploy(0, FIRST.number, None);
+    cluster.deploy(0, RELEASING.number, None);
+    cluster.answer::<u64>(0, "locker/held", "hold");
+    let expiring = cluster.deploy(0, EXPIRING.number, Some(0));
+    cluster.expect_soon("a build is drained if its successor can do all its work", |cluster| {
+        cluster.state(0, &drained) == Some(BuildState::Drained)
+    });
+    // This build lacks the method of the reminder.
+    cluster.promote(0, &expiring);
+    for dry_run in [true, false] {
+        let pruned =
+            ask(&mut cluster.sim, 0, |node| async move { node.deployments().prune(None, dry_run).await });
+        assert_eq!(
+            pruned,
+            Ok(Vec::new()),
+            "the pruned builds while a reminder needs them; dry run: {dry_run}"
+        );
+    }
+    assert!(cluster.state(0, &drained).is_some(), "a drained build is pruned although a reminder needs it");
+    finish(&cluster.sim)
 }
 
 fn is_pinned(cluster: &mut BuildCluster, build: &Build) -> bool {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_actor::codec;
-use gritmesh_core::NodeOptions;
+use gritmesh_core::{DEPLOYMENT_TENANT, DynamicCall, NodeOptions};
 use gritmesh_runtime::FailureCode;
 
 use super::bounds::{choices, finish};
@@ -53,5 +53,38 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
             "`{method}` of {locker}, which only the other build has"
         );
     }
+    finish(&cluster.sim)?;
+    wait_for_ramping_build(seed, first)
+}
+
+/// The leader has the current build, but still fetches the ramping one. Calls in the share of the ramp wait for it.
+fn wait_for_ramping_build(seed: u64, first: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    options.limits.deployments.stragglers = Duration::from_millis(100);
+    // The leader does not give the bundle up.
+    options.limits.deployments.fetches = 1_000;
+    let mut cluster = BuildCluster::start(seed, 3, options);
+    cluster.deploy(0, 1, None);
+    assert_eq!(cluster.run(0, "a"), 1, "the build that runs a cart");
+    let leads = host(&cluster.sim, &call_of("cart/a", "run").address);
+    // Uploads take all permits that the node has for transfers.
+    let objects = cluster.sim.node(leads).expect("all nodes run").objects(DEPLOYMENT_TENANT);
+    let objects = objects.expect("the tenant is valid");
+    let uploads: Vec<_> = std::iter::from_fn(|| objects.upload().ok()).take(1000).collect();
+    let other = (leads + 1) % 3;
+    cluster.deploy(other, 2, Some(PERCENT));
+    let share = share_of(PERCENT);
+    let cart = (first..).map(|id| id.to_string()).find(|id| share.is_in_ramp(id));
+    let cart = cart.expect("the share has actors");
+    for through in [leads, other] {
+        let timeout = Some(Duration::from_millis(600));
+        let run = DynamicCall { timeout, ..call_of(&format!("cart/{cart}"), "run") };
+        if let Ok(answer) = call(&mut cluster.sim, through, run) {
+            let (_, build) = codec::decode::<(u64, u64)>(&answer).expect("the answer has two numbers");
+            assert_eq!(build, 2, "the build that runs a cart in a ramp while its leader lacks the bundle");
+        }
+    }
+    drop(uploads);
+    assert_eq!(cluster.run(other, &cart), 2, "the build that runs a cart in a ramp");
     finish(&cluster.sim)
 }

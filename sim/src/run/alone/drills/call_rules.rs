@@ -4,15 +4,32 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use gritmesh_actor::{CallError, Caller, Principal, codec};
-use gritmesh_core::{DynamicAnswer, DynamicCall, NodeOptions};
+use gritmesh_actor::{CallError, Caller, Principal, actor, codec, handlers};
+use gritmesh_core::admin::ActorQuery;
+use gritmesh_core::{DynamicAnswer, DynamicCall, NodeOptions, PausedStatus};
 use gritmesh_runtime::{ActorAddress, FailureCode};
+use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
 use super::worker::{Attempts, MANY, Porter, Worker};
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
+
+/// A worker as the callers of another build know it. No node hosts this build.
+#[actor(name = "worker", crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct OtherWorker {
+    count: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl OtherWorker {
+    fn add(&mut self, number: u64) -> Vec<String> {
+        self.count += 1;
+        vec![number.to_string()]
+    }
+}
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut options = NodeOptions { shards: 6, ..NodeOptions::default() };
@@ -33,6 +50,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     if cluster.rng.chance(0.5) {
         call_over_relay(&mut cluster);
     }
+    call_with_other_build(&mut cluster);
+    ask_without_majority(&mut cluster);
     finish(&cluster.sim)
 }
 
@@ -212,4 +231,38 @@ fn call_stalled_node(cluster: &mut WorkerCluster) {
     }
     assert!(unsent > 0, "no call that stayed in the queue is reported as not run: {answers:?}");
     cluster.succeed("a call after a stall", async { porter.carry(0, String::new()).await });
+}
+
+/// A caller cannot decode the answer of a call that has taken effect. Its error must not invite a retry.
+fn call_with_other_build(cluster: &mut WorkerCluster) {
+    for through in 0..3 {
+        let worker = cluster.node(through).actor::<OtherWorker>("changed");
+        cluster.eventually("a caller learns that it cannot decode an answer", |cluster| {
+            match cluster.wait("a call of another build", async { worker.add(0).await }) {
+                Err(error) if error.code() == FailureCode::BadAnswer => {
+                    assert!(!error.is_not_executed() && !error.is_retryable(), "{error:?} invites a retry");
+                    Ok(())
+                }
+                other => Err(other),
+            }
+        });
+    }
+}
+
+/// An operator's query ends at its own timeout, although no leader can answer it.
+fn ask_without_majority(cluster: &mut WorkerCluster) {
+    let actor = address("changed");
+    let host = cluster.host(&actor);
+    let (node, stalled) = (cluster.node((host + 1) % 3), [host, (host + 2) % 3].map(NodeIndex));
+    for other in stalled {
+        cluster.sim.world_mut().stall(other);
+    }
+    let begun = cluster.sim.now();
+    let query = node.ask_about::<Option<PausedStatus>>(&actor, ActorQuery::Paused, Some(SECOND / 10));
+    let answer = cluster.wait("a query without a majority", query);
+    let took = cluster.sim.now() - begun;
+    assert!(took < SECOND, "a query with a timeout of 100 ms ends after {took:?} with {answer:?}");
+    for other in stalled {
+        cluster.sim.world_mut().resume(other);
+    }
 }

@@ -104,10 +104,11 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     for (id, name, content) in [("a", "first", &first), ("b", "shared", &shared), ("slow", "slow", &slow)] {
         check_picture(&mut bench, id, name, content);
     }
-    removals(&mut bench, &first, &shared, &slow);
+    let last = removals(&mut bench, &first, &shared, &slow);
     if bench.rng.chance(0.4) {
         crash_before_the_step(&mut bench);
     }
+    reads_without_permits(&mut bench, &last);
     finish(&bench.sim)
 }
 
@@ -183,7 +184,8 @@ fn failed_and_slow_handlers(bench: &mut ObjectCluster, shared: &Content) -> Cont
     slow
 }
 
-fn removals(bench: &mut ObjectCluster, first: &Content, shared: &Content, slow: &Content) {
+/// Returns the last picture, which the album `b` has under the name `shared`.
+fn removals(bench: &mut ObjectCluster, first: &Content, shared: &Content, slow: &Content) -> Content {
     let (objects, [a, b, late]) = (bench.anywhere(), ["a", "b", "slow"].map(|id| album(bench, id)));
     assert_eq!(bench.entry(&objects, shared.id).map(|entry| entry.attachments), Some(2), "of two albums");
     let catalog =
@@ -204,6 +206,7 @@ fn removals(bench: &mut ObjectCluster, first: &Content, shared: &Content, slow: 
     assert_eq!(painted, Ok(next.stored().bytes));
     await_expiry(bench, "a replaced object", &[shared], 3 * KEPT);
     check_picture(bench, "b", "shared", &next);
+    next
 }
 
 /// The node of an actor crashes between an attachment and its step.
@@ -216,4 +219,19 @@ fn crash_before_the_step(bench: &mut ObjectCluster) {
     bench.sim.restart(host);
     bench.calm_down();
     await_expiry(bench, "the object of a handler whose node has crashed", &[&content], 5 * KEPT);
+}
+
+/// A handler can tell an object that it cannot read now from one that its actor does not have.
+fn reads_without_permits(bench: &mut ObjectCluster, content: &Content) {
+    let (album, mut held) = (album(bench, "b"), Vec::new());
+    for node in 0..bench.sim.len() {
+        let objects = bench.objects(node);
+        held.extend((0..bench.options.limits.objects.transfers).filter_map(|_| objects.upload().ok()));
+    }
+    let seen = bench.wait(async { album.look("shared".to_owned(), 0, 1).await });
+    assert_eq!(code_of(seen), Some(FailureCode::Overloaded), "a read of a handler while no permit is free");
+    let seen = bench.wait(async { album.look("none".to_owned(), 0, 1).await });
+    assert_eq!(seen, Err(CallError::Failed(AttachmentError::Missing { name: "none".to_owned() })));
+    drop(held);
+    check_picture(bench, "b", "shared", content);
 }

@@ -66,6 +66,23 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.sim.advance(Duration::from_secs(2));
     assert!(!drill.notes_upgrade(), "a node notes that a finalized upgrade is not finalized");
     drill.go_back(rng.below(3) as u16, rng.chance(0.5));
+    finish(&drill.sim)?;
+    finalize_without_node(seed, new, last)
+}
+
+/// A node that has the new release and is down delays no shard, although it keeps its replicas.
+fn finalize_without_node(seed: u64, new: u8, down: u16) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, format_level: OLD, ..NodeOptions::default() };
+    options.sharding.replace_after = Duration::from_secs(3600);
+    let types = carts(1).expect("the build exists");
+    let sim = Sim::new(seed).nodes(3).node_options(options).types(types).start();
+    let mut drill = Drill { sim, shards: 1, new, added: 0 };
+    (0..3).for_each(|node| drill.change_release(node, new));
+    drill.lose(down, true);
+    drill.expect("a shard is finalized while one of its replicas is down", |drill| {
+        drill.finalize((down + 1) % 3, false) == Ok(drill.shards)
+    });
+    drill.add();
     finish(&drill.sim)
 }
 

@@ -28,6 +28,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = WorkerCluster::start(seed, rng, 3, options);
     purge_jobs(&mut cluster);
     forget_peers(&mut cluster);
+    forget_behind_busy_peers(&mut cluster, portion as u64);
     finish(&cluster.sim)
 }
 
@@ -113,4 +114,24 @@ fn forget_peers(cluster: &mut WorkerCluster) {
     cluster.forward("hub", "absent");
     cluster.expect_total("a receiver gets a message after its pause", "absent", 3);
     cluster.expect_total("no message runs again after its sender was forgotten", "hub", received);
+}
+
+/// An actor forgets its quiet peers, although the first portion of its mailboxes has only peers that stay busy.
+fn forget_behind_busy_peers(cluster: &mut WorkerCluster, portion: u64) {
+    // Mailboxes are sorted by address, so the busy peers come first.
+    let (busy, quiet) = (ids("busy", portion), ids("quiet", PEERS + 1));
+    cluster.add("relay");
+    busy.iter().chain(&quiet).for_each(|peer| cluster.forward("relay", peer));
+    let steps = 1 + portion + quiet.len() as u64;
+    cluster.eventually("an actor forgets the quiet peers behind busy ones", |cluster| {
+        busy.iter().for_each(|peer| cluster.forward("relay", peer));
+        // A disk that lags has few entries, too.
+        let knows_all_peers = (0..cluster.sim.len()).all(|node| {
+            let disk = cluster.sim.world().disk_contents(NodeIndex(node));
+            show(&*disk, &address("relay"), None).is_ok_and(|shown| shown.number >= steps)
+        });
+        let left = entries(&cluster.sim, "relay");
+        let has_forgotten = knows_all_peers && left <= portion.max(PEERS);
+        has_forgotten.then_some(()).ok_or_else(|| format!("it has {left} entries"))
+    });
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use gritmesh_actor::Consequence;
-use gritmesh_core::admin::{ActorCommand, read_sender};
-use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, NodeOptions};
+use gritmesh_core::admin::{ActorCommand, ActorQuery, read_sender};
+use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, NodeOptions, StuckKind, StuckQuery};
 use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
@@ -19,6 +19,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     replay_all(&mut offices, &mut rng)?;
     correct_and_drop(&mut offices, &mut rng)?;
     retry_by_age(&mut offices, &mut rng)?;
+    keep_long_forms(&mut offices, &mut rng)?;
     finish(&offices.sim)
 }
 
@@ -148,4 +149,30 @@ fn retry_by_age(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String
         ));
     }
     Ok(())
+}
+
+/// Letters keep long arguments themselves, because their senders' histories may be cut at any time. Such letters fill
+/// more than one page of rows, and the list of stuck work still has them all.
+fn keep_long_forms(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    const LETTERS: usize = 10;
+    let (from, to, form) = (office("wordy"), office("archive"), "x".repeat(60_000));
+    for _ in 0..LETTERS {
+        offices.forward(&from, &to, "file", &form)?;
+    }
+    let number = offices.await_letters(&to, LETTERS)?[rng.below(LETTERS as u64) as usize].sequence;
+    let kept = offices.until("a node answers a query about a letter", |offices| {
+        let (node, query) = (offices.node(0), ActorQuery::Letter { sender: Some(from.clone()), number });
+        let answer = offices.sim.block_on(node.ask_about::<Option<MessageStatus>>(&to, query, None));
+        Ok(answer.ok().and_then(Result::ok))
+    })?;
+    same("the arguments in a letter", &kept.map(|it| it.arguments), &Some(encoded(&(&form,))))?;
+    let query = StuckQuery { kind: Some(StuckKind::Letter), ..StuckQuery::default() };
+    offices.until("all long letters are listed as stuck", |offices| {
+        let Some(leader) = offices.leader(&to) else { return Ok(None) };
+        let node = offices.node(leader);
+        let listing = node.stuck_of(node.info().node_id, &query, 100, Duration::from_secs(5));
+        let Ok(Ok(page)) = offices.sim.block_on(listing) else { return Ok(None) };
+        let listed = page.stuck.iter().filter(|it| it.actor == to.to_string()).count();
+        Ok((listed == LETTERS).then_some(()))
+    })
 }

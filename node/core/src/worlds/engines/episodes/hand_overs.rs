@@ -163,3 +163,23 @@ pub(super) fn to_lagging_node(bench: &mut Bench) {
     assert!(bench.serves(expected), "node {expected} does not serve after node {to} has caught up");
     finish(bench, &[0, 1, 2]);
 }
+
+/// A shard hibernates while its next leader has a full disk. When that report expires, the leader wakes and the shard
+/// moves, although no call or message arrives.
+pub(super) fn after_hibernation(bench: &mut Bench) {
+    bench.found(3);
+    let to = pick(&mut bench.rng, &[1, 2]);
+    let target = [to, 0, 3 - to];
+    bench.set_target(&[]);
+    bench.disk(to).set_full(true);
+    bench.tell_shard(0, ShardEvent::CheckLeadership);
+    let hibernates = |bench: &Bench| bench.replica(0).is_some_and(|it| it.status.hibernating);
+    bench.wait("a shard with a full follower hibernates", 10_000, hibernates);
+    bench.disk(to).set_full(false);
+    // Control does not repeat the target, because each repetition would make the leader send its heartbeats.
+    bench.set_target(&target);
+    bench.target.clear();
+    bench.interrupt_when("a leader wakes for its move", |bench| !hibernates(bench));
+    bench.wait("a leader that has woken for a move hands its shard over", 1_500, |bench| bench.serves(to));
+    finish(bench, &target);
+}

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_actor::Chain;
+use gritmesh_actor::{Chain, Draft, InvocationSource, Outgoing};
 use gritmesh_runtime::{Failure, FailureCode, UnixTime};
 use gritmesh_shard::{ActorKey, Command, OutsideMessage, PausedRow, PendingReminder};
 use gritmesh_testkit::pick;
 
-use super::super::conditions::unix_ms;
+use super::super::conditions::{node_id, unix_ms};
 use super::bench::{Bench, ms};
 use super::ending::finish;
 use super::site::Queue;
-use super::steps::{call, delivered, new_address, observe, propose, try_step};
+use super::steps::{Actor, call, delivered, new_address, observe, propose, try_step};
 use super::transfers::leave_behind;
 use crate::disk_tables;
 use crate::engine::{Effect, Event, Run};
@@ -175,4 +175,30 @@ pub(super) fn stop(bench: &mut Bench) {
         bench.crash(0);
     }
     finish(bench, &[0, 1, 2]);
+}
+
+/// A stalled leader learns in one batch that its step is committed and that it is deposed. Only its successor sends the
+/// step's message.
+pub(super) fn deposed_while_committing(bench: &mut Bench) {
+    let sends_message = |bench: &Bench, node: usize| {
+        bench.sites[node].effects.iter().any(|effect| matches!(effect, Effect::Run(Run::Message { .. })))
+    };
+    bench.found(3);
+    bench.set_target(&[]);
+    bench.hold(0, Queue::Log);
+    bench.sites[0].heard.clear();
+    let mut actor = Actor::create(bench, 0);
+    let (from, to) = (actor.address.clone(), new_address(bench, true));
+    let sends = vec![Outgoing { from, to, method: "take".into(), arguments: vec![0x90], durable: true }];
+    actor.commit(bench, Draft { sends, ..Draft::new("send".into(), InvocationSource::Call) });
+    // Without its engine, the node gets no ticks. It still notes the packets that arrive.
+    let stalled = bench.sites[0].engine.take();
+    bench.wait("a successor sends a message", 30_000, |bench| (1..3).any(|node| sends_message(bench, node)));
+    let from = node_id(if sends_message(bench, 1) { 1 } else { 2 });
+    bench.sites[0].engine = stalled;
+    let heard = std::mem::take(&mut bench.sites[0].heard).into_iter().filter(|(sender, _)| *sender == from);
+    let messages = heard.flat_map(|(_, messages)| messages).collect();
+    bench.tell(0, Event::Consensus { from, messages });
+    assert!(!bench.serves(0), "a leader serves although it has heard from its successor");
+    assert!(!sends_message(bench, 0), "a deposed leader sends a message beside its successor");
 }

@@ -1,0 +1,108 @@
+//! Transfers that random shards are too small or too short-lived for: with a full window of heads, with a state that
+//! needs many chunks, and after an interrupted first transfer.
+
+use std::collections::BTreeSet;
+
+use gritmesh_actor::{Draft, KeptHistory};
+use gritmesh_runtime::{ActorAddress, Change, Rng};
+use gritmesh_store::INLINE_VALUE_BYTES_MAX;
+use gritmesh_testkit::{MemoryDisk, pick};
+
+use super::stock::ITEMS;
+use crate::fixtures::ALL;
+use crate::worlds::histories::object_rows::check_object_rows;
+use crate::worlds::simple_shard::{SimpleShard, address, call};
+use crate::worlds::violation::{Checked, demand, same};
+use crate::{
+    ActorKey, Chunk, Command, HistoryLimits, SnapshotAssembly, TransferLimits, TransferRequest,
+    WINDOW_HEADS_MAX, disk_tables, head, next_chunk, plan_purge,
+};
+
+/// No single item of these episodes is as large as a chunk.
+const LIMITS: TransferLimits = TransferLimits { chunk_bytes: 16_000, ..TransferLimits::PRODUCTION };
+
+/// The bytes of a chunk that do not count towards its limit, such as its cursor.
+const FRAME_BYTES: usize = 256;
+
+/// A new replica crashes before it installs its first snapshot, so it has objects but no heads. Nothing stays of an
+/// actor that is purged before the next transfer.
+pub(super) fn play_purge(rng: &mut Rng) -> Checked {
+    let (mut shard, disk) = (SimpleShard::new(HistoryLimits::PRODUCTION), MemoryDisk::default());
+    let actors: Vec<_> = (0..=rng.below(3)).map(|at| address(&format!("{at}-{}", rng.below(99)))).collect();
+    actors.iter().try_for_each(|actor| step(&mut shard, actor, new_state(rng)))?;
+    drop(fetch(&shard, &disk)?);
+    step(&mut shard, &actors[0], Draft { deletes: true, ..call() })?;
+    shard.cut_deleted(&actors[0])?;
+    let plan =
+        plan_purge(shard.reads(), &ActorKey::of(&actors[0]), ALL)?.ok_or("a tombstone is not purged")?;
+    shard.replica.commit(&[Command::Purge(Box::new(plan.command))]);
+    copy(&shard, &disk, &actors)
+}
+
+/// A replica catches up although its heads fill a whole request.
+pub(super) fn play_many_actors(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("new"));
+    step(&mut shard, &actor, new_state(rng))?;
+    // A transfer reads no objects of an actor whose head both sides have. So the others need only heads.
+    let row = head(shard.reads(), &actor)?.ok_or("an actor has no head")?.encode();
+    let put = |at: usize| {
+        let key = ActorKey::of(&address(&at.to_string()));
+        Change::put(disk_tables::HEAD, key.as_bytes(), row.clone())
+    };
+    let heads: Vec<Change> = (0..WINDOW_HEADS_MAX + pick(rng, &[0, 1, 50])).map(put).collect();
+    let disk = MemoryDisk::default();
+    shard.replica.tables.apply(&heads);
+    disk.apply(&heads);
+    copy(&shard, &disk, &[actor])
+}
+
+/// After a cut, a large state consists of loose objects. They are spread over chunks like all other items.
+pub(super) fn play_large_state(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("large"));
+    let mut history = shard.open(&actor)?;
+    let mut items = history.read(ITEMS)?;
+    for key in 0..40 + rng.below(20) as u8 {
+        items.put(&[key], vec![key; INLINE_VALUE_BYTES_MAX + 1]);
+    }
+    let draft = Draft { collections: vec![(ITEMS, items.flush()?)], ..new_state(rng) };
+    shard.step(&mut *history, draft)?;
+    shard.step(&mut *history, new_state(rng))?;
+    let is_cut = shard.cut(&actor, &KeptHistory { steps: Some(1), age: None })?;
+    demand(is_cut, || "the first of two steps is not cut".into())?;
+    copy(&shard, &MemoryDisk::default(), &[actor])
+}
+
+fn new_state(rng: &mut Rng) -> Draft {
+    Draft { state: Some(rng.next_u64().to_le_bytes().repeat(250)), ..call() }
+}
+
+fn step(shard: &mut SimpleShard, actor: &ActorAddress, draft: Draft) -> Checked {
+    let mut history = shard.open(actor)?;
+    shard.step(&mut *history, draft)?;
+    Ok(())
+}
+
+/// Fetches all chunks, as the network would carry them, and writes their objects. Installs nothing.
+fn fetch(leader: &SimpleShard, disk: &MemoryDisk) -> Checked<SnapshotAssembly> {
+    let mut assembly = SnapshotAssembly::new(ALL, LIMITS);
+    while let Some(request) = assembly.request(disk)? {
+        let request = TransferRequest::decode(request.encode().into())?;
+        let chunk = next_chunk(leader.reads(), &request, &request.cursor, false, &LIMITS)?.encode();
+        let fits = chunk.len() <= LIMITS.chunk_bytes + FRAME_BYTES;
+        demand(fits, || format!("a chunk of small items has {} bytes", chunk.len()))?;
+        disk.apply(&assembly.take(Chunk::decode(chunk.into())?, disk)?);
+    }
+    Ok(assembly)
+}
+
+/// Installs a snapshot. The replica must then have the leader's heads, and exactly the objects that the actors need.
+fn copy(leader: &SimpleShard, disk: &MemoryDisk, actors: &[ActorAddress]) -> Checked {
+    disk.apply(&fetch(leader, disk)?.finish());
+    let heads = leader.replica.tables.rows_of(disk_tables::HEAD);
+    same("the number of heads after a transfer", disk.rows_of(disk_tables::HEAD), heads)?;
+    for actor in actors {
+        same("a head after a transfer", head(disk, actor)?, head(leader.reads(), actor)?)?;
+        check_object_rows(disk, &ActorKey::of(actor), &BTreeSet::new())?;
+    }
+    Ok(())
+}

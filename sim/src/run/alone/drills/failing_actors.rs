@@ -1,0 +1,168 @@
+//! Actors with faulty code do limited harm, and operators and the application learn of each of them.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gritmesh_actor::{CallError, Consequence, Context, FailedMessage, Registry, actor, codec, handlers};
+use gritmesh_core::{NodeOptions, StuckKind, StuckQuery};
+use gritmesh_runtime::{ActorAddress, FailureCode};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{choices, finish};
+use super::letter_cluster::call_of;
+use super::worker_cluster::{SECOND, WorkerCluster, ids};
+use crate::cluster::Sim;
+
+/// More actors than a chain of calls may have.
+const LEVELS: u64 = 80;
+
+/// An actor with a handler that always panics, and a query that calls itself.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Clerk {
+    orders: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Clerk {
+    fn order(&mut self, to: String, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        self.orders += 1;
+        ctx.actor::<Self>(&to).stumble().send()
+    }
+
+    fn stumble(&mut self) {
+        // Unlike `panic!`, this prints nothing.
+        resume_unwind(Box::new("a planned panic"));
+    }
+
+    /// Asks `left` further clerks. Returns how many were left when a call failed, with the code of the failure.
+    #[query]
+    async fn descend(&self, left: u64, ctx: &mut Context<'_>) -> (u64, String) {
+        if left == 0 {
+            return (0, String::new());
+        }
+        let next = ctx.actor::<Self>(&format!("level{left}"));
+        match next.descend(left - 1).await {
+            Ok(end) => end,
+            Err(error) => (left, error.code().as_str().to_owned()),
+        }
+    }
+}
+
+/// Declares a build of the actor type `safe`. The builds differ in the type of a field, but not in their version.
+macro_rules! safe {
+    ($module:ident, $content:ty, $value:expr) => {
+        mod $module {
+            use gritmesh_actor::{actor, handlers};
+            use serde::{Deserialize, Serialize};
+
+            #[actor(name = "safe", crate = gritmesh_actor)]
+            #[derive(Default, Serialize, Deserialize)]
+            pub(super) struct Safe {
+                content: $content,
+            }
+
+            #[handlers(crate = gritmesh_actor)]
+            impl Safe {
+                fn fill(&mut self) {
+                    self.content = $value;
+                }
+            }
+        }
+    };
+}
+
+safe!(old, String, "gold".to_owned());
+safe!(new, u64, 7);
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut rng = choices(seed);
+    let mut options = NodeOptions { shards: 1 + rng.below(2) as u32, ..NodeOptions::default() };
+    options.limits.shard.backoff.min = Duration::from_millis(10);
+    options.limits.shard.backoff.max = Duration::from_millis(50);
+    let reports = Arc::new(Mutex::new(Vec::<FailedMessage>::new()));
+    let (mut types, kept) = (Registry::new().with::<Clerk>(), Arc::clone(&reports));
+    types.on_failed_message(move |message| {
+        let kept = Arc::clone(&kept);
+        async move {
+            kept.lock().push(message);
+        }
+    });
+    let builds = [Registry::new().with::<old::Safe>(), Registry::new().with::<new::Safe>()];
+    // The handlers panic on purpose, so their panics are no findings.
+    let builder = Sim::new(seed).nodes(1).node_options(options).handlers_watched(None);
+    let sim = builder.types(types).builds(builds).start();
+    let mut cluster = WorkerCluster { sim, rng, journal: Arc::default() };
+    load_unfit_state(&mut cluster);
+    recurse_in_queries(&mut cluster);
+    keep_panicking(&mut cluster, &reports);
+    finish(&cluster.sim)
+}
+
+/// Waits until the node lists exactly these actors under `kind`, each with this code.
+fn expect_listed(cluster: &mut WorkerCluster, kind: StuckKind, actors: &[ActorAddress], code: FailureCode) {
+    let (node, query) = (cluster.node(0), StuckQuery { kind: Some(kind), ..StuckQuery::default() });
+    let mut expected: Vec<_> = actors.iter().map(|it| (it.to_string(), code.as_str().to_owned())).collect();
+    expected.sort();
+    cluster.eventually(&format!("{expected:?} are listed as {kind:?}"), |cluster| {
+        let page = cluster.wait("a list", node.stuck_of(node.info().node_id, &query, 100, 5 * SECOND));
+        let page = page.map_err(|error| format!("{error:?}"))?;
+        let mut found: Vec<_> = page.stuck.into_iter().map(|it| (it.actor, it.code)).collect();
+        found.sort();
+        if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+    });
+}
+
+/// A build cannot decode a stored state. The actor refuses its calls, and is listed as unreadable.
+fn load_unfit_state(cluster: &mut WorkerCluster) {
+    let safe = ActorAddress::new("safe", "s").expect("the id is valid");
+    let fill_until = |cluster: &mut WorkerCluster, expected: Option<FailureCode>| {
+        cluster.eventually(&format!("a call ends with the failure {expected:?}"), |cluster| {
+            let (node, call) = (cluster.node(0), call_of(&safe, "fill", codec::encode_no_arguments()));
+            let code = cluster.wait("a call", node.call_keyed(call)).result.err().map(|it| it.code);
+            if code == expected { Ok(()) } else { Err(code) }
+        });
+    };
+    fill_until(cluster, None);
+    cluster.sim.choose_build(0, 1);
+    cluster.sim.restart(0);
+    cluster.until("the node runs its new build", Sim::is_ready);
+    fill_until(cluster, Some(FailureCode::UnfitState));
+    expect_listed(cluster, StuckKind::Unreadable, &[safe], FailureCode::UnfitState);
+}
+
+/// Queries of durable actors may form cycles, so only the limit of the chain ends their recursion.
+fn recurse_in_queries(cluster: &mut WorkerCluster) {
+    let first = cluster.node(0).actor::<Clerk>("first");
+    cluster.eventually("a long chain of queries is refused", |cluster| {
+        let end = cluster.wait("a chain of queries", async { first.descend(LEVELS).await });
+        assert!(!matches!(end, Ok((0, _))), "a chain of {LEVELS} queries reaches its end");
+        match end {
+            Ok((left, code)) if left < LEVELS / 2 && code == FailureCode::Overloaded.as_str() => Ok(()),
+            other => Err(other),
+        }
+    });
+}
+
+/// Several actors are paused at nearly the same time. The log has one line for them, but the application learns of all.
+fn keep_panicking(cluster: &mut WorkerCluster, reports: &Mutex<Vec<FailedMessage>>) {
+    let (chief, clerks) = (cluster.node(0).actor::<Clerk>("chief"), ids("clumsy", 2 + cluster.rng.below(2)));
+    for id in &clerks {
+        cluster.eventually("a message is sent", |cluster| {
+            cluster.wait("a call of `order`", async { chief.order(id.clone()).await })
+        });
+    }
+    let clerks: Vec<ActorAddress> =
+        clerks.iter().map(|id| ActorAddress::new("clerk", id).expect("the id is valid")).collect();
+    expect_listed(cluster, StuckKind::Paused, &clerks, FailureCode::Paused);
+    for clerk in &clerks {
+        let is_its_pause = |report: &FailedMessage| {
+            report.actor == *clerk && report.method == "stumble" && report.consequence == Consequence::Pause
+        };
+        cluster.until(&format!("the application learns of the pause of {clerk}"), |_| {
+            reports.lock().iter().any(is_its_pause)
+        });
+    }
+}

@@ -1,0 +1,213 @@
+//! No call or message is lost or late in silence: not at a full queue, a slow disk or a node that lacks its type.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join;
+use gritmesh_actor::{CallError, Context, Registry, actor, handlers};
+use gritmesh_core::worlds::forged_message;
+use gritmesh_core::{DynamicCall, NodeOptions};
+use gritmesh_runtime::frame::Frames;
+use gritmesh_runtime::{ActorAddress, FailureCode, NetworkEvent, NetworkHandler, TrafficClass};
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{choices, finish};
+use super::letter_cluster::{call_of, encoded};
+use super::worker::{Journal, Porter};
+use super::worker_cluster::{PATIENCE, SECOND, WorkerCluster};
+use crate::cluster::Sim;
+use crate::network::QUEUE_BYTES_MAX;
+use crate::options::DiskFaults;
+use crate::world::NodeIndex;
+
+/// The node that hosts no porters. So its calls to them always cross the network.
+const GATEWAY: u16 = 0;
+
+/// A durable actor that visits a doorman.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Courier {
+    stamps: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Courier {
+    async fn stamp(&mut self) -> u64 {
+        self.stamps += 1;
+        self.stamps
+    }
+
+    async fn ring(&mut self, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        self.stamps += 1;
+        ctx.actor::<Doorman>("d").refuse().send()
+    }
+
+    /// Makes a call with a timeout of one second. Returns its duration plus the time that its handler had left.
+    async fn measure(&mut self, ctx: &mut Context<'_>) -> Option<Duration> {
+        let begun = ctx.now();
+        let left = ctx.actor::<Doorman>("d").time_left().deadline(SECOND).await.ok()?;
+        Some(ctx.now().saturating_since(begun) + left)
+    }
+}
+
+/// A volatile actor that lets nobody in.
+#[actor(volatile, crate = gritmesh_actor)]
+#[derive(Default)]
+struct Doorman {
+    visits: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[error("visit {0} is refused")]
+struct Refused(u64);
+
+#[handlers(crate = gritmesh_actor)]
+impl Doorman {
+    async fn refuse(&mut self) -> Result<(), Refused> {
+        self.visits += 1;
+        Err(Refused(self.visits))
+    }
+
+    async fn time_left(&mut self, ctx: &mut Context<'_>) -> Duration {
+        ctx.deadline().map_or(Duration::ZERO, |deadline| deadline.saturating_since(ctx.now()))
+    }
+}
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut cluster = start(seed);
+    send_refused_message(&mut cluster);
+    call_after_slow_commit(&mut cluster);
+    repeat_high_numbers(&mut cluster);
+    miss_answer_of_unhosted_type(&mut cluster);
+    overfill_queue(&mut cluster);
+    leave(&mut cluster);
+    finish(&cluster.sim)?;
+    cluster.sim =
+        Sim::new(seed).nodes(2).node_options(NodeOptions { shards: 1, ..NodeOptions::default() }).start();
+    cluster.sim.advance(5 * SECOND);
+    leave(&mut cluster);
+    finish(&cluster.sim)
+}
+
+fn start(seed: u64) -> WorkerCluster {
+    let (journal, options) =
+        (Arc::new(Journal::default()), NodeOptions { shards: 1, ..NodeOptions::default() });
+    let builder = Sim::new(seed).node_options(options).provide(Arc::clone(&journal));
+    let builder = builder.registry(|node, _| match node.0 {
+        GATEWAY => Registry::new(),
+        _ => Registry::new().with::<Porter>(),
+    });
+    let mut sim = builder.register::<Courier>().register::<Doorman>().start();
+    sim.advance(5 * SECOND);
+    WorkerCluster { sim, rng: choices(seed), journal }
+}
+
+fn porter() -> ActorAddress {
+    ActorAddress::new("porter", "p").expect("the id is valid")
+}
+
+/// The number of an actor's dead letters in the memory of all nodes.
+fn letters(sim: &Sim, actor: &ActorAddress) -> usize {
+    let actor = actor.to_string();
+    sim.running().flat_map(|(_, node)| node.dead_letters(usize::MAX)).filter(|it| it.actor == actor).count()
+}
+
+/// The message of a step becomes a dead letter if a volatile actor refuses it.
+fn send_refused_message(cluster: &mut WorkerCluster) {
+    let courier = cluster.any_node().actor::<Courier>("c");
+    cluster.succeed("a call that sends a message", async { courier.ring().await });
+    let doorman = ActorAddress::new("doorman", "d").expect("the id is valid");
+    cluster.until("a refused message of a step becomes a dead letter", |sim| letters(sim, &doorman) == 1);
+}
+
+/// The call of a handler waits for the earlier steps of its actor. This wait counts towards its timeout.
+fn call_after_slow_commit(cluster: &mut WorkerCluster) {
+    let courier = cluster.any_node().actor::<Courier>("c");
+    let slow = DiskFaults { latency_micros_min: 50_000, latency_micros_max: 51_000, ..DiskFaults::default() };
+    // The first round loads the actors, and the last one leaves the disks fast.
+    for faults in [DiskFaults::default(), slow, DiskFaults::default()] {
+        for node in 0..3 {
+            cluster.sim.world_mut().set_disk_faults(NodeIndex(node), faults);
+        }
+        let calls = join(async { courier.stamp().await }, async { courier.measure().await });
+        let (_, granted) = cluster.wait("a call behind a step", calls);
+        assert!(
+            matches!(granted, Ok(Some(time)) if time <= SECOND + SECOND / 50),
+            "a call with a timeout of one second gets this time: {granted:?}"
+        );
+    }
+}
+
+/// Each message runs once, even if it arrives twice from a node that has sent very many calls.
+fn repeat_high_numbers(cluster: &mut WorkerCluster) {
+    let host = cluster.host(&porter());
+    let (receiver, sender) = (cluster.node(host), cluster.node(GATEWAY));
+    let (from, incarnation) = (sender.info().node_id, sender.info().incarnation.0);
+    let numbers: Vec<u64> = [1_u64 << 16, 1 << 31, 1 << 32].iter().flat_map(|at| at - 1..=at + 1).collect();
+    for &number in &numbers {
+        let bytes = forged_message((incarnation, number), &porter(), "carry", &encoded(&(number, "")));
+        for _ in 0..2 {
+            let (frames, _) = Frames::split(&bytes).expect("the frame is small");
+            receiver.handle(NetworkEvent::Received { from, class: TrafficClass::Calls, frames });
+        }
+    }
+    cluster.sim.advance(SECOND);
+    for number in numbers {
+        assert_eq!(cluster.journal.runs(number), 1, "the runs of the message with the number {number}");
+    }
+}
+
+/// A node cannot know whether a method of a type that it lacks is a query. So a missing answer invites no retry.
+fn miss_answer_of_unhosted_type(cluster: &mut WorkerCluster) {
+    let call =
+        DynamicCall { timeout: Some(SECOND / 2), ..call_of(&porter(), "linger", encoded(&(10, 1_000))) };
+    let gateway = cluster.node(GATEWAY);
+    let failure = cluster.wait("a slow call", gateway.call_dynamic(call)).err().map(|it| it.code);
+    assert_eq!(
+        (failure, cluster.journal.runs(10)),
+        (Some(FailureCode::Unknown), 1),
+        "the failure and the runs of a slow call through a node that does not host its type"
+    );
+    cluster.sim.advance(SECOND);
+}
+
+/// If the queue to a node is full, a call is refused at once, and a message becomes a dead letter.
+fn overfill_queue(cluster: &mut WorkerCluster) {
+    // Four messages fit into the queue, and a fifth one can be on the wire.
+    const MESSAGES: usize = 6;
+    let (host, gateway) = (cluster.host(&porter()), cluster.node(GATEWAY));
+    let carry =
+        |number: u64, bytes: usize| call_of(&porter(), "carry", encoded(&(number, "x".repeat(bytes))));
+    cluster.sim.world_mut().stall(NodeIndex(host));
+    let message = carry(20, QUEUE_BYTES_MAX / 4 - 10_000);
+    for _ in 0..MESSAGES {
+        gateway.send_dynamic(message.clone());
+    }
+    // The call is too large for the room that one message frees.
+    let call = DynamicCall { timeout: Some(SECOND / 5), ..carry(21, QUEUE_BYTES_MAX / 3) };
+    let failure =
+        cluster.wait("a call behind a full queue", gateway.call_dynamic(call)).err().map(|it| it.code);
+    assert_eq!(failure, Some(FailureCode::Overloaded), "the failure of a call behind a full queue");
+    cluster.sim.world_mut().resume(NodeIndex(host));
+    cluster.eventually("each message runs or becomes a dead letter", |cluster| {
+        let (runs, dead) = (cluster.journal.runs(20), letters(&cluster.sim, &porter()));
+        (runs + dead == MESSAGES).then_some(()).ok_or((runs, dead))
+    });
+    assert_eq!(cluster.journal.runs(21), 0, "a refused call has run");
+}
+
+/// A node keeps running after it has announced its departure, because calls of distant nodes may still be on their way.
+fn leave(cluster: &mut WorkerCluster) {
+    let nodes = cluster.sim.len();
+    let (leaver, staying) = (cluster.rng.below(nodes.into()) as u16, usize::from(nodes - 1));
+    let is_announced =
+        |sim: &Sim| sim.running().any(|(at, node)| at.0 != leaver && node.view().active().count() == staying);
+    cluster.sim.leave(leaver);
+    assert!(cluster.sim.run_until(PATIENCE, is_announced), "a node does not announce its departure");
+    cluster.sim.advance(SECOND / 4);
+    assert!(
+        cluster.sim.node(leaver).is_some(),
+        "one of {nodes} nodes stops within 250 ms after it announces its departure"
+    );
+    cluster.until("a node leaves", |sim| sim.node(leaver).is_none());
+}
