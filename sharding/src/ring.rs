@@ -107,23 +107,6 @@ impl Ring {
         self.members_from(point).map(|member| member.node)
     }
 
-    /// Up to `count` nodes for the replicas of a point: clockwise, first one node of each zone, then the remaining
-    /// nodes. The first node is [`Self::first`].
-    pub fn replicas(&self, point: Token, count: usize) -> Vec<NodeId> {
-        let zones = self.members.iter().map(|member| member.zone.as_str());
-        let zones = zones.collect::<std::collections::BTreeSet<&str>>().len();
-        let mut chosen: Vec<&RingMember> = Vec::new();
-        let mut passed: Vec<&RingMember> = Vec::new();
-        for member in self.members_from(point) {
-            if chosen.len() == count || (chosen.len() == zones && chosen.len() + passed.len() >= count) {
-                break;
-            }
-            let zone_is_new = chosen.iter().all(|other| other.zone != member.zone);
-            if zone_is_new { chosen.push(member) } else { passed.push(member) }
-        }
-        chosen.into_iter().chain(passed).take(count).map(|member| member.node).collect()
-    }
-
     /// The points of the ring clockwise from a position, each with its distance from there and the index of
     /// its member.
     pub(crate) fn walk(&self, from: Token) -> Walk<'_> {

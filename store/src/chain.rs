@@ -67,32 +67,6 @@ impl std::fmt::Debug for Walk<'_> {
     }
 }
 
-/// The result of a verification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChainProof {
-    /// The number of checked steps.
-    pub steps: u64,
-    /// The id of the oldest step that was checked.
-    pub oldest: ObjectId,
-    /// The number of the oldest checked step; 1 if the whole history was checked.
-    pub oldest_number: u64,
-}
-
-/// Verifies the newest `limit` steps of a chain, or all steps if there are fewer. It checks that every hash
-/// and kind is correct, that the numbers have no gap, that all steps belong to one actor, and that epochs
-/// never decrease.
-///
-/// # Errors
-/// If a step cannot be read, or if the chain is inconsistent. The error names the step.
-pub fn verify_chain(objects: &dyn Objects, head: ObjectId, limit: u64) -> Result<ChainProof, ChainError> {
-    let mut proof = ChainProof { steps: 0, oldest: head, oldest_number: 0 };
-    for step in walk(objects, head).take(limit.clamp(1, CHAIN_STEPS_MAX) as usize) {
-        let (oldest, step) = step?;
-        proof = ChainProof { steps: proof.steps + 1, oldest, oldest_number: step.number };
-    }
-    Ok(proof)
-}
-
 /// The position and cause of an inconsistent chain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the chain breaks at step {id}{}: {fault}", .after.map(|after| format!(", before step number {after}")).unwrap_or_default())]

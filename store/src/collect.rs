@@ -1,18 +1,14 @@
-//! Finds the objects that a step adds to the objects of the previous step.
+//! Finds the objects that a value in a tree adds to the objects of an earlier value.
 //!
-//! A replica that has all objects of one step needs only the added objects for the next step. The search
-//! follows steps, nodes of trees and mailboxes, blobs with their pieces, and sent messages. It leaves out
-//! received messages, which are stored with their senders, and the ids of builds, which name no objects.
+//! The search follows the nodes of trees, and blobs with their pieces. It leaves out messages.
 
 use std::collections::BTreeSet;
 
 use crate::chunks;
-use crate::error::{GritError, ObjectError, ReadError};
+use crate::error::{GritError, ObjectError};
 use crate::id::{ObjectId, ObjectKind};
 use crate::map::{self, MapKind, SortedMap, Value};
-use crate::message::Message;
-use crate::objects::{Objects, read_checked};
-use crate::step::Step;
+use crate::objects::Objects;
 
 /// Maximum depth of trees that contain other trees.
 pub const TREE_DEPTH_MAX: usize = 32;
@@ -20,42 +16,11 @@ pub const TREE_DEPTH_MAX: usize = 32;
 /// Maximum number of objects in one result: about the number that a change of a million entries creates.
 pub const COLLECT_OBJECTS_MAX: usize = 1 << 20;
 
-/// The ids of all objects that are reachable from a step but not from the previous step, including the step
-/// itself. If the previous step is not known, for example after the history was cut, the result contains all
-/// objects of the step's state.
-///
-/// # Errors
-/// If an object cannot be read, trees are nested too deeply, or there are more than [`COLLECT_OBJECTS_MAX`].
-pub fn collect_step(
-    objects: &dyn Objects,
-    step: ObjectId,
-    previous_is_known: bool,
-) -> Result<BTreeSet<(ObjectId, ObjectKind)>, GritError> {
-    let mut collector = Collector { objects, found: BTreeSet::new() };
-    let after = collector.step(&step)?;
-    let before = match after.previous.filter(|_| previous_is_known) {
-        Some(previous) => Some(collector.step(&previous)?),
-        None => None,
-    };
-    let before = before.as_ref();
-    collector.add(step, ObjectKind::Step)?;
-    collector.tree(before.map(|step| step.core), Some(after.core), TREE_DEPTH_MAX)?;
-    collector.mailbox(before.and_then(|step| step.inbox), after.inbox)?;
-    let sent = collector.mailbox(before.and_then(|step| step.outbox), after.outbox)?;
-    for difference in sent {
-        collector.messages(difference.before, difference.after)?;
-    }
-    if let Some(journal) = after.journal {
-        collector.blob(&journal)?;
-    }
-    Ok(collector.found)
-}
-
 /// The ids of all objects that are reachable from the value `after` but not from the value `before`. Both are
 /// values in a tree.
 ///
 /// # Errors
-/// Like [`collect_step`].
+/// If an object cannot be read, trees are nested too deeply, or there are more than [`COLLECT_OBJECTS_MAX`].
 pub fn collect_value(
     objects: &dyn Objects,
     before: Option<&Value>,
@@ -82,11 +47,6 @@ impl Collector<'_> {
         Ok(is_new)
     }
 
-    fn step(&self, id: &ObjectId) -> Result<Step, GritError> {
-        let bytes = read_checked(self.objects, ObjectKind::Step, id)?;
-        Step::decode(&bytes).map_err(|error| GritError::Object { id: *id, error })
-    }
-
     fn tree(
         &mut self,
         before: Option<ObjectId>,
@@ -102,14 +62,6 @@ impl Collector<'_> {
             }
         }
         Ok(())
-    }
-
-    fn mailbox(
-        &mut self,
-        before: Option<ObjectId>,
-        after: Option<ObjectId>,
-    ) -> Result<Vec<map::Difference>, GritError> {
-        self.map(MapKind::Mailbox, before, after)
     }
 
     fn map(
@@ -166,37 +118,6 @@ impl Collector<'_> {
                 }
                 _ => waiting.push(piece),
             }
-        }
-        Ok(())
-    }
-
-    /// Adds the messages that the actor has sent to one receiver since the previous step.
-    fn messages(&mut self, before: Option<Value>, after: Option<Value>) -> Result<(), GritError> {
-        let known = match before {
-            Some(Value::Message { sequence, .. }) => sequence,
-            _ => 0,
-        };
-        let Some(Value::Message { sequence, id }) = after else { return Ok(()) };
-        let (mut expected, mut next) = (sequence, Some(id));
-        while let Some(id) = next.filter(|_| expected > known) {
-            let bytes = match read_checked(self.objects, ObjectKind::Message, &id) {
-                Ok(bytes) => bytes,
-                // Without an earlier message to stop at, the loop also reaches messages that older steps sent. A
-                // missing one is not an error, because the history may have been cut.
-                Err(GritError::Read(ReadError::Missing(_))) if known == 0 && expected < sequence => break,
-                Err(error) => return Err(error),
-            };
-            let message = Message::view(&bytes).map_err(|error| GritError::Object { id, error })?;
-            // The sequence numbers must decrease by one, so a cycle of messages fails here and cannot loop forever.
-            if message.sequence() != expected {
-                let error = ObjectError::BrokenLink { what: "an outbox" };
-                return Err(GritError::Object { id, error });
-            }
-            self.add(id, ObjectKind::Message)?;
-            if let Some(content) = message.content_blob() {
-                self.blob(&content)?;
-            }
-            (expected, next) = (expected - 1, message.previous());
         }
         Ok(())
     }

@@ -46,9 +46,9 @@ mod step;
 pub mod worlds;
 
 pub use blob::{Blob, BlobBody, BlobView, LEAF_BYTES};
-pub use chain::{CHAIN_STEPS_MAX, ChainError, ChainFault, ChainProof, Walk, verify_chain, walk};
+pub use chain::{CHAIN_STEPS_MAX, ChainError, ChainFault, Walk, walk};
 pub use chunks::{BLOB_BYTES_MAX, BlobReader, BlobWriter, READ_BYTES_MAX, blob_of};
-pub use collect::{COLLECT_OBJECTS_MAX, TREE_DEPTH_MAX, collect_step, collect_value};
+pub use collect::{COLLECT_OBJECTS_MAX, TREE_DEPTH_MAX, collect_value};
 pub use error::{GritError, ObjectError, ReadError};
 pub use headers::{HEADERS_BYTES_MAX, Headers};
 pub use id::{ObjectId, ObjectKind, ParseObjectIdError};

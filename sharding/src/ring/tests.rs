@@ -79,7 +79,6 @@ fn an_empty_ring_has_no_answer() {
     for ring in [Ring::new([]), Ring::new([member(1, 0)])] {
         assert_eq!(ring.first(Token(5)), None);
         assert_eq!(ring.order(Token(5)).count(), 0);
-        assert!(ring.replicas(Token(5), 3).is_empty());
     }
 }
 
@@ -109,30 +108,6 @@ fn a_point_belongs_to_the_position_it_hits_and_the_circle_closes() {
     assert_eq!(ring.first(Token(arcs[7].0)), Some(arcs[7].1));
     assert_eq!(ring.first(Token(last + 1)), Some(arcs[0].1));
     assert_eq!(ring.first(Token(u64::MAX)), Some(arcs[0].1));
-}
-
-#[test]
-fn replicas_prefer_distinct_zones_and_then_fill_up() {
-    let zoned = |number: u64, zone: &str| RingMember { zone: zone.into(), ..member(number, 1) };
-    let members = [zoned(1, "a"), zoned(2, "a"), zoned(3, "a"), zoned(4, "a"), zoned(5, "b"), zoned(6, "c")];
-    let zones: BTreeMap<NodeId, String> =
-        members.iter().map(|member| (member.node, member.zone.clone())).collect();
-    let ring = Ring::new(members);
-    for index in 0..200u64 {
-        let point = Token(index << 56);
-        let three = ring.replicas(point, 3);
-        let mut distinct: Vec<&str> = three.iter().map(|node| zones[node].as_str()).collect();
-        distinct.sort_unstable();
-        assert_eq!(distinct, ["a", "b", "c"]);
-        assert_eq!(three[0], ring.first(point).unwrap());
-        let five = ring.replicas(point, 5);
-        assert_eq!(five[..3], three);
-        let rest: Vec<NodeId> = ring.order(point).filter(|node| !three.contains(node)).take(2).collect();
-        assert_eq!(five[3..], rest);
-        assert_eq!(ring.replicas(point, 100).len(), 6);
-        assert_eq!(ring.replicas(point, 1), [ring.first(point).unwrap()]);
-        assert!(ring.replicas(point, 0).is_empty());
-    }
 }
 
 #[test]

@@ -121,9 +121,6 @@ fn ring(rng: &mut Rng) {
     let members = some_members(rng, &[0, 1, 1, 2], &["a", "b", "c"]);
     let (ring, smaller) = (Ring::coarse(members.clone()), Ring::coarse(members[1..].to_vec()));
     let weighty = || members.iter().filter(|it| it.weight > 0);
-    let zones_of = |nodes: &[NodeId]| {
-        weighty().filter(|it| nodes.contains(&it.node)).map(|it| &it.zone).collect::<BTreeSet<_>>().len()
-    };
     for token in [0, u64::MAX, rng.next_u64()].map(Token) {
         let order: Vec<NodeId> = ring.order(token).collect();
         assert!(
@@ -132,9 +129,7 @@ fn ring(rng: &mut Rng) {
         );
         let others = order.iter().copied().filter(|node| *node != members[0].node);
         assert!(others.eq(smaller.order(token)), "the removal of a member reorders the others");
-        let replicas = ring.replicas(token, 3);
-        assert_eq!([ring.first(token), replicas.first().copied()], [order.first().copied(); 2]);
-        assert_eq!((replicas.len(), zones_of(&replicas)), (order.len().min(3), zones_of(&order)), "replicas");
+        assert_eq!(ring.first(token), order.first().copied());
     }
 }
 
