@@ -9,7 +9,6 @@ mod copies;
 mod deployments;
 mod durable_later;
 mod history_cuts;
-mod large_catalog;
 mod letters;
 mod migration;
 mod objects;

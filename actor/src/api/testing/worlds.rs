@@ -32,7 +32,7 @@ mod schemas;
 mod scripted_guest;
 mod shape_change;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 
@@ -50,10 +50,9 @@ pub use self::migrations::play_migrations;
 use self::model::Model;
 use self::node::LoneNode;
 pub use self::schemas::play_schemas;
+use self::scripted_guest::describe;
 use crate::activation::host::objects::ATTACHMENTS;
-use crate::activation::options::ActorOptions;
 use crate::api::described::access::GuestAccess;
-use crate::api::described::description::TypeDescription;
 use crate::api::described::program::{GuestCall, GuestProgram, GuestProgress};
 use crate::api::registry::Registry;
 use crate::call::codec;
@@ -163,11 +162,8 @@ impl World {
     fn trap(&mut self) -> Result<(), String> {
         let (name, schema) =
             Registry::new().with::<Album>().schema().types.pop_first().expect("the type is registered");
-        let description =
-            TypeDescription { name, options: ActorOptions::DEFAULT, schema, on_error: BTreeMap::new() };
         let mut registry = Registry::new();
-        let guest = description.into_type(Arc::new(Trapping)).expect("the description is valid");
-        registry.add(guest).expect("the registry is empty");
+        registry.add(describe(&name, schema, Arc::new(Trapping))).expect("the registry is empty");
         self.node.deploy(registry);
         let arguments = codec::encode(&([Change::Pop], Ending::Reply)).expect("a script can be encoded");
         match self.node.call_with_fault(&mut self.rng, "edit", arguments)? {

@@ -9,10 +9,8 @@ use gritmesh_runtime::{ActorAddress, BoxFuture, Failure, FailureCode, Rng, Seed}
 use serde::Serialize;
 
 use super::node::{ECHO, LoneNode};
-use super::scripted_guest::reply;
-use crate::activation::options::ActorOptions;
+use super::scripted_guest::{describe, reply};
 use crate::api::described::access::GuestAccess;
-use crate::api::described::description::TypeDescription;
 use crate::api::described::program::{
     GuestCall, GuestProgram, GuestProgress, GuestRefusal, GuestReply, WaitingGuest,
 };
@@ -93,11 +91,8 @@ fn only(field: u64, value: u64) -> Fields {
 fn build(version: u32) -> Registry {
     let base: TypeSchema = serde_json::from_str(SCHEMA).expect("the schema is valid");
     let schema = TypeSchema { durable: version > 0, version, migrates: version > 1, ..base };
-    let of =
-        TypeDescription { name: "album".into(), options: ActorOptions::DEFAULT, schema, on_error: [].into() };
     let mut registry = Registry::new();
-    let of = of.into_type(Arc::new(Program)).expect("the description is valid");
-    registry.add(of).expect("the registry is empty");
+    registry.add(describe("album", schema, Arc::new(Program))).expect("the registry is empty");
     registry
 }
 

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use gritmesh_runtime::{BoxFuture, Rng};
 
 use super::node::LoneNode;
-use super::scripted_guest::reply;
+use super::scripted_guest::{describe, reply};
 use crate::activation::host::objects::Attachment;
-use crate::activation::options::ActorOptions;
 use crate::api::described::access::GuestAccess;
-use crate::api::described::description::TypeDescription;
 use crate::api::described::program::{GuestCall, GuestProgram, GuestProgress, GuestReply, WaitingGuest};
 use crate::api::described::request::{EndedOperation, GuestOperation, ObjectPart};
 use crate::api::registry::Registry;
@@ -57,9 +55,7 @@ impl WaitingGuest for Writer {
 pub(super) fn check_uploads(rng: &mut Rng) {
     let (mut node, mut registry, parts) = (LoneNode::new(), Registry::new(), 2 + rng.below(3) as u8);
     let schema: TypeSchema = serde_json::from_str(SCHEMA).expect("the schema is valid");
-    let of =
-        TypeDescription { name: "album".into(), options: ActorOptions::DEFAULT, schema, on_error: [].into() };
-    let of = of.into_type(Arc::new(Writer { parts, next: 0 })).expect("the description is valid");
+    let of = describe("album", schema, Arc::new(Writer { parts, next: 0 }));
     registry.add(of).expect("the registry is empty");
     node.deploy(registry);
     let content: Vec<u8> = (0..parts).collect();

@@ -56,13 +56,13 @@ pub(super) struct ScriptedGuest {
 impl ScriptedGuest {
     pub(super) fn new(schema: TypeSchema) -> Self {
         let program = Arc::<Program>::default();
-        let of = describe(schema, &program);
+        let of = describe("guest", schema, Arc::<Program>::clone(&program));
         Self { program, actor: UntypedTestActor::new(of, "1") }
     }
 
     /// Loads the actor again with another build.
     pub(super) fn deploy(&mut self, schema: TypeSchema) {
-        self.actor.replace_type(describe(schema, &self.program));
+        self.actor.replace_type(describe("guest", schema, Arc::<Program>::clone(&self.program)));
     }
 
     /// Runs a handler, and checks what its caller gets.
@@ -79,8 +79,9 @@ impl ScriptedGuest {
     }
 }
 
-fn describe(schema: TypeSchema, program: &Arc<Program>) -> Arc<dyn ActorType> {
+/// A described type with the default options, whose handlers `program` runs.
+pub(super) fn describe(name: &str, schema: TypeSchema, program: Arc<dyn GuestProgram>) -> Arc<dyn ActorType> {
     let of =
-        TypeDescription { name: "guest".into(), options: ActorOptions::DEFAULT, schema, on_error: [].into() };
-    of.into_type(Arc::<Program>::clone(program)).expect("the description is valid")
+        TypeDescription { name: name.into(), options: ActorOptions::DEFAULT, schema, on_error: [].into() };
+    of.into_type(program).expect("the description is valid")
 }

@@ -31,7 +31,10 @@ use gritmesh_testkit::pick;
 
 use bench::Bench;
 
-const EPISODES: &[fn(&mut Bench)] = &[
+type Episode = fn(&mut Bench);
+
+/// Each seed runs one of these episodes.
+const EPISODES: &[Episode] = &[
     disks::full_replicas,
     disks::one_full_node,
     disks::refused_batch,
@@ -81,7 +84,12 @@ const EPISODES: &[fn(&mut Bench)] = &[
     cuts::across_purge,
 ];
 
-/// Runs the episode of one seed.
+/// Episodes that one seed in twenty runs in addition, each with the label of its own draw. They are not in
+/// [`EPISODES`], because a longer list would give each seed another episode.
+const EXTRA_EPISODES: &[(&str, Episode)] =
+    &[("hibernation", hand_overs::after_hibernation), ("deposed", leaders::deposed_while_committing)];
+
+/// Runs the episodes of one seed.
 ///
 /// # Panics
 /// If an engine breaks a promise. The text says which.
@@ -89,13 +97,10 @@ pub fn play(seed: u64) {
     let mut rng = Seed::from_number(seed).rng();
     let episode = pick(&mut rng, EPISODES);
     episode(&mut Bench::new(rng));
-    // This episode has its own draw, because a longer list would give each seed another episode.
-    let mut rng = Seed::from_number(seed).child("hibernation").rng();
-    if rng.chance(0.05) {
-        hand_overs::after_hibernation(&mut Bench::new(rng));
-    }
-    let mut rng = Seed::from_number(seed).child("deposed").rng();
-    if rng.chance(0.05) {
-        leaders::deposed_while_committing(&mut Bench::new(rng));
+    for &(label, episode) in EXTRA_EPISODES {
+        let mut rng = Seed::from_number(seed).child(label).rng();
+        if rng.chance(0.05) {
+            episode(&mut Bench::new(rng));
+        }
     }
 }

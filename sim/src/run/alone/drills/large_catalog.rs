@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_actor::{AttachmentError, Context, actor, handlers};
-use gritmesh_core::{CATALOG_ID, Catalog, NodeOptions, ObjectId};
+use gritmesh_core::{CATALOG_ID, Catalog, CatalogRef, NodeOptions, ObjectId};
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
@@ -12,6 +12,8 @@ use crate::cluster::Sim;
 
 /// How long an object stays that nobody needs.
 const KEPT: Duration = Duration::from_secs(20);
+/// How long the catalog may take to remove all attachments of a deleted actor.
+const DETACHED_WITHIN: Duration = Duration::from_secs(6);
 /// The number of real objects. Their claims fit on one page of a round, so they expire together.
 const OBJECTS: usize = 250;
 /// The number of entries without pieces. Each has almost 2 KiB, so together they exceed the pack of a step.
@@ -51,17 +53,23 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     fill(&mut bench, &ids);
 
     assert_eq!(bench.wait(async { archive.burn().await }), Ok(()));
-    await_all(&mut bench, &ids, "lost its attachment", KEPT, |bench, id| {
+    await_all(&mut bench, &ids, "lost its attachment", DETACHED_WITHIN, |bench, id| {
         bench.entry(&objects, id).is_none_or(|entry| !entry.is_kept())
     });
     await_all(&mut bench, &ids, "expired", 4 * KEPT, |bench, id| bench.holders(id).is_empty());
+    let catalog = catalog(&bench);
+    let used_bytes = bench.wait(async { catalog.used_bytes().await });
+    assert_eq!(used_bytes, Ok(0), "the size of the objects after all have expired");
     finish(&bench.sim)
+}
+
+fn catalog(bench: &ObjectCluster) -> CatalogRef {
+    bench.sim.node(0).expect("the node runs").tenant(&bench.tenant).actor::<Catalog>(CATALOG_ID)
 }
 
 /// Adds long entries next to each object. A change of all objects then rewrites almost the whole catalog.
 fn fill(bench: &mut ObjectCluster, ids: &[ObjectId]) {
-    let catalog =
-        bench.sim.node(0).expect("the node runs").tenant(&bench.tenant).actor::<Catalog>(CATALOG_ID);
+    let catalog = catalog(bench);
     for number in 0..FILLERS {
         let id = format!("{}{number:0930}", ids[number * ids.len() / FILLERS]);
         let added = bench.wait(async { catalog.add(id, 0, format!("{number:0900}"), 0, None).await });
@@ -83,5 +91,15 @@ fn await_all(
             assert!(bench.sim.now() < until, "an object of a deleted actor has not {what} within {limit:?}");
             bench.sim.advance(Duration::from_secs(1));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_many_objects_of_a_deleted_actor_expire_from_a_large_catalog() {
+        assert_eq!(play(1), Ok(()));
     }
 }
