@@ -12,6 +12,7 @@
 
 mod error;
 mod fields;
+mod json;
 pub mod key;
 mod known_shapes;
 mod mismatch;
@@ -19,8 +20,8 @@ mod numbers;
 mod repeated_fields;
 mod rewrite;
 mod shape;
+mod strict;
 pub mod unknown_fields;
-mod unsigned;
 mod value;
 pub mod wrapper;
 
@@ -126,13 +127,13 @@ pub fn arguments_from_json(json: &[u8]) -> Result<Vec<u8>, CodecError> {
     }
 }
 
-/// Converts a MessagePack value to JSON.
+/// Converts a MessagePack value to JSON. Bytes, and so 128-bit integers, become arrays of numbers.
 ///
 /// # Errors
 /// If the bytes are not exactly one MessagePack value, or if the value has no JSON form, such as a map whose
 /// keys are not strings.
 pub fn to_json(bytes: &[u8]) -> Result<serde_json::Value, CodecError> {
-    decode(bytes)
+    decode::<json::Json>(bytes).map(|json| json.0)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::value::decode;
 /// Maximum length of an explanation, which may quote the caller's input.
 const SHOWN_CHARS_MAX: usize = 120;
 
-/// Returns the explanation. `None` if the arguments have no JSON form, or if their JSON form can be decoded.
+/// Returns the explanation. `None` if the arguments are not plain JSON, or if their JSON form can be decoded.
 /// In both cases the original error is the best explanation.
 pub(super) fn explain<T: DeserializeOwned>(bytes: &[u8]) -> Option<CodecError> {
     explain_refusal(bytes, |reader| T::deserialize(reader).err())
@@ -133,7 +133,7 @@ mod tests {
         assert!(long.len() < 200 && long.ends_with('…'), "{long}");
     }
 
-    /// Bytes have no JSON form, so the error does not name the argument.
+    /// The explanation reads no bytes, so the error does not name the argument.
     #[test]
     fn an_error_without_a_json_form_has_no_messagepack_terms() {
         let error = decode_arguments::<(String,)>(&[0x91, 0xc4, 1, 0xff]).unwrap_err().to_string();

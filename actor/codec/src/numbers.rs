@@ -17,8 +17,8 @@ pub fn read_json(json: &[u8]) -> Result<serde_json::Value, CodecError> {
         Some(digits) => {
             let shown = String::from_utf8_lossy(&digits[..digits.len().min(DIGITS_SHOWN)]);
             Err(CodecError::new(format!(
-                "the whole number {shown} has more than 64 bits: write it as a string, or with an exponent if it need \
-                 not be exact"
+                "the whole number {shown} has more than 64 bits: write a 128-bit integer as an array of its 16 bytes, \
+                 big-endian, and a float with an exponent"
             )))
         }
     }

@@ -5,7 +5,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use super::error::CodecError;
-use super::unsigned::Unsigned;
+use super::strict::Strict;
 
 /// Maximum nesting depth of a value. Deeper input is refused before it can exhaust the stack.
 pub(super) const DEPTH_MAX: usize = 128;
@@ -32,7 +32,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     check_variants(bytes).map_err(|error| CodecError::new(describe(&error)))?;
     let mut reader = rmp_serde::Deserializer::new(bytes);
     reader.set_max_depth(DEPTH_MAX);
-    let value = T::deserialize(Unsigned(&mut reader)).map_err(|error| CodecError::new(describe(&error)))?;
+    let value =
+        T::deserialize(Strict::new(&mut reader)).map_err(|error| CodecError::new(describe(&error)))?;
     match reader.get_ref().is_empty() {
         true => Ok(value),
         false => Err(CodecError::new("bytes are left over after the value")),

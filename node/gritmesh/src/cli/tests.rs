@@ -120,6 +120,14 @@ fn a_key_is_printable() {
 }
 
 #[test]
+fn the_arguments_of_a_replay_are_not_rounded() {
+    let replay = |with: &str| parsed(&format!("gritmesh actor letters replay a/b outside 7 --with {with}"));
+    assert!(replay("[18446744073709551615]").is_ok());
+    let error = replay("[18446744073709551617]").unwrap_err().to_string();
+    assert!(error.contains("more than 64 bits"), "{error}");
+}
+
+#[test]
 fn flags_override_the_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "name = 'file'\nzone = 'file'\n").unwrap();

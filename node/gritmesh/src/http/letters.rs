@@ -23,7 +23,7 @@ use super::actor::Receiver;
 use super::api::{ActorPath, Refusal, TenantHeader};
 use super::authorization::Operator;
 use super::problem::{Problem, bad_request};
-use super::request::{QueryParameters, read_command};
+use super::request::{QueryParameters, parse_command, read_body, read_command};
 use super::state::{AppState, SharedState};
 
 /// Default number of dead letters in a list.
@@ -73,7 +73,10 @@ pub(super) async fn replay(
     Operator(peer): Operator,
     request: Request,
 ) -> Result<Json<Value>, Problem> {
-    let ReplayOrder { sender, sequence, attempt, with } = read_command(request).await?;
+    let body = read_body(request.into_body()).await?;
+    let ReplayOrder { sender, sequence, attempt, with } = parse_command(&body)?;
+    // In `with`, an integer of more than 64 bits is a float by now. So check the text.
+    codec::read_json(&body).map_err(|error| Failure::new(FailureCode::BadArguments, error.to_string()))?;
     let attempt = attempt.max(1);
     let letter = find(&state, &actor, LetterOrder { sender, sequence }).await?;
     let mut sent = state.core.message_of_letter(&actor, &letter).await?;

@@ -1,6 +1,7 @@
 //! Arguments of commands about actors.
 
 use clap::{Args, Subcommand};
+use gritmesh_actor::codec;
 use gritmesh_runtime::{ActorAddress, DEFAULT_TENANT};
 
 use super::connection::ConnectionArguments;
@@ -227,8 +228,8 @@ pub(in crate::cli) struct ReplayArguments {
     pub(in crate::cli) with: Option<serde_json::Value>,
 }
 
-fn json(text: &str) -> Result<serde_json::Value, serde_json::Error> {
-    serde_json::from_str(text)
+fn json(text: &str) -> Result<serde_json::Value, String> {
+    codec::read_json(text.as_bytes()).map_err(|error| error.to_string())
 }
 
 #[derive(Debug, Args)]

@@ -197,6 +197,10 @@ async fn a_refused_message_stays_after_a_restart_until_it_is_replayed() {
     assert_eq!(letters_of_bob(&node).len(), 1, "a letter that is refused again stays");
     assert_eq!(node.post("/v1/call/account/bob/deposit", "[12]").value, json!(12));
     assert_eq!(replay_with(1, json!([100])).problem(), (422, "actor_error"), "other arguments run, too");
+    let too_large = which(&letter).to_string().replace('}', r#","with":[18446744073709551617]}"#);
+    let refused = node.post(&format!("{BOB}/letters/replay"), &too_large);
+    assert_eq!(refused.problem(), (400, "bad_arguments"));
+    assert!(refused.value["detail"].as_str().unwrap().contains("more than 64 bits"), "{refused:?}");
     assert_eq!(replay(2).value, json!(7), "the letter has the arguments of its message");
     until("the letter is gone", || letters_of_bob(&node).is_empty()).await;
     assert_eq!(replay(3).problem(), (404, "not_found"));
