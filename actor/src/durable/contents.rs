@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use gritmesh_runtime::sync::Mutex;
 use gritmesh_runtime::{Failure, FailureCode};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::activation::host::collection::{Collection, Entries, Flushed};
@@ -15,6 +15,7 @@ use crate::call::codec::{self, Shape};
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs};
 use crate::durable::migration_budget::{CHANGED_COLLECTION_BYTES, MigrationBudget};
 use crate::durable::state_error::StateError;
+use crate::durable::stored_state::EmptyField;
 use crate::durable::value_codec::ValueCodec;
 
 /// Number of entries in one read when a collection is emptied, or when all its entries are visited.
@@ -383,7 +384,7 @@ impl Serialize for Contents {
 
 impl<'de> Deserialize<'de> for Contents {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        IgnoredAny::deserialize(deserializer).map(|_| Self::default())
+        deserializer.deserialize_any(EmptyField).map(|()| Self::default())
     }
 }
 

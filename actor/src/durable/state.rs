@@ -12,9 +12,9 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
-use crate::call::codec::{RenamedCollections, has_empty_field, header};
+use crate::call::codec::{RenamedCollections, header};
 use crate::call::invocation_source::InvocationSource;
-use crate::durable::contents::{Contents, StoredCollection};
+use crate::durable::contents::StoredCollection;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched, allow_stored_without_key};
 use crate::durable::state_codec::{CollectionInfo, StateCodec, mismatch};
 use crate::durable::value_codec::ValueCodec;
@@ -213,7 +213,8 @@ impl DurableState {
         let stored = self.persistence.load();
         let mut state = codec.decode(stored.as_deref())?;
         if let Some(stored) = &stored {
-            remove_initial_entries(codec, &mut state, stored)?;
+            migrate::remove_initial_entries(codec, &mut state, stored)?;
+            self.check_migrated_entries(codec, &mut state, stored)?;
         }
         codec.visit(&mut state, &mut |collection, contents| {
             contents.attach(self.open(codec, collection, stored.as_deref())?);
@@ -346,23 +347,6 @@ impl DurableState {
         .map_err(SaveError::Store)?;
         Ok(StateChanges { state, collections, blobs })
     }
-}
-
-/// Removes the entries of `Default` from the collections that the stored actor already has. A migration or an older form
-/// leaves collections at their `Default`, which would fill a collection again that the actor has emptied.
-fn remove_initial_entries<A>(codec: &StateCodec<A>, state: &mut A, stored: &[u8]) -> Result<(), Failure> {
-    codec.visit(state, &mut |collection, contents| {
-        if contents.len() == 0 || !has_empty_field(stored, collection.names) {
-            return Ok(());
-        }
-        let entries = contents.range(&[], None, usize::MAX).ok();
-        codec.visit(&mut codec.decode(None)?, &mut |other, initial| {
-            if other.names == collection.names && initial.range(&[], None, usize::MAX).ok() == entries {
-                *contents = Contents::default();
-            }
-            Ok(())
-        })
-    })
 }
 
 /// Encodes the plain fields. Fails if one of them holds a collection that a handler has moved there.

@@ -131,6 +131,40 @@ impl Basket {
     fn keep(&mut self) {}
 }
 
+/// Version 2 had the plain field `pending`. A new menu begins with a dish.
+#[actor(version = 3)]
+#[derive(Serialize, Deserialize)]
+struct Menu {
+    dishes: Map<String, u32>,
+}
+
+impl Default for Menu {
+    fn default() -> Self {
+        let mut dishes = Map::default();
+        dishes.insert("soup", &1).unwrap();
+        Self { dishes }
+    }
+}
+
+#[handlers]
+impl Menu {
+    fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
+        #[derive(Deserialize)]
+        struct Old {
+            pending: Vec<String>,
+        }
+        let mut menu = Self::default();
+        for dish in old.read::<Old>()?.pending {
+            menu.dishes.insert(&dish, &1)?;
+        }
+        Ok(menu)
+    }
+
+    fn count(&mut self) -> u64 {
+        self.dishes.len()
+    }
+}
+
 /// A state that is a map, and begins with an entry.
 #[actor]
 #[derive(Serialize, Deserialize)]
@@ -190,6 +224,7 @@ fn offer(invocation: &mut Invocation<'_>) {
     invocation.begin::<Tariff>(None);
     invocation.begin::<Basket>(None);
     invocation.begin::<Roles>(None);
+    invocation.begin::<Menu>(None);
 }
 
 /// The frame that begins an invocation.
@@ -374,6 +409,36 @@ fn an_older_state_is_migrated() {
     let state = codec::decode::<End>(&end).unwrap().state.unwrap();
     put("stock", "tea", 1);
     assert_eq!(answer::<u64>(&call("shop.sell", &("tea", 1), Some(&state)).unwrap()), 25);
+}
+
+/// Migrates a menu with these pending dishes, and returns the number of its dishes.
+fn migrated_dishes(pending: &[&str]) -> u64 {
+    let old = codec::encode(&BTreeMap::from([("pending", pending)])).unwrap();
+    answer(&call("menu.count", &(), Some(&old)).unwrap())
+}
+
+#[test]
+fn a_migration_may_give_the_stored_entries_or_those_of_default() {
+    node::reset();
+    assert_eq!(migrated_dishes(&["rice"]), 2, "the collection was empty");
+    assert_eq!(migrated_dishes(&["rice"]), 2, "the entries are the stored ones");
+    assert_eq!(migrated_dishes(&[]), 2, "the entries are those of `Default`");
+}
+
+#[test]
+#[should_panic(expected = "`migrate` puts entries into `dishes`")]
+fn a_migration_cannot_add_to_stored_entries() {
+    node::reset();
+    put("dishes", "soup", 1);
+    put("dishes", "tea", 1);
+    migrated_dishes(&["rice"]);
+}
+
+#[test]
+fn a_plain_field_is_not_read_as_an_empty_collection() {
+    let old = codec::encode(&BTreeMap::from([("goods", vec!["tea"])])).unwrap();
+    let error = codec::decode_stored::<Basket>(&old).err().unwrap().to_string();
+    assert!(error.contains("field `goods`") && error.contains("now a collection"), "{error}");
 }
 
 #[test]

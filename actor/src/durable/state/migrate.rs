@@ -6,13 +6,47 @@ use std::collections::BTreeSet;
 use gritmesh_runtime::Failure;
 
 use super::{DurableState, SaveError, StateChanges};
+use crate::activation::host::collection::Entries;
 use crate::activation::host::objects::ATTACHMENTS;
 use crate::activation::panics::catch_panic;
+use crate::call::codec::has_empty_field;
+use crate::durable::contents::Contents;
 use crate::durable::migration_budget::MigrationBudget;
 use crate::durable::state_codec::{StateCodec, mismatch};
+use crate::durable::stored_state::{conflicting_entries, have_same_keys};
 use crate::durable::version::stored_version;
 
 impl DurableState {
+    /// Refuses a state in which `migrate` has given a stored collection entries that it lacks. Attaching it
+    /// would drop the new entries, and the next step would delete the fields from which they came.
+    pub(super) fn check_migrated_entries<A>(
+        &self,
+        codec: &StateCodec<A>,
+        state: &mut A,
+        fields: &[u8],
+    ) -> Result<(), Failure> {
+        if !codec.needs_migration(fields) {
+            return Ok(());
+        }
+        codec.visit(state, &mut |collection, contents| {
+            let migrated = entries(contents);
+            if migrated.is_empty() || have_same_keys(&migrated, &initial(codec, collection.names)?) {
+                return Ok(());
+            }
+            let opened = self.open(codec, collection, Some(fields))?;
+            if opened.stored.is_empty() {
+                return Ok(());
+            }
+            // After a rollback, `migrate` runs again and may well produce what it has stored before.
+            for (key, value) in migrated {
+                if opened.stored.get(&key)? != Some(opened.values.with_version(value)) {
+                    return Err(mismatch(&conflicting_entries(collection.name())));
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Migrates the stored state. Returns its version after the migration, and the changes to write. There
     /// are no changes if the stored state has the version of this build or a later one. If not everything fits
     /// into one step, only a part is migrated, and the old version is returned.
@@ -123,4 +157,38 @@ impl DurableState {
         self.may_have_removed = !found.is_empty();
         Ok(found)
     }
+}
+
+/// Removes the entries of `Default` from the collections that the stored actor already has. A migration or an older form
+/// leaves collections at their `Default`, which would fill a collection again that the actor has emptied.
+pub(super) fn remove_initial_entries<A>(
+    codec: &StateCodec<A>,
+    state: &mut A,
+    stored: &[u8],
+) -> Result<(), Failure> {
+    codec.visit(state, &mut |collection, contents| {
+        let names = collection.names;
+        if contents.len() > 0 && has_empty_field(stored, names) && initial(codec, names)? == entries(contents)
+        {
+            *contents = Contents::default();
+        }
+        Ok(())
+    })
+}
+
+/// The entries that `Default` gives a collection.
+fn initial<A>(codec: &StateCodec<A>, names: &[&str]) -> Result<Entries, Failure> {
+    let mut found = Entries::new();
+    codec.visit(&mut codec.decode(None)?, &mut |collection, contents| {
+        if collection.names == names {
+            found = entries(contents);
+        }
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+/// The entries of a collection that is not attached yet. They are in memory, so reading them cannot fail.
+fn entries(contents: &Contents) -> Entries {
+    contents.range(&[], None, usize::MAX).unwrap_or_default()
 }

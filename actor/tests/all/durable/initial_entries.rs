@@ -1,4 +1,5 @@
 //! The entries of `Default` fill a collection once. They never return after a handler has removed them.
+//! The entries of `migrate` are never dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use gritmesh_actor::{
     Actor, DELETE, GuestAccess, GuestCall, GuestProgram, GuestProgress, GuestReply, InvocationSource, List,
     Registry, StateError, StoredState, TypeDescription, actor, codec, handlers,
 };
-use gritmesh_runtime::BoxFuture;
+use gritmesh_runtime::{BoxFuture, FailureCode};
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -261,6 +262,169 @@ fn a_collection_that_the_old_build_lacks_stays_empty_after_a_rollback() {
     call::<new::Queue>(&store, "clear", &());
     call::<old::Queue>(&store, "change", &());
     assert_eq!(read::<new::Queue>(&store), Lists::default());
+}
+
+/// The first version has a plain list beside its collection.
+mod plain {
+    use super::*;
+
+    #[actor(name = "queue", version = 1, crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Queue {
+        pending: Vec<u8>,
+        open: List<u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Queue {
+        fn set(&mut self, pending: Vec<u8>) {
+            self.pending = pending;
+        }
+
+        fn add(&mut self, element: u8) {
+            self.open.push(&element).unwrap();
+        }
+    }
+}
+
+/// The second version moves the plain list into the collection, and back.
+mod moved {
+    use super::*;
+
+    #[actor(name = "queue", version = 2, readable_from = 1, crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Queue {
+        open: List<u8>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Older {
+        pending: Vec<u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Queue {
+        fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
+            let mut open = List::<u8>::default();
+            for element in old.read::<Older>()?.pending {
+                open.push(&element)?;
+            }
+            Ok(Self { open })
+        }
+
+        fn migrate_back(&self) -> Option<Older> {
+            Some(Older { pending: self.open.page(0, 10).ok()? })
+        }
+
+        fn add(&mut self, element: u8) {
+            self.open.push(&element).unwrap();
+        }
+
+        #[query]
+        fn read(&self) -> Lists {
+            (self.open.page(0, 10).unwrap(), Vec::new())
+        }
+    }
+}
+
+/// Checks that the build `moved` refuses the queue, and leaves the store as it is.
+fn assert_conflict(store: &MemoryStore) {
+    let (world, steps) = (World::default(), store.steps("queue/a"));
+    let host = host(&world, store, Registry::new().with::<moved::Queue>());
+    let mut answer = submit(&host, "queue/a", "add", &(9_u8,), InvocationSource::Call);
+    world.settle();
+    let failure = taken(&mut answer).unwrap().unwrap_err();
+    assert_eq!(failure.code, FailureCode::UnfitState);
+    assert!(failure.detail.contains("`migrate` puts entries into `open`"), "{failure}");
+    assert_eq!(store.steps("queue/a"), steps);
+}
+
+#[test]
+fn a_migration_cannot_add_to_stored_entries() {
+    let store = MemoryStore::default();
+    call::<plain::Queue>(&store, "add", &(1_u8,));
+    assert_eq!(read::<moved::Queue>(&store).0, [1], "the migration has no entries");
+    call::<plain::Queue>(&store, "set", &(vec![2_u8],));
+    assert_conflict(&store);
+}
+
+#[test]
+fn a_migration_that_runs_again_may_give_only_stored_entries() {
+    let store = MemoryStore::default();
+    call::<plain::Queue>(&store, "set", &(vec![1_u8],));
+    assert_eq!(read::<moved::Queue>(&store).0, [1]);
+    call::<moved::Queue>(&store, "add", &(2_u8,));
+    for changed in [vec![1_u8, 2, 3], vec![1, 3]] {
+        call::<plain::Queue>(&store, "set", &(changed,));
+        assert_conflict(&store);
+    }
+    for stored in [vec![1_u8, 2], vec![1]] {
+        call::<plain::Queue>(&store, "set", &(stored,));
+        assert_eq!(read::<moved::Queue>(&store).0, [1, 2]);
+    }
+}
+
+/// A second version that makes the plain list a collection, and forgets to copy it.
+mod retyped {
+    use super::*;
+
+    #[actor(name = "queue", version = 2, crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Queue {
+        pending: List<u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Queue {
+        fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
+            old.read()
+        }
+
+        fn add(&mut self, element: u8) {
+            self.pending.push(&element).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_plain_field_is_not_read_as_an_empty_collection() {
+    let (world, store) = (World::default(), MemoryStore::default());
+    call::<plain::Queue>(&store, "set", &(vec![1_u8],));
+    let steps = store.steps("queue/a");
+    let host = host(&world, &store, Registry::new().with::<retyped::Queue>());
+    let mut answer = submit(&host, "queue/a", "add", &(2_u8,), InvocationSource::Call);
+    world.settle();
+    let failure = taken(&mut answer).unwrap().unwrap_err();
+    assert_eq!(failure.code, FailureCode::UnfitState);
+    let detail = &failure.detail;
+    assert!(detail.contains("field `pending`") && detail.contains("now a collection"), "{failure}");
+    assert_eq!(store.steps("queue/a"), steps);
+}
+
+/// A first version without collections. Its states do not show that a collection is not new.
+mod bare {
+    use super::*;
+
+    #[actor(name = "queue", version = 1, crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Queue {
+        pending: Vec<u8>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Queue {
+        fn clear(&mut self) {
+            self.pending.clear();
+        }
+    }
+}
+
+#[test]
+fn initial_entries_of_a_migration_do_not_conflict_with_stored_ones() {
+    let store = MemoryStore::default();
+    call::<moved::Queue>(&store, "add", &(7_u8,));
+    call::<bare::Queue>(&store, "clear", &());
+    assert_eq!(read::<new::Queue>(&store), (vec![7], vec![2]));
 }
 
 /// A guest that answers whether its state has the collection `open`. If not, a guest would fill it from `Default`.

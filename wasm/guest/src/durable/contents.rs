@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::marker::PhantomPinned;
 use std::ops::Bound;
 
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::call::codec::unknown_fields::Structs;
 use crate::call::codec::{self, Shape};
 use crate::call::failure::{Failure, FailureCode};
 use crate::durable::state_error::StateError;
+use crate::durable::stored_state::EmptyField;
 use crate::durable::value_codec::ValueCodec;
 use crate::node::{self, Entries};
 
@@ -177,6 +178,26 @@ impl Contents {
         Ok(())
     }
 
+    /// Whether the store has entries under one of `names`, and lacks one of those in memory.
+    pub(crate) fn conflicts(
+        &self,
+        names: &'static [&'static str],
+        values: &ValueCodec,
+    ) -> Result<bool, Failure> {
+        let Backing::Memory(entries) = &self.backing else { return Ok(false) };
+        let name = stored_name(names)?;
+        if node::length(name)? == 0 {
+            return Ok(false);
+        }
+        // After a rollback, `migrate` runs again and may well produce what it has stored before.
+        for (key, value) in entries {
+            if node::get(name, key)? != Some(values.with_version(value.clone())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Reads the entries if a handler has moved this collection from another field. Call this before any
     /// collection is stored, because storing the other field may overwrite these entries.
     pub(crate) fn moved(&self, names: &[&'static str]) -> Result<Option<Entries>, Failure> {
@@ -267,7 +288,7 @@ impl Serialize for Contents {
 
 impl<'de> Deserialize<'de> for Contents {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        IgnoredAny::deserialize(deserializer).map(|_| Self::default())
+        deserializer.deserialize_any(EmptyField).map(|()| Self::default())
     }
 }
 

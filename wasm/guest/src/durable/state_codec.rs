@@ -12,7 +12,7 @@ use crate::call::failure::{Failure, FailureCode};
 use crate::durable::contents::{CollectionField, Contents};
 use crate::durable::older_form::OlderForm;
 use crate::durable::state_error::StateError;
-use crate::durable::stored_state::StoredState;
+use crate::durable::stored_state::{StoredState, conflicting_entries, have_same_keys};
 use crate::durable::value_codec::{MigrateValue, ValueCodec};
 
 /// How the state of an actor is stored: the plain fields as one value, and only the changes of collections.
@@ -208,7 +208,7 @@ impl<A> StateCodec<A> {
             (Some(stored), _) => (self.decode)(stored).map_err(|reason| mismatch(&reason.to_string()))?,
         };
         if let Some(stored) = stored {
-            self.remove_initial_entries(&mut state, stored)?;
+            self.check_entries(&mut state, stored, self.migrates(version))?;
         }
         self.visit(&mut state, &mut |collection, contents| {
             contents.attach(collection.names, self.values_of(collection), is_query)
@@ -218,18 +218,28 @@ impl<A> StateCodec<A> {
 
     /// Removes the entries of `Default` from the collections that the stored actor already has. A migration leaves
     /// collections at their `Default`, which would fill a collection again that the actor has emptied.
-    fn remove_initial_entries(&self, state: &mut A, stored: &[u8]) -> Result<(), Failure> {
+    /// Refuses other entries of a migration if they conflict with stored ones, because attaching would drop them.
+    fn check_entries(&self, state: &mut A, stored: &[u8], is_migrated: bool) -> Result<(), Failure> {
         self.visit(state, &mut |collection, contents| {
-            if contents.len() == 0 || !codec::has_empty_field(stored, collection.names) {
+            if contents.len() == 0 {
                 return Ok(());
             }
-            let entries = contents.range(&[], None, usize::MAX).ok();
-            self.visit(&mut (self.start)(), &mut |other, initial| {
-                if other.names == collection.names && initial.range(&[], None, usize::MAX).ok() == entries {
-                    *contents = Contents::default();
+            let names = collection.names;
+            let (entries, mut initial) =
+                (contents.range(&[], None, usize::MAX).unwrap_or_default(), Vec::new());
+            self.visit(&mut (self.start)(), &mut |other, contents| {
+                if other.names == names {
+                    initial = contents.range(&[], None, usize::MAX).unwrap_or_default();
                 }
                 Ok(())
-            })
+            })?;
+            let is_filled = is_migrated && !have_same_keys(&entries, &initial);
+            if entries == initial && codec::has_empty_field(stored, names) {
+                *contents = Contents::default();
+            } else if is_filled && contents.conflicts(names, &self.values_of(collection))? {
+                return Err(mismatch(&conflicting_entries(names[0])));
+            }
+            Ok(())
         })
     }
 
