@@ -107,6 +107,7 @@ pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
 ///   (default: `Default::default()`). `async fn deactivate(&mut self, ctx: &mut Context<'_>)` runs before the
 ///   actor leaves memory.
 /// * `fn migrate(from: u32, old: StoredState<'_>) -> Result<Self, StateError>` converts a state of an older version.
+///   It gets the states of every older version, so it must check `from`.
 ///   `fn migrate_back(&self) -> Option<OldState>` converts the state to the form of the version `readable_from`.
 /// * Functions without `self` and constants stay unchanged. Every method of this block is a handler, so
 ///   private methods belong in another block.

@@ -63,8 +63,12 @@ mod second {
 
     #[handlers]
     impl Wallet {
-        fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
-            Ok(Self { cents: old.read::<super::first::Wallet>()?.euros * 100 })
+        fn migrate(from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
+            match from {
+                0 => Ok(Self { cents: old.read::<super::first::Wallet>()?.euros * 100 }),
+                // A later version also calls this function for states that already count cents.
+                _ => old.read(),
+            }
         }
 
         /// Adds money, and returns the balance in cents.

@@ -147,6 +147,15 @@ mod tests {
     }
 
     #[test]
+    fn a_migration_that_gets_its_own_results_is_noted() {
+        let of = |version| schema(|it| (it.version, it.migrates) = (version, true));
+        assert_eq!(of(2).compare(&of(2)), []);
+        let findings = of(2).compare(&of(3));
+        let [_, Finding { impact: Impact::Note, detail, .. }] = &findings[..] else { panic!("{findings:?}") };
+        assert!(detail.contains("version 2") && detail.contains("`from`"), "{detail}");
+    }
+
+    #[test]
     fn changes_that_the_new_build_cannot_read_or_run_break() {
         assert_eq!(
             found(|it| drop(it.state.insert("total".into(), Shape::Text))),

@@ -33,9 +33,11 @@ impl Cart {
     /// Migrates a cart that the first build wrote, by computing the total price of its seats. The first build does not
     /// know the price field. It preserves a price that this build has stored, but does not update it when it adds a
     /// seat. So a stored price may be too low, and is ignored.
-    fn migrate(_from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
+    fn migrate(from: u32, old: StoredState<'_>) -> Result<Self, StateError> {
         let mut cart: Self = old.read()?;
-        cart.cents = cart.seats.iter().map(|choice| choice.cents).sum();
+        if from < 2 {
+            cart.cents = cart.seats.iter().map(|choice| choice.cents).sum();
+        }
         Ok(cart)
     }
 

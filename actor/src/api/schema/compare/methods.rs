@@ -1,7 +1,7 @@
 //! Compares the methods of a type in two builds.
 
 use super::findings::{Findings, Impact};
-use super::shapes::{ignored_field, incompatibility};
+use super::shapes::{ignored_field, incompatibility, lost_field};
 use crate::api::schema::{MethodSchema, Parameter, TypeSchema};
 
 pub(super) fn of_methods(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeSchema) {
@@ -64,6 +64,16 @@ fn of_method(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &Met
     for (was, is) in old.parameters.iter().zip(&new.parameters) {
         if let Some((impact, detail)) = of_parameter(was, is, &new.parameters) {
             found.add(impact, name, detail);
+        }
+        if incompatibility(&was.shape, &is.shape).is_none()
+            && let Some(field) = lost_field(&was.shape, &is.shape)
+        {
+            let detail = format!(
+                "the field `{field}` of argument `{}` is gone: messages and reminders of the old build run without it. \
+                 If it was renamed, add `#[serde(rename = \"{field}\")]` to the new field",
+                is.name
+            );
+            found.add(Impact::Note, name, detail);
         }
     }
     for added in new.parameters[old.parameters.len()..].iter().filter(|added| !added.optional) {
@@ -179,6 +189,18 @@ mod tests {
             impacts(&[("cents", Shape::U32, false)], &[("cents", Shape::U64, false)]),
             [Impact::Waits]
         );
+    }
+
+    #[test]
+    fn a_field_that_leaves_an_argument_is_noted() {
+        let address = |fields: &[&str]| {
+            let fields = fields.iter().map(|field| ((*field).to_owned(), Shape::Text));
+            method(&[("to", Shape::Struct(fields.collect()), false)])
+        };
+        let (old, note) = (address(&["street", "city"]), (Impact::Note, "till.ship".to_owned()));
+        let renamed = MethodSchema { aliases: vec!["ship".into()], ..address(&["street", "town"]) };
+        assert!(found(("ship", &old), ("send", &renamed)).contains(&note));
+        assert_eq!(found(("ship", &old), ("ship", &address(&["street"]))), [note]);
     }
 
     #[test]

@@ -31,7 +31,8 @@ pub(super) fn incompatibility(was: &Shape, is: &Shape) -> Option<String> {
             None => Some(format!("variant `{name}` no longer exists")),
         }),
         (Shape::Char, Shape::Text) | (Shape::F32, Shape::F64) => None,
-        (_, Shape::F32 | Shape::F64) if was.bits().is_some() => None,
+        // A 128-bit integer is stored as bytes, which are no float.
+        (_, Shape::F32 | Shape::F64) if was.bits().is_some_and(|(bits, _)| bits <= 64) => None,
         _ => match (was.bits(), is.bits()) {
             (Some((old, false)), Some((new, true))) if old < new => None,
             (Some((old, old_signed)), Some((new, new_signed))) if old <= new && old_signed == new_signed => {

@@ -190,7 +190,7 @@ impl Findings<'_> {
         for part in (old.migrates && !new.migrates).then_some("").into_iter().chain(collections) {
             let detail = format!(
                 "the migration is gone, so the new build reads data of older versions as its own: run `gritmesh actor \
-                 migrate {}` to its end before you deploy",
+                 migrate {}` to its end before you deploy. It does not convert collection values of WebAssembly types",
                 self.place
             );
             self.add(Impact::Note, part, detail);
@@ -199,6 +199,13 @@ impl Findings<'_> {
 
     fn of_newer_version(&mut self, builds: Builds<'_>) {
         let Builds { old, new } = builds;
+        if old.migrates && new.migrates && builds.is_version_newer() {
+            let detail = format!(
+                "`migrate` now also gets states of version {}, which it has already converted: it must check `from`",
+                old.version
+            );
+            self.add(Impact::Note, "", detail);
+        }
         if !builds.share_states() {
             let waits = "the old build cannot read states of the new one: such actors run only on nodes \
                          with the new build";

@@ -143,7 +143,8 @@ fn change_argument(rng: &mut Rng) {
     // The old build never runs the messages to a renamed method.
     let goes_back = was.is_readable && !is_renamed;
     let breaks = !was.is_readable || (goes_back && is.extra.is_some());
-    let expected = [(breaks, Impact::Breaks), (goes_back && !is.is_readable, Impact::Waits)];
+    let waits = goes_back && !is.is_readable;
+    let expected = [(breaks, Impact::Breaks), (waits, Impact::Waits), (was.loses_field(), Impact::Note)];
     check_part(&of(&was, false), &of(&is, is_renamed), &expected);
 }
 

@@ -97,9 +97,8 @@ fn draw_innermost(rng: &mut Rng) -> [Side; 2] {
         _ => [(&one, &other), (&other, &one)].map(|(written, read)| {
             let fits = match (written, read) {
                 ((_, Some(needed)), (_, Some(room))) => needed.0 <= room.0 && (room.1 || !needed.1),
-                ((_, Some(_)), (Shape::F32 | Shape::F64, _))
-                | ((Shape::F32, _), (Shape::F64, _))
-                | ((Shape::Char, _), (Shape::Text, _)) => true,
+                ((_, Some(needed)), (Shape::F32 | Shape::F64, _)) => needed.0 <= 64,
+                ((Shape::F32, _), (Shape::F64, _)) | ((Shape::Char, _), (Shape::Text, _)) => true,
                 _ => written == read,
             };
             let is_rounded = match (written.1, &read.0) {

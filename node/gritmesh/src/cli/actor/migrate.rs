@@ -9,15 +9,17 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use gritmesh_core::BuildState;
 use gritmesh_runtime::ActorAddress;
 use indicatif::{ProgressBar, ProgressStyle};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::stored::{self, StoredList};
 use crate::cli::arguments::MigrateArguments;
 use crate::cli::output::{CommandError, Output};
 use crate::cli::quantities::grouped;
-use crate::cli::requests::actor_path;
+use crate::cli::requests::{actor_path, read};
 use crate::cli::stuck::{each, not_all, note_missing};
 use crate::http_client::{ApiError, HttpClient};
 
@@ -47,6 +49,13 @@ struct Summary {
     unreachable: BTreeSet<String>,
     /// The number of shards without a leader. The list lacks their actors, too.
     shards_without_leader: u64,
+}
+
+/// What the command needs to know about a deployed build.
+#[derive(Deserialize)]
+struct ListedBuild {
+    state: BuildState,
+    types: Vec<String>,
 }
 
 pub(super) fn run(arguments: &MigrateArguments, output: &Output) -> Result<(), CommandError> {
@@ -80,7 +89,21 @@ pub(super) fn run(arguments: &MigrateArguments, output: &Output) -> Result<(), C
         })),
         false => output.line(&summary.text(arguments.dry_run)),
     }
+    let builds = read::<Vec<ListedBuild>>(&client, "/v1/deployments").ok().map(|(_, builds)| builds);
+    if may_be_deployed(&arguments.actor_type, builds.as_deref()) {
+        output.note(
+            "this command does not convert the values in the collections of a WebAssembly type: keep their \
+             `#[migrate]` functions",
+        );
+    }
     Ok(())
+}
+
+/// Whether a WebAssembly build may run the type. `builds` is `None` if the node could not list them.
+fn may_be_deployed(actor_type: &str, builds: Option<&[ListedBuild]>) -> bool {
+    let runs =
+        |build: &ListedBuild| build.state.is_running() && build.types.iter().any(|it| it == actor_type);
+    builds.is_none_or(|builds| builds.iter().any(runs))
 }
 
 /// Migrates all stored actors, page by page. With `--dry-run`, only counts them.
@@ -237,6 +260,18 @@ mod tests {
                       checked, 1 with a newer version";
         assert_eq!(summary.text(true), counts);
         assert_eq!(summary.add(page(&[], None), "order").unwrap_err().code(), "unknown_type");
+    }
+
+    #[test]
+    fn only_a_type_that_may_be_deployed_gets_the_note_about_values() {
+        let builds = json!([
+            { "build_id": "shop-2", "state": "current", "types": ["cart"] },
+            { "build_id": "shop-1", "state": "drained", "types": ["cart", "order"] },
+        ]);
+        let builds: Vec<ListedBuild> = serde_json::from_value(builds).unwrap();
+        assert!(may_be_deployed("cart", Some(&builds[..])));
+        assert!(!may_be_deployed("order", Some(&builds[..])));
+        assert!(may_be_deployed("order", None));
     }
 
     #[test]
