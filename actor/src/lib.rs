@@ -76,7 +76,9 @@ pub use call::codec::unknown_fields::Fields;
 pub use call::envelope::{EncodedCall, Envelope, Payload, Recipient};
 pub use call::error::{ActivationError, CallError, NoError};
 pub use call::header::Header;
-pub use call::invocation_source::{InvocationSource, KEY_BYTES_MAX, RequestHash, request_hash};
+pub use call::invocation_source::{
+    InvocationSource, KEY_BYTES_MAX, RequestHash, is_same_request, request_hash,
+};
 pub use call::limits::ActorLimits;
 pub use call::message::{Message, OnError};
 pub use call::replay::take_replay_mark;

@@ -21,6 +21,8 @@ use crate::call::error::ActivationError;
 pub(crate) trait Behaviour<S>: Send + Sync {
     /// The type's name, options and durability.
     fn info(&self) -> &TypeInfo;
+    /// The first alias of the method whose own name is `method`.
+    fn first_alias(&self, method: &str) -> Option<&str>;
     /// Loads the state. `chain` is the chain of the call that waits for the load.
     fn load(&self, activation: &Arc<Activation<S>>, chain: Chain) -> BoxFuture<TurnEnd<S>>;
     /// Calls the actor's `deactivate` and drops the state.

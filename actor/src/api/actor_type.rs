@@ -104,6 +104,10 @@ impl<A: Actor> Behaviour<StateCell<A>> for TypeEntry<A> {
         &self.info
     }
 
+    fn first_alias(&self, method: &str) -> Option<&str> {
+        self.find(method)?.names().nth(1)
+    }
+
     fn load(
         &self,
         activation: &Arc<Activation<StateCell<A>>>,

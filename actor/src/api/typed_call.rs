@@ -98,7 +98,8 @@ impl<A: Handler<M>, M: Message> Job<StateCell<A>> for Envelope<TypedPayload<A, M
         let caller_waits = header.awaited_until();
         // The condition is constant, so the compiler builds only the durable or the volatile turn for each method.
         if A::DURABLE {
-            header.bind_key(|| payload.encode().ok());
+            let first_alias = || activation.behaviour.first_alias(M::METHOD);
+            header.bind_key(M::METHOD, first_alias, || payload.encode().ok());
             let TypedPayload { message, sink, .. } = payload;
             let codec = A::STATE_CODEC.expect("a durable actor has a codec");
             let (running, chain) = (Arc::clone(activation), header.chain.clone());

@@ -63,7 +63,7 @@ impl<A: Handler<M>, M: Message> ErasedMethod<A> for TypedMethod<A, M> {
         }
         let Envelope { mut header, payload: EncodedCall { reply_to, arguments } } = call;
         if A::DURABLE {
-            header.bind_key(|| Some(arguments));
+            header.bind_key(M::METHOD, || activation.behaviour.first_alias(M::METHOD), || Some(arguments));
         }
         header.method = Cow::Borrowed(M::METHOD);
         let here = header.runs_inline(activation.limits());

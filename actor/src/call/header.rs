@@ -83,9 +83,15 @@ impl Header {
     }
 
     /// Binds the idempotency key to this request: its client, method and arguments. A later request with the same key
-    /// is refused if it differs in any of them. If an actor's handler makes the call, the key is only kept apart from
-    /// those of clients, because a retried handler must get the first answer even if it now calls with other arguments.
-    pub(crate) fn bind_key<B: AsRef<[u8]>>(&mut self, arguments: impl FnOnce() -> Option<B>) {
+    /// is refused if it differs in any of them. If an actor's handler makes the call, the key is bound only to the
+    /// method, because a retried handler must get the first answer even if it now calls with other arguments. `method`
+    /// and `first_alias` are the method's names in this build, whichever name the caller has used.
+    pub(crate) fn bind_key<'a, B: AsRef<[u8]>>(
+        &mut self,
+        method: &str,
+        first_alias: impl FnOnce() -> Option<&'a str>,
+        arguments: impl FnOnce() -> Option<B>,
+    ) {
         if self.chain.is_empty()
             && self.origin.has_unbound_key()
             && let Some(arguments) = arguments()
@@ -94,7 +100,7 @@ impl Header {
             self.origin.bind(client, &self.method, arguments.as_ref());
         }
         if !self.chain.is_empty() {
-            self.origin.bind_to_handlers();
+            self.origin.bind_to_method(method, first_alias);
         }
     }
 

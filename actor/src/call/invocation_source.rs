@@ -17,11 +17,21 @@ pub(crate) fn repeated_key(key: &[u8], repeats: u32) -> Arc<[u8]> {
     if derived.len() <= KEY_BYTES_MAX { derived.into() } else { blake3::hash(&derived).as_bytes()[..].into() }
 }
 
-/// Identifies a request: the first half of a BLAKE3 hash of the client, the method and the arguments.
+/// Whether the key looks like one that was derived for a handler's call: a hash and a count, perhaps with the suffix of
+/// [`repeated_key`]. The count has a zero byte, which no client can send.
+fn is_derived(key: &[u8]) -> bool {
+    matches!(key.len(), 36 | 41) && key.contains(&0)
+}
+
+/// Identifies a request: the first half of a BLAKE3 hash of the client, the method and the arguments. For a handler's
+/// call, it identifies only the method. Compare two of them with [`is_same_request`].
 pub type RequestHash = [u8; 16];
 
-/// Takes the place of the request's hash in all calls of handlers. It is stored with answers, so it must not change.
-const HANDLER_REQUEST: RequestHash = *b"call of an actor";
+/// The beginning of the [`RequestHash`] of a handler's call. It is stored with answers, so it must not change.
+const HANDLER_MARK: &[u8; 8] = b"call of ";
+
+/// The [`RequestHash`] of a handler's call that names no method. Answers that older nodes have stored have it.
+const ANY_METHOD: RequestHash = *b"call of an actor";
 
 /// A BLAKE3 hash that identifies one run of a durable actor's handler. It is unique in the cluster, and all
 /// retries of the run have the same hash.
@@ -38,6 +48,27 @@ pub fn request_hash(client: Option<&Principal>, method: &str, arguments: &[u8]) 
         hasher.update(&[0]).update(client.as_str().as_bytes());
     }
     *hasher.finalize().as_bytes().first_chunk().expect("a BLAKE3 hash is longer")
+}
+
+/// The [`RequestHash`] of a handler's call: the mark, and 4 bytes of a hash for each of two names of the method. The
+/// alias lets the builds before and after a rename recognise each other's answers.
+fn handler_request(method: &str, first_alias: Option<&str>) -> RequestHash {
+    let mut request = [0; 16];
+    request[..8].copy_from_slice(HANDLER_MARK);
+    for (at, name) in [(8, method), (12, first_alias.unwrap_or(method))] {
+        request[at..at + 4].copy_from_slice(&blake3::hash(name.as_bytes()).as_bytes()[..4]);
+    }
+    request
+}
+
+/// Whether two calls with one idempotency key are the same request, and so share an answer. Calls of handlers are the
+/// same if their methods share a name.
+pub fn is_same_request(first: &RequestHash, second: &RequestHash) -> bool {
+    if !first.starts_with(HANDLER_MARK) || !second.starts_with(HANDLER_MARK) {
+        return first == second;
+    }
+    let is_shared = |name: &[u8]| second[8..].starts_with(name) || second.ends_with(name);
+    *first == ANY_METHOD || *second == ANY_METHOD || is_shared(&first[8..12]) || is_shared(&first[12..])
 }
 
 /// Why a handler runs. A durable actor records different data for each source, to detect duplicates.
@@ -122,14 +153,14 @@ impl InvocationSource {
         }
     }
 
-    /// Binds the key of a handler's call, so that a client with the same key can neither read the answer nor replace
-    /// the call with its own. No client can send a key with a zero byte, which derived keys have. Such keys stay
-    /// unbound, because the hash would make each recorded answer larger.
-    pub(crate) fn bind_to_handlers(&mut self) {
+    /// Binds the key of a handler's call to the method, so that neither a client nor a call to another method gets the
+    /// answer. A derived key already depends on the method. It stays unbound, because the hash would make each
+    /// recorded answer larger.
+    pub(crate) fn bind_to_method<'a>(&mut self, method: &str, first_alias: impl FnOnce() -> Option<&'a str>) {
         if let Self::Keyed { key, request } = self
-            && !key.contains(&0)
+            && !is_derived(key)
         {
-            request.get_or_insert(HANDLER_REQUEST);
+            request.get_or_insert_with(|| handler_request(method, first_alias()));
         }
     }
 
@@ -201,6 +232,41 @@ mod tests {
         let [first, second] = [1, 2].map(|repeats| repeated_key(&[7; KEY_BYTES_MAX], repeats));
         assert!(first != second && first.len() <= KEY_BYTES_MAX);
         assert_eq!(&*repeated_key(b"key", 1), b"key\0\x01\0\0\0", "stored answers have such keys");
+    }
+
+    #[test]
+    fn calls_of_handlers_are_the_same_if_their_methods_share_a_name() {
+        let (first, renamed) = (handler_request("withdraw", None), handler_request("take", Some("withdraw")));
+        let (other, client) = (handler_request("deposit", None), request_hash(None, "withdraw", &[0x90]));
+        let pairs = [
+            (first, first, true),
+            (first, renamed, true),
+            (renamed, handler_request("debit", Some("take")), true),
+            (renamed, handler_request("debit", Some("withdraw")), true),
+            (renamed, handler_request("take", None), true),
+            (first, ANY_METHOD, true),
+            (client, client, true),
+            (first, other, false),
+            (renamed, other, false),
+            (first, client, false),
+            (ANY_METHOD, client, false),
+            (client, request_hash(None, "deposit", &[0x90]), false),
+        ];
+        for (number, (a, b, is_same)) in pairs.iter().enumerate() {
+            assert_eq!([is_same_request(a, b), is_same_request(b, a)], [*is_same; 2], "pair {number}");
+        }
+    }
+
+    #[test]
+    fn only_derived_keys_of_handlers_stay_unbound() {
+        let is_bound = |key: &[u8]| {
+            let mut source = InvocationSource::of_key(Some(key.into()));
+            source.bind_to_method("withdraw", || None);
+            !source.has_unbound_key()
+        };
+        let derived = [&[7_u8; 32][..], &0_u32.to_le_bytes()].concat();
+        assert!(!is_bound(&derived) && !is_bound(&repeated_key(&derived, 1)));
+        assert!(is_bound(&[b'a'; 36]) && is_bound(&17_u64.to_be_bytes()));
     }
 
     #[test]

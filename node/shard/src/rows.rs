@@ -3,7 +3,7 @@
 //! Each row is flat and begins with the version of its encoding. A row of another version is refused.
 
 use bytes::Bytes;
-use gritmesh_actor::{MisfirePolicy, RequestHash};
+use gritmesh_actor::{MisfirePolicy, RequestHash, is_same_request};
 use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_store::ObjectId;
 
@@ -238,9 +238,9 @@ impl IdempotencyRow {
         if self.answers(request) { self.answer } else { Err(key_reused()) }
     }
 
-    /// Whether this answer applies to a later call with the same key: the request hashes are equal, or one is missing.
+    /// Whether this answer applies to a later call with the same key: the requests are the same, or a hash is missing.
     pub(crate) fn answers(&self, request: Option<&RequestHash>) -> bool {
-        self.request.as_ref().zip(request).is_none_or(|(first, request)| first == request)
+        self.request.as_ref().zip(request).is_none_or(|(first, request)| is_same_request(first, request))
     }
 
     /// Decodes the row.

@@ -98,7 +98,7 @@ impl DescribedBehaviour {
         }
         let Envelope { mut header, payload: EncodedCall { arguments, reply_to } } = call;
         if self.0.info.durable {
-            header.bind_key(|| Some(arguments));
+            header.bind_key(method.name, || self.first_alias(method.name), || Some(arguments));
         }
         header.method = Cow::Borrowed(method.name);
         let here = header.runs_inline(activation.limits());
@@ -112,6 +112,10 @@ impl DescribedBehaviour {
 impl Behaviour<StateCell<DescribedState>> for DescribedBehaviour {
     fn info(&self) -> &TypeInfo {
         &self.0.info
+    }
+
+    fn first_alias(&self, method: &str) -> Option<&str> {
+        self.0.schema.methods.get(method)?.aliases.first().map(String::as_str)
     }
 
     fn load(

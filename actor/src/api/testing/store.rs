@@ -13,7 +13,7 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, ReminderChange};
 use crate::activation::reminder_info::ReminderInfo;
 use crate::call::codec;
-use crate::call::invocation_source::{InvocationSource, RequestHash};
+use crate::call::invocation_source::{InvocationSource, RequestHash, is_same_request};
 
 #[derive(Clone, Default)]
 pub(super) struct TestStore(Arc<Mutex<Stored>>);
@@ -70,7 +70,7 @@ impl Persistence for TestStore {
         let InvocationSource::Keyed { key, request } = origin else { return DedupResult::Run };
         match self.0.lock().answers.get(key) {
             None => DedupResult::Run,
-            Some(first) if first.request != *request => {
+            Some(first) if first.request.zip(*request).is_some_and(|(a, b)| !is_same_request(&a, &b)) => {
                 let detail = "the idempotency key was used before for another method or other arguments";
                 DedupResult::CachedReply(Err(Failure::new(FailureCode::KeyReused, detail)))
             }
