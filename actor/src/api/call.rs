@@ -172,10 +172,13 @@ impl<A: Handler<M>, M: Message> CallFuture<'_, A, M> {
                 }
                 Stage::Committing(request, wait) => {
                     let timeout = &mut request.as_mut().expect("a call starts once").deadline;
-                    match ready!(wait.poll(this.reference, timeout, cx)) {
-                        Ok(()) => start(this.reference, request.take().expect("a call starts once"), cx),
-                        Err(failure) => return Poll::Ready(Err(failure.into())),
+                    if let Err(failure) = ready!(wait.poll(this.reference, timeout, cx)) {
+                        return Poll::Ready(Err(failure.into()));
                     }
+                    if let Some(turn) = this.reference.turn().filter(|_| !M::QUERY) {
+                        turn.note_changing_call();
+                    }
+                    start(this.reference, request.take().expect("a call starts once"), cx)
                 }
                 Stage::Waiting(answer) => {
                     let answer = ready!(answer.poll_unpin(cx));

@@ -34,7 +34,8 @@ pub enum CallError<E = NoError> {
         /// What prevented the delivery.
         detail: String,
     },
-    /// The call may have run: its deadline passed or the connection broke while the answer was outstanding.
+    /// The call may have run: its deadline passed or the connection broke while the answer was outstanding. Or its
+    /// step was refused after its handler had called other actors.
     #[error("unknown outcome: {detail}")]
     Unknown {
         /// Which deadline has passed, or which connection has broken.

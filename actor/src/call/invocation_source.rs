@@ -178,6 +178,16 @@ impl InvocationSource {
         matches!(self, Self::Outside { .. } | Self::Message { .. } | Self::Reminder { .. })
     }
 
+    /// Whether the caller's retry is a new invocation, whose calls have new keys. Only a key that the caller has chosen
+    /// stays the same: a handler that repeats a call derives another one.
+    pub(crate) fn is_retried_as_new(&self) -> bool {
+        match self {
+            Self::Call => true,
+            Self::Keyed { key, request } => request.is_none() && is_derived(key),
+            Self::Outside { .. } | Self::Message { .. } | Self::Reminder { .. } => false,
+        }
+    }
+
     /// Whether the actor's own shard stores this work, which only a durable actor can complete.
     pub(crate) const fn needs_durable_actor(&self) -> bool {
         matches!(self, Self::Outside { .. } | Self::Reminder { .. })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gritmesh_runtime::{Failure, Instant};
+use gritmesh_runtime::{Failure, FailureCode, Instant};
 
 use crate::activation::host::persistence::OnCommit;
 use crate::activation::host::step::{Draft, Outgoing};
@@ -24,11 +24,14 @@ pub(crate) struct Responder {
     /// The caller's deadline, if a caller waits.
     pub(crate) deadline: Option<Instant>,
     one_way: bool,
+    /// Whether a retry would run the handler's calls again. No failure may then say that nothing has changed.
+    pub(crate) retry_repeats_calls: bool,
 }
 
 impl Responder {
     pub(crate) fn new(activation: Arc<dyn TurnOwner>, method: MethodInfo, header: &Header) -> Self {
-        Self { activation, method, deadline: header.awaited_until(), one_way: header.one_way }
+        let (deadline, one_way) = (header.awaited_until(), header.one_way);
+        Self { activation, method, deadline, one_way, retry_repeats_calls: false }
     }
 
     pub(crate) fn info(&self) -> &ActivationInfo {
@@ -84,6 +87,10 @@ impl Responder {
             None => call.is_refused().then(|| call.refusal()),
         };
         let mut reply = call.on_commit(instead, encoded);
+        if self.retry_repeats_calls {
+            let answer = reply;
+            reply = Box::new(move |committed: Result<(), Failure>| answer(committed.map_err(after_calls)));
+        }
         if self.one_way {
             reply = self.with_dead_letter(reply, refused);
         }
@@ -135,11 +142,12 @@ impl Responder {
         }
     }
 
-    /// Reports to the caller, or to the host if no caller waits, that the handler had no effect.
+    /// Reports to the caller, or to the host if no caller waits, that the handler's changes are undone.
     pub(crate) fn fail(&self, call: &mut dyn HandlerReply, failure: Failure) {
         if self.one_way {
             self.info().dead_letter(self.method.name, None, &failure);
         }
+        let failure = if self.retry_repeats_calls { after_calls(failure) } else { failure };
         call.relay(Err(failure))(Ok(()));
     }
 
@@ -166,4 +174,13 @@ impl Responder {
             }
         })
     }
+}
+
+/// The failure of a turn whose calls may have changed other actors. It must not invite a retry.
+fn after_calls(failure: Failure) -> Failure {
+    if !failure.code.has_no_effect() {
+        return failure;
+    }
+    let detail = format!("the handler's changes are undone, but its calls may have taken effect: {failure}");
+    Failure::new(FailureCode::Unknown, detail)
 }

@@ -90,12 +90,13 @@ impl<A: Send + 'static> DurableTurn<A> {
 
     /// Ends the turn after its handler. `ran` is the state, or the message of a panic.
     fn finish(
-        &self,
+        &mut self,
         mut call: Box<dyn Invocation<A>>,
         ran: Result<Box<StateCell<A>>, String>,
         context: &TurnContext,
     ) -> TurnEnd<StateCell<A>> {
         let mut effects = context.close();
+        self.responder.retry_repeats_calls = effects.retry_repeats_calls;
         let mut cell = match ran {
             Ok(cell) => cell,
             Err(panic) => {

@@ -50,6 +50,8 @@ pub(crate) struct TurnEffects {
     pub(crate) failure: Option<Failure>,
     /// The points that the handler has used, see [`Draft::cost`](crate::Draft::cost).
     pub(crate) cost: u64,
+    /// Whether the handler has made a call that may have changed something, and that a retry would run again.
+    pub(crate) retry_repeats_calls: bool,
     query: bool,
     /// The number of calls that the handler has made to each method of each durable actor, by the prefix of their keys.
     calls: BTreeMap<[u8; 32], u32>,
@@ -85,6 +87,7 @@ impl TurnContext {
             attached: None,
             failure: None,
             cost: 0,
+            retry_repeats_calls: false,
             query,
             calls: BTreeMap::new(),
             listed: None,
@@ -180,6 +183,13 @@ impl TurnContext {
         // Sending fails if the handler was dropped.
         effects.state.commit(None, Box::new(|result| drop(sender.send(result))));
         Ok(PendingCall { key, committed })
+    }
+
+    /// Records that a call leaves, and that its method is no query. A rollback of this turn does not undo the call.
+    pub(crate) fn note_changing_call(&self) {
+        if let Some(effects) = &mut *self.effects.lock() {
+            effects.retry_repeats_calls = !effects.query && self.origin.is_retried_as_new();
+        }
     }
 
     /// Records a change of a reminder.

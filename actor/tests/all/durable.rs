@@ -17,6 +17,7 @@ mod outputs;
 mod queries;
 mod racing;
 mod refusals;
+mod refused_steps;
 mod reminders;
 mod rollback;
 pub(crate) mod store;

@@ -19,6 +19,7 @@ mod pieces;
 mod purges;
 mod queries;
 mod refusals;
+mod refused_steps;
 mod renamed;
 mod requests;
 mod restarts;

@@ -75,6 +75,9 @@ impl CallOperation {
         }
         let mut wait = CommitWait::new(committed);
         poll_fn(|cx| wait.poll(&self.reference, timeout, cx)).await?;
+        if !self.is_query {
+            turn.note_changing_call();
+        }
         Ok(turn.origin.refusals().unwrap_or(0))
     }
 
