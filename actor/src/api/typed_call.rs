@@ -95,7 +95,7 @@ impl<A: Handler<M>, M: Message> Job<StateCell<A>> for Envelope<TypedPayload<A, M
         activation: &Arc<Activation<StateCell<A>>>,
     ) -> Box<dyn Turn<StateCell<A>>> {
         let Self { mut header, payload } = self;
-        let caller_waits = header.awaited_until();
+        let (caller_waits, deadline) = (header.awaited_until(), header.handler_deadline());
         // The condition is constant, so the compiler builds only the durable or the volatile turn for each method.
         if A::DURABLE {
             let first_alias = || activation.behaviour.first_alias(M::METHOD);
@@ -103,14 +103,13 @@ impl<A: Handler<M>, M: Message> Job<StateCell<A>> for Envelope<TypedPayload<A, M
             let TypedPayload { message, sink, .. } = payload;
             let codec = A::STATE_CODEC.expect("a durable actor has a codec");
             let (running, chain) = (Arc::clone(activation), header.chain.clone());
-            let run =
-                move |cell, turn| run_durable(running, cell, message, (chain, caller_waits), turn).boxed();
+            let run = move |cell, turn| run_durable(running, cell, message, (chain, deadline), turn).boxed();
             let method = MethodInfo::of::<M>();
             let call = Box::new(TypedInvocation::new(run, sink));
             return Box::new(DurableTurn::new(activation, (codec, method), cell, header, call));
         }
         let TypedPayload { message, sink, .. } = payload;
-        let running = run(Arc::clone(activation), cell, message, header.chain, caller_waits);
+        let running = run(Arc::clone(activation), cell, message, header.chain, deadline);
         if !header.one_way {
             return Box::new(SinkTurn::new(Box::pin(running), sink, caller_waits));
         }

@@ -109,6 +109,12 @@ impl Header {
         (!self.one_way).then_some(self.deadline)
     }
 
+    /// The deadline that the handler sees and passes on to its calls. A message or reminder has none: the deadline of a
+    /// delivery ends only the node's wait. Otherwise, the calls of a slow handler would fail in every attempt.
+    pub(crate) fn handler_deadline(&self) -> Option<Instant> {
+        self.awaited_until().filter(|_| !self.origin.is_delivery())
+    }
+
     /// Whether the call may run on the stack of its caller.
     pub fn runs_inline(&self, limits: &ActorLimits) -> bool {
         !self.one_way && self.chain.len() < limits.inline_links

@@ -9,7 +9,7 @@ use gritmesh_actor::{
     codec, handlers,
 };
 use gritmesh_core::DynamicCall;
-use gritmesh_runtime::ActorAddress;
+use gritmesh_runtime::{ActorAddress, BoxFuture};
 use gritmesh_sim::Sim;
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +80,64 @@ impl Payment {
     }
 }
 
+/// The id of the shipment for each run of a handler that calls the carrier.
+#[derive(Default)]
+struct Carrier(Mutex<Vec<String>>);
+
+impl Carrier {
+    fn runs(&self, id: &str) -> usize {
+        self.0.lock().unwrap().iter().filter(|run| *run == id).count()
+    }
+}
+
+/// Calls the carrier, and waits for its answer.
+fn call_carrier(seconds: u64, ctx: &Context<'_>) -> BoxFuture<()> {
+    let carrier = ctx.resource::<Carrier>().expect("the test provides the carrier");
+    carrier.0.lock().unwrap().push(ctx.address().id().to_owned());
+    ctx.sleep(Duration::from_secs(seconds))
+}
+
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Shipment {
+    is_closed: bool,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Shipment {
+    async fn request_loading(&mut self, to: String, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        ctx.actor::<Self>(&to).load_truck().send()
+    }
+
+    async fn load_later(&mut self, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
+        ctx.remind("load", Schedule::after(Duration::from_secs(1)), ctx.this::<Self>().load_truck())
+    }
+
+    /// Calls another actor after the deadline of its delivery.
+    async fn load_truck(&mut self, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        call_carrier(40, ctx).await;
+        let file = ctx.actor::<Self>(&format!("file of {}", ctx.address().id()));
+        file.close_file().await?;
+        self.is_closed = ctx.deadline().is_none();
+        Ok(())
+    }
+
+    async fn close_file(&mut self) {
+        self.is_closed = true;
+    }
+
+    #[query]
+    fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+}
+
+/// A cluster for shipments. It has one node, because a new leader would restart the retries.
+fn shipments() -> (Sim, Arc<Carrier>) {
+    let carrier = Arc::new(Carrier::default());
+    (Sim::new(7).nodes(1).register::<Shipment>().provide(Arc::clone(&carrier)).start(), carrier)
+}
+
 /// Sends messages to the payments 0 to 11: from other actors, from outside, and by reminders. The cards of the even
 /// ones are blocked.
 fn charge_twelve_payments(sim: &mut Sim) {
@@ -147,6 +205,20 @@ fn a_message_is_retried_up_to_its_age_and_a_terminal_error_ends_it_at_once() {
     assert_eq!(total(&sim, &letters), 12);
     let refused = reports.iter().filter(|report| report.consequence == Consequence::Retry).count();
     assert_eq!(total(&sim, &format!("gritmesh_refused_messages_total{{{labels}}}")), refused as u64);
+}
+
+#[test]
+fn a_slow_handler_of_a_message_or_reminder_has_no_deadline_and_can_call() {
+    let (mut sim, carrier) = shipments();
+    let [sender, reminded] = ["sender", "reminded"].map(|id| sim.actor::<Shipment>(id));
+    sim.block_on(async { sender.request_loading("told".to_owned()).await }).unwrap().unwrap();
+    sim.block_on(async { reminded.load_later().await }).unwrap().unwrap();
+    sim.advance(Duration::from_secs(60));
+    for id in ["file of told", "file of reminded", "told", "reminded"] {
+        let shipment = sim.actor::<Shipment>(id);
+        assert!(sim.block_on(async { shipment.is_closed().await }).unwrap().unwrap(), "{id}");
+    }
+    assert_eq!((carrier.runs("told"), carrier.runs("reminded")), (1, 1));
 }
 
 #[test]

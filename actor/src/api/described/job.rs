@@ -46,7 +46,7 @@ impl Job<StateCell<DescribedState>> for Envelope<DescribedCall> {
         activation: &Arc<Activation<StateCell<DescribedState>>>,
     ) -> Box<dyn Turn<StateCell<DescribedState>>> {
         let Self { header, payload: DescribedCall { mut payload, method, of } } = self;
-        let (codec, chain, deadline) = (of.codec, header.chain.clone(), header.awaited_until());
+        let (codec, chain, deadline) = (of.codec, header.chain.clone(), header.handler_deadline());
         let (arguments, activation_of_run) = (payload.take_arguments(), Arc::clone(activation));
         let run = HandlerRun { activation: activation_of_run, of, method, arguments, chain, deadline };
         match codec {
@@ -59,7 +59,7 @@ impl Job<StateCell<DescribedState>> for Envelope<DescribedCall> {
                 activation: Arc::clone(activation),
                 message: header.one_way.then_some(method.name),
                 reply: Some(payload),
-                deadline,
+                deadline: header.awaited_until(),
             }),
         }
     }

@@ -1,10 +1,18 @@
 //! The deadline of a handler's call also covers the wait for the earlier steps of the handler's actor.
+//! The handler of a message gets no deadline.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gritmesh_actor::{CallError, Context, Registry, actor, handlers};
+use gritmesh_actor::{
+    Actor, CallError, Context, GuestAccess, GuestCall, GuestProgram, GuestProgress, GuestReply,
+    InvocationSource, Registry, TypeDescription, actor, codec, handlers,
+};
+use gritmesh_runtime::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use super::ledger::{message, submit, taken};
 use crate::host::LocalHost;
 use crate::probe::Probe;
 use crate::virtual_time::World;
@@ -53,4 +61,37 @@ fn the_wait_for_earlier_steps_counts_towards_the_deadline_of_a_call() {
         assert_eq!(asking.take(), Some(Ok((!is_made, 10))), "the commit took {commit_ms} ms");
         assert_eq!(host.activation("probe/a").is_some(), is_made);
     }
+}
+
+/// A guest that records for each run whether it has a deadline.
+#[derive(Default)]
+struct Guest(Mutex<Vec<bool>>);
+
+impl GuestProgram for Guest {
+    fn start(&self, _: GuestCall, access: GuestAccess) -> BoxFuture<GuestProgress> {
+        self.0.lock().unwrap().push(access.time_left().is_some());
+        let answer = Ok(codec::encode(&()).unwrap());
+        let reply = GuestReply { answer, fields: None, no_retry: false, deletes: false };
+        Box::pin(std::future::ready(GuestProgress::Ended(Ok(reply), access)))
+    }
+}
+
+#[test]
+fn a_guest_has_a_deadline_in_a_call_but_not_in_a_message() {
+    let (world, guest, mut registry) = (World::default(), Arc::new(Guest::default()), Registry::new());
+    let description = TypeDescription {
+        name: "clerk".into(),
+        options: Clerk::options(),
+        schema: Registry::new().with::<Clerk>().schema().types.remove("clerk").unwrap(),
+        on_error: BTreeMap::new(),
+    };
+    registry.add(description.into_type(Arc::<Guest>::clone(&guest)).unwrap()).unwrap();
+    let host = LocalHost::new(world.clone(), world.clone(), registry);
+    host.attach_store();
+    for origin in [InvocationSource::Call, message(1)] {
+        let mut answer = submit(&host, "clerk/a", "step", &(), origin);
+        world.settle();
+        assert!(taken(&mut answer).unwrap().is_ok());
+    }
+    assert_eq!(*guest.0.lock().unwrap(), [true, false]);
 }

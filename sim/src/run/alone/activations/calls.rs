@@ -148,10 +148,14 @@ impl Calls {
         require(kind != Kind::Held, "a message leaves outside its step");
         require(start.caller == ticket.caller, "a handler sees the wrong caller");
         require(!self.is_deadlock(ticket), "a call that waits for itself runs");
-        require(start.deadline.is_none_or(|at| start.now < at), "a handler begins after its deadline");
+        // A delivery must begin by its deadline, but its handler must not get that deadline.
+        let is_delivery = kind == Kind::Delivery;
+        require(!is_delivery || start.deadline.is_none(), "a message or reminder has a deadline");
+        let deadline = if is_delivery { Some(ticket.due) } else { start.deadline };
+        require(deadline.is_none_or(|at| start.now < at), "a handler begins after its deadline");
         let parent = ticket.parent.map(|run| &self.runs[run]);
         let latest = parent.map_or(ticket.due, |parent| parent.deadline.unwrap_or(Instant::MAX));
-        let fits = start.deadline.map_or(kind == Kind::Posted, |at| (ticket.due..=latest).contains(&at));
+        let fits = deadline.map_or(kind == Kind::Posted, |at| (ticket.due..=latest).contains(&at));
         require(fits, "a handler has the wrong deadline");
         if let Some(parent) = parent.filter(|parent| self.tickets[parent.ticket].request.is_durable()) {
             require(self.is_committed(parent.base), "a call leaves before earlier steps are committed");
