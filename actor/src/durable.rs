@@ -33,6 +33,7 @@ mod migration_budget;
 pub(crate) mod migration_trials;
 pub(crate) mod older_form;
 pub(crate) mod pending_reply;
+mod recent_refusals;
 mod responder;
 pub(crate) mod retry_apart;
 pub(crate) mod state;

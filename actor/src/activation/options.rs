@@ -24,7 +24,7 @@ pub struct ActorOptions {
     /// How long an idle actor stays in memory after its last turn. Default 300 s.
     pub idle_after: Duration,
     /// The maximum number of queued calls and messages per actor. Further calls and messages are refused with
-    /// `Overloaded`. Default 1000.
+    /// `Overloaded`. Default 1000. A durable message that waits is sent again, and can take about four places.
     pub mailbox_capacity: usize,
     /// How much of its history an actor keeps. `None`: as much as the settings of the node say.
     pub history: Option<KeptHistory>,

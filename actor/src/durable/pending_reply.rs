@@ -33,7 +33,7 @@ pub(crate) fn submit(
     }
 }
 
-/// The reply to a call or message that does not run, because it is a duplicate or has arrived too early.
+/// The reply to a call or message that does not run, because it is a duplicate, was just refused, or is too early.
 pub(crate) enum EarlyReply {
     /// The reply is sent at once.
     Immediate(Failure),

@@ -138,7 +138,10 @@ impl Responder {
                 let failure = Failure { retry_after_ms: 0, ..failure };
                 self.answer(call, state, Some(failure), step);
             }
-            None => self.fail(call, failure),
+            None => {
+                state.refusals.add(self.info(), &step.origin, &failure, self.is_late());
+                self.fail(call, failure);
+            }
         }
     }
 

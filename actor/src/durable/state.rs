@@ -16,6 +16,7 @@ use crate::call::codec::{RenamedCollections, header};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::StoredCollection;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched, allow_stored_without_key};
+use crate::durable::recent_refusals::RecentRefusals;
 use crate::durable::state_codec::{CollectionInfo, StateCodec, mismatch};
 use crate::durable::value_codec::ValueCodec;
 use crate::durable::version::Version;
@@ -49,6 +50,7 @@ impl<A> StateCell<A> {
             oldest_value: own,
             next_value: (0, Vec::new()),
             saves: 0,
+            refusals: RecentRefusals::default(),
         };
         let mut state = durable.restore(codec)?;
         match durable.persistence.load() {
@@ -130,6 +132,7 @@ pub(crate) struct DurableState {
     next_value: (usize, Vec<u8>),
     /// How often this activation has saved its state.
     saves: u64,
+    pub(super) refusals: RecentRefusals,
 }
 
 /// The changes of a turn that have to be written.
@@ -195,6 +198,7 @@ impl DurableState {
             oldest_value: self.oldest_value,
             next_value: (0, Vec::new()),
             saves: 0,
+            refusals: RecentRefusals::default(),
         })
     }
 

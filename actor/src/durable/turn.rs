@@ -76,7 +76,10 @@ impl<A: Send + 'static> DurableTurn<A> {
             true => DedupResult::Run,
             false => cell.durable().deduplicate(&origin),
         };
-        if let Some(reply) = EarlyReply::of(result) {
+        let early = EarlyReply::of(result).or_else(|| {
+            cell.durable().refusals.repeat(self.responder.info(), &origin).map(EarlyReply::Immediate)
+        });
+        if let Some(reply) = early {
             let reply = if is_from_outside { reply.for_outside() } else { reply };
             self.responder.answer_early(&mut *call, cell.durable(), reply);
             return Err(cell);

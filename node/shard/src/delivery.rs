@@ -199,6 +199,12 @@ impl Delivery {
         );
     }
 
+    /// Whether a refusal by the handler is already counted for the attempt that was sent with the number `refusals`.
+    /// The receiver repeats its refusal to each copy of an attempt, and the caller must not report these repetitions.
+    pub fn has_counted(&self, pair: &PairName, sequence: u64, refusals: u32) -> bool {
+        self.outbox.has_counted(pair, sequence, refusals)
+    }
+
     /// Answers a [`DeliveryEffect::Load`] with rows of the outbox in order, or with none if the read failed.
     pub fn handle_loaded(
         &mut self,

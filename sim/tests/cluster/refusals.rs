@@ -105,6 +105,33 @@ struct Shipment {
 
 #[handlers(crate = gritmesh_actor)]
 impl Shipment {
+    async fn request_booking(&mut self, to: String, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        ctx.actor::<Self>(&to).book().send()?;
+        ctx.actor::<Self>(&to).close_file().send()
+    }
+
+    async fn book_later(&mut self, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
+        ctx.remind("book", Schedule::after(Duration::from_secs(1)), ctx.this::<Self>().book())
+    }
+
+    /// Takes longer than the deadline of a delivery.
+    #[on_error(retry = 3)]
+    async fn book(&mut self, ctx: &mut Context<'_>) -> Result<(), Declined> {
+        call_carrier(35, ctx).await;
+        Err(Declined::Closed)
+    }
+
+    async fn request_tracking(&mut self, to: String, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        ctx.actor::<Self>(&to).track().send()
+    }
+
+    /// Takes so long that the sender sends its message twice more.
+    #[on_error(retry(attempts = 2, backoff = "1m", backoff_max = "1m"))]
+    async fn track(&mut self, ctx: &mut Context<'_>) -> Result<(), Declined> {
+        call_carrier(10, ctx).await;
+        Err(Declined::Closed)
+    }
+
     async fn request_loading(&mut self, to: String, ctx: &mut Context<'_>) -> Result<(), CallError> {
         ctx.actor::<Self>(&to).load_truck().send()
     }
@@ -136,6 +163,11 @@ impl Shipment {
 fn shipments() -> (Sim, Arc<Carrier>) {
     let carrier = Arc::new(Carrier::default());
     (Sim::new(7).nodes(1).register::<Shipment>().provide(Arc::clone(&carrier)).start(), carrier)
+}
+
+fn letters_of_shipments(sim: &Sim, method: &str) -> u64 {
+    let labels = format!("code=\"actor_error\",actor_type=\"shipment\",method=\"{method}\"");
+    total(sim, &format!("gritmesh_dead_letters_total{{{labels}}}"))
 }
 
 /// Sends messages to the payments 0 to 11: from other actors, from outside, and by reminders. The cards of the even
@@ -208,6 +240,18 @@ fn a_message_is_retried_up_to_its_age_and_a_terminal_error_ends_it_at_once() {
 }
 
 #[test]
+fn refusals_after_the_deadline_count_as_attempts() {
+    let (mut sim, carrier) = shipments();
+    let [sender, told, reminded] = ["sender", "told", "reminded"].map(|id| sim.actor::<Shipment>(id));
+    sim.block_on(async { sender.request_booking("told".to_owned()).await }).unwrap().unwrap();
+    sim.block_on(async { reminded.book_later().await }).unwrap().unwrap();
+    sim.advance(Duration::from_secs(150));
+    assert_eq!((carrier.runs("told"), carrier.runs("reminded")), (3, 3));
+    assert_eq!(letters_of_shipments(&sim, "book"), 2);
+    assert!(sim.block_on(async { told.is_closed().await }).unwrap().unwrap(), "the next message has run");
+}
+
+#[test]
 fn a_slow_handler_of_a_message_or_reminder_has_no_deadline_and_can_call() {
     let (mut sim, carrier) = shipments();
     let [sender, reminded] = ["sender", "reminded"].map(|id| sim.actor::<Shipment>(id));
@@ -219,6 +263,17 @@ fn a_slow_handler_of_a_message_or_reminder_has_no_deadline_and_can_call() {
         assert!(sim.block_on(async { shipment.is_closed().await }).unwrap().unwrap(), "{id}");
     }
     assert_eq!((carrier.runs("told"), carrier.runs("reminded")), (1, 1));
+}
+
+#[test]
+fn a_message_that_is_sent_again_while_its_handler_runs_waits_for_its_backoff() {
+    let (mut sim, carrier) = shipments();
+    let sender = sim.actor::<Shipment>("sender");
+    sim.block_on(async { sender.request_tracking("told".to_owned()).await }).unwrap().unwrap();
+    sim.advance(Duration::from_secs(65));
+    assert_eq!((carrier.runs("told"), letters_of_shipments(&sim, "track")), (1, 0));
+    sim.advance(Duration::from_secs(35));
+    assert_eq!((carrier.runs("told"), letters_of_shipments(&sim, "track")), (2, 1));
 }
 
 #[test]

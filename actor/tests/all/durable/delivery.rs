@@ -1,5 +1,7 @@
 //! Calls with an idempotency key, messages and reminders. All of them may arrive more than once.
 
+use std::time::Duration;
+
 use gritmesh_actor::{CallError, InvocationSource, codec};
 use gritmesh_runtime::FailureCode;
 
@@ -144,6 +146,30 @@ fn a_refused_message_is_retried_until_it_becomes_a_dead_letter() {
 }
 
 #[test]
+fn copies_of_a_refused_attempt_get_its_refusal_for_a_while() {
+    let (world, host) = world();
+    let deliver = |origin| {
+        let answer = taken(&mut submit(&host, "ledger/a", "take_later", &(5u64,), origin)).unwrap();
+        answer.map_err(|failure| failure.code)
+    };
+    let refill = || {
+        let ledger = host.actor::<Ledger>("a");
+        world.block_on(async move { ledger.add(5).await }).unwrap();
+    };
+    let refused = Err(FailureCode::ActorError);
+    assert_eq!(deliver(tried(1, 1)), refused);
+    refill();
+    assert_eq!(deliver(tried(1, 1)), refused, "the handler would succeed, but does not run");
+    assert_eq!(deliver(tried(1, 0)), Ok(vec![]), "a new leader counts from zero");
+    assert_eq!(deliver(tried(2, 0)), refused);
+    refill();
+    world.advance(Duration::from_secs(89));
+    assert_eq!(deliver(tried(2, 0)), refused);
+    world.advance(Duration::from_secs(2));
+    assert_eq!(deliver(tried(2, 0)), Ok(vec![]), "a repetition does not renew the refusal");
+}
+
+#[test]
 fn a_retried_handler_repeats_only_its_refused_calls() {
     let (world, host) = world();
     let deliver = |refusals| {
@@ -245,7 +271,7 @@ fn a_skipped_message_keeps_its_order_and_becomes_a_dead_letter() {
     let mut full = submit(&host, "ledger/a", "nonsense", &(), message(4));
     assert_eq!(taken(&mut full).unwrap().unwrap_err().code, FailureCode::Overloaded);
     assert_eq!((taken(&mut add), taken(&mut unknown), taken(&mut unfit)), (None, None, None));
-    world.advance(std::time::Duration::from_millis(10));
+    world.advance(Duration::from_millis(10));
     assert_eq!(running.take(), Some(Ok(1)));
     for read in [&mut add, &mut unknown, &mut unfit, &mut again] {
         assert_eq!(taken(read), Some(Ok(vec![])));

@@ -28,8 +28,8 @@ pub(super) fn deliver(
     let (weak, arguments) = (Arc::downgrade(node), message.arguments.to_vec());
     submit(node, header, arguments, move |result| {
         if let Some(node) = weak.upgrade() {
-            let result = result.map(drop);
-            node.machines.tell_shard(shard, ShardEvent::Delivered { message, result });
+            let (refusals, result) = (refusals.count, result.map(drop));
+            node.machines.tell_shard(shard, ShardEvent::Delivered { message, refusals, result });
         }
     });
 }

@@ -41,8 +41,8 @@ pub(crate) enum ShardEvent {
     RecordsDamaged(String),
     /// A peer has sent an intact copy of an object. These rows contain it.
     ObjectRepaired(Vec<Change>),
-    /// The delivery of a message has ended.
-    Delivered { message: Arc<PendingMessage>, result: Result<(), Failure> },
+    /// The delivery of a message has ended. `refusals` is the number of earlier refusals that it has carried.
+    Delivered { message: Arc<PendingMessage>, refusals: u32, result: Result<(), Failure> },
     /// The delivery of a reminder has ended.
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
     /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
@@ -104,9 +104,9 @@ impl ShardEvent {
                 context.shared.writer.changes(rows);
                 context.out.push(Effect::Count(Metric::Repaired));
             }
-            Self::Delivered { message, result } => {
+            Self::Delivered { message, refusals, result } => {
                 if let Some(outputs) = shard.outputs_mut() {
-                    outputs.handle_delivered(&message, result, context);
+                    outputs.handle_delivered(&message, refusals, result, context);
                 }
             }
             Self::Fired { reminder, result } => {

@@ -4,7 +4,7 @@
 
 pub(crate) mod cuts;
 
-use gritmesh_runtime::{ActorAddress, Failure, Instant, ShardId};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, ShardId};
 use gritmesh_shard::{
     ActorKey, Command, Delivery, OutboxLimits, PairName, PendingMessage, PendingReminder, RefusedReminder,
     ReminderEntry, ReminderName, Reminders, ShardStateError, StepCommand, StoredDeadLetter, Unread,
@@ -192,6 +192,7 @@ impl Outputs {
     pub(crate) fn handle_delivered(
         &mut self,
         message: &PendingMessage,
+        refusals: u32,
         result: Result<(), Failure>,
         context: &mut Context<'_>,
     ) {
@@ -199,6 +200,9 @@ impl Outputs {
         context.shared.recovery.handle_answer(&pair, message.sequence, &result);
         match result {
             Ok(()) => self.delivery.handle_acknowledged(now, &pair, message.sequence, out),
+            // The handler ran once for all copies of an attempt, so a late answer to a copy must not use up a retry.
+            Err(Failure { code: FailureCode::ActorError, .. })
+                if self.delivery.has_counted(&pair, message.sequence, refusals) => {}
             Err(failure) => self.delivery.handle_refused(now, &pair, message.sequence, failure, out),
         }
         self.record_deadline(context);

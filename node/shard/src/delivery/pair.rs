@@ -240,6 +240,11 @@ impl Pair {
         Refusal::Retry
     }
 
+    /// Whether a refusal is already counted for the attempt that carried the number `refusals`.
+    pub(super) const fn has_counted(&self, sequence: u64, refusals: u32) -> bool {
+        sequence == self.first && refusals < self.streak.refusals.count
+    }
+
     /// Handles an outbox row that should exist but could not be read.
     pub(super) fn row_missing(
         &mut self,

@@ -210,6 +210,11 @@ impl ShardOutbox {
         self.pairs.get(name).map_or(0, Pair::pending)
     }
 
+    /// See [`Pair::has_counted`].
+    pub(super) fn has_counted(&self, name: &PairName, sequence: u64, refusals: u32) -> bool {
+        self.pairs.get(name).is_some_and(|pair| pair.has_counted(sequence, refusals))
+    }
+
     /// See [`Pair::first`]. `None` if the pair is not in memory.
     pub(super) fn first_pending(&self, name: &PairName) -> Option<u64> {
         self.pairs.get(name).map(Pair::first)

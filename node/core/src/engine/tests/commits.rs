@@ -339,7 +339,8 @@ fn a_full_outbox_refuses_steps_that_send_more_until_messages_are_acknowledged() 
         method: "m".into(),
         arguments: [0x90].into(),
     };
-    world.feed(0, [Event::Shard(ZERO, ShardEvent::Delivered { message: Arc::new(message), result: Ok(()) })]);
+    let delivered = ShardEvent::Delivered { message: Arc::new(message), refusals: 0, result: Ok(()) };
+    world.feed(0, [Event::Shard(ZERO, delivered)]);
     let (commit, accepted) = writer.draft(sending(1));
     world.feed(0, [event(commit)]);
     assert_eq!(results(&accepted), [Ok(())]);

@@ -157,7 +157,7 @@ fn a_backlog_is_sent_at_the_pace_of_the_answers() {
             method: "m".into(),
             arguments: vec![0x90].into(),
         });
-        world.feed(0, [Event::Shard(ZERO, ShardEvent::Delivered { message, result: Ok(()) })]);
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::Delivered { message, refusals: 0, result: Ok(()) })]);
     }
     world.advance_ms(10);
     assert_eq!(sent(&mut world), 3);

@@ -178,7 +178,11 @@ impl Scene {
             Cause::Write | Cause::Read => return,
             Cause::Firing(to, reminder) => (to, call.actor, ShardEvent::Fired { reminder, result }),
             Cause::Message(to, message) => {
-                (to, self.conditions.actor(&message.sender), ShardEvent::Delivered { message, result })
+                let InvocationSource::Message { refusals, .. } = call.origin else {
+                    unreachable!("a message has the origin of a message")
+                };
+                let sender = self.conditions.actor(&message.sender);
+                (to, sender, ShardEvent::Delivered { message, refusals, result })
             }
         };
         if !self.has_mishap() {

@@ -103,6 +103,8 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("actor/src/durable/attachments.rs", "ATTACHMENTS_MAX"),
             ("actor/src/durable/migration_trials.rs", "TRIAL_LIMIT"),
             ("actor/src/durable/migration_trials.rs", "OVERDUE_MAX"),
+            ("actor/src/durable/recent_refusals.rs", "REFUSALS_MAX"),
+            ("actor/src/durable/recent_refusals.rs", "REPEATED_FOR"),
             ("actor/src/durable/retry_apart.rs", "APART_MAX"),
             ("node/shard/src/outside.rs", "OUTSIDE_MAX"),
             ("node/shard/src/outside.rs", "TRIED_FOR"),
