@@ -31,6 +31,8 @@
 //! * Refused firings are retried with backoff indefinitely. Each shard has [a limited number of
 //!   firings](ReminderLimits::firings_per_shard) in flight, and at most half of them are retries. So the backlog of
 //!   an outage does not cause a burst.
+//! * A firing keeps its slot while it waits in a mailbox. An actor gets [a share of the
+//!   slots](ReminderLimits::firings_per_actor), so it takes several busy actors to hold them all.
 //! * If all slots are in use, the earliest reminder fires next. But a reminder that a step sets for a past time
 //!   counts as at most two seconds late, so one that catches up does not starve the others.
 //! * A firing that was answered but did not change the row is retried like a refused one, because a firing is

@@ -6,7 +6,7 @@
 //! | firing | waiting, or removed | the step of the firing has rescheduled or cancelled the reminder |
 //! | firing | backing off | the firing was refused or not answered, or no step has changed the reminder |
 //! | backing off | ready | the backoff has ended |
-//! | ready | firing | a slot for a retry is free |
+//! | ready | firing | a slot for a retry is free, and the actor has room for a firing |
 //! | firing, ready | waiting | the wall clock shows that the reminder is not due yet |
 
 #[cfg(any(test, feature = "worlds"))]
@@ -207,9 +207,9 @@ impl ReminderIndex {
         let unix_ms = clock.unix_ms(context.now);
         while self.firing < self.limits.firings_per_shard {
             let first_due = self.first_due().filter(|(due, _)| *due <= unix_ms).map(|(_, name)| name.clone());
-            let again =
-                self.ready.first_key_value().filter(|_| self.retrying < self.limits.retries_per_shard);
-            if let Some(name) = again.map(|(_, name)| name.clone()) {
+            let may_retry = self.retrying < self.limits.retries_per_shard;
+            let again = self.ready.values().take_while(|_| may_retry).find(|name| !self.is_busy(&name.actor));
+            if let Some(name) = again.cloned() {
                 self.fire(&name, true, unix_ms, context);
             } else if let Some(name) = first_due {
                 self.fire(&name, false, unix_ms, context);
@@ -219,13 +219,15 @@ impl ReminderIndex {
         }
     }
 
+    /// Whether the actor has its full share of firings in flight.
+    fn is_busy(&self, actor: &ActorAddress) -> bool {
+        self.firing_of.get(actor).is_some_and(|own| *own >= self.limits.firings_per_actor)
+    }
+
     /// The first waiting reminder whose actor has room for another firing.
     fn first_due(&self) -> Option<&(u64, ReminderName)> {
-        let is_busy = |name: &ReminderName| {
-            self.firing_of.get(&name.actor).is_some_and(|own| *own >= self.limits.firings_per_actor)
-        };
         let mut first = self.due.first()?;
-        while is_busy(&first.1) {
+        while self.is_busy(&first.1.actor) {
             // The busy actor may have a thousand messages from outside. They are adjacent in `due`, so one
             // lookup skips them all.
             let (due, name) = first;

@@ -11,9 +11,8 @@ limits! {
         /// call and a step. After an outage, all missed reminders are due together, and without a limit they
         /// would displace the calls of users.
         firings_per_shard: usize = 64, small ["1", "2"];
-        /// With this many firings in flight for one actor, no further reminder of the actor fires, except for
-        /// retries. An actor runs one message at a time, so without this limit a slow actor could use up
-        /// `firings_per_shard`.
+        /// Maximum number of firings in flight for one actor, including retries. An actor runs one message at a
+        /// time, so without this limit a slow actor could use up `firings_per_shard`.
         firings_per_actor: usize = 16, small ["1"];
         /// Maximum number of retried firings in flight for one shard. The limit keeps failing reminders from
         /// blocking the other reminders.

@@ -323,6 +323,33 @@ fn a_slow_actor_leaves_room_for_others() {
 }
 
 #[test]
+fn the_retries_of_slow_actors_leave_room_for_others() {
+    let share = LIMITS.firings_per_actor;
+    let message = |actor: u64, number: usize| {
+        let name = format!("\0{number:016x}k").into();
+        PendingReminder { name, ..reminder(actor, "", WALL) }
+    };
+    let messages = |count: usize| (0..count).flat_map(move |number| [message(1, number), message(2, number)]);
+    let other = reminder(3, "r", WALL + 31_000);
+    let mut bench = Bench::new(messages(2 * share).chain([other.clone()]));
+    assert_eq!(bench.fired().len(), 2 * share);
+    // The calls time out in the mailboxes, and the later messages take their slots.
+    bench.advance_ms(30_000);
+    for row in messages(share) {
+        bench.refuse(&row, FailureCode::Unknown);
+    }
+    assert_eq!(bench.fired().len(), 2 * share);
+    bench.advance_ms(1_000);
+    assert_eq!(bench.fired(), [fire("r", 0)]);
+    bench.refuse(&other, FailureCode::Overloaded);
+    bench.advance_ms(1_000);
+    assert_eq!(bench.fired().len(), 1, "a retry passes the retries of busy actors");
+    bench.reminders.handle_cancelled(bench.now, &message(1, share).key(), &mut bench.out);
+    assert_eq!(bench.fired().len(), 1, "a retry takes the free slot of its actor");
+    assert_eq!(bench.reminders.counters().retried, 2);
+}
+
+#[test]
 fn panics_are_counted_until_the_actor_is_paused() {
     let row = reminder(1, "r", WALL);
     let mut bench = Bench::new([row.clone()]);

@@ -133,10 +133,11 @@ impl Model {
     fn fire(&mut self, now: Instant, reminder: &PendingReminder, refusals: Refusals) -> Checked {
         let (limits, of_actor) = (self.limits.reminders, self.firings_of(reminder));
         let retries = self.count(|known| known.is_firing() && known.failures > 0 && !known.was_early);
-        let has_room = self.count(Known::is_firing) < limits.firings_per_shard;
+        let has_room =
+            self.count(Known::is_firing) < limits.firings_per_shard && of_actor < limits.firings_per_actor;
         let known = self.known.get_mut(&reminder.key()).ok_or("an unknown reminder fires")?;
         let may_fire = match known.phase {
-            Phase::Waiting => of_actor < limits.firings_per_actor && !reminder.is_dead_letter(),
+            Phase::Waiting => !reminder.is_dead_letter(),
             Phase::Firing { .. } => false,
             Phase::BackingOff { earliest, .. } => {
                 earliest <= now && (known.was_early || retries < limits.retries_per_shard)
@@ -165,11 +166,7 @@ impl Model {
             let latest = match known.phase {
                 Phase::Firing { until } => until,
                 Phase::Waiting if has_room && may_start() => due,
-                Phase::BackingOff { latest, .. }
-                    if has_room && may_retry && (!known.was_early || may_start()) =>
-                {
-                    latest.max(due)
-                }
+                Phase::BackingOff { latest, .. } if has_room && may_retry && may_start() => latest.max(due),
                 Phase::Waiting | Phase::BackingOff { .. } => continue,
             };
             demand(deadline.is_some_and(|deadline| deadline <= latest), || {
