@@ -22,6 +22,11 @@ pub(super) fn perform(
                 let task = BulkTask::CheckHistory { actor: step.actor.address()?, newest: step.number };
                 context.out.push(Run::Bulk(Box::new(task)));
             }
+            if step.deletes {
+                // A deleted actor leaves memory before its commit. A call that was admitted just before may have
+                // loaded the old state again, and queries would go on reading it.
+                context.out.push(Run::EvictActor(step.actor.address()?));
+            }
             return outputs.map_or(Ok(()), |it| it.handle_committed(step, context));
         }
         Outcome::Paused { actor, .. } => context.out.push(Run::EvictActor(actor.address()?)),

@@ -132,6 +132,9 @@ pub(super) fn across_purge(bench: &mut Bench) {
     let mut actor = Actor::create(bench, 0);
     actor.commit(bench, Draft { deletes: true, ..Draft::new("delete".into(), InvocationSource::Call) });
     bench.advance(ms(300));
+    let is_evicted =
+        |bench: &Bench| bench.sites[0].effects.iter().any(|it| matches!(it, Effect::Run(Run::EvictActor(_))));
+    assert!(is_evicted(bench), "a deleted actor stays in memory");
     let address = actor.address;
     let old = begin(bench, &address, &Outcome::default()).expect("a due cut is planned");
     let purge = PurgeCommand {
@@ -144,9 +147,7 @@ pub(super) fn across_purge(bench: &mut Bench) {
         fences: Vec::new(),
     };
     propose(bench, 0, Command::Purge(Box::new(purge)), true);
-    let is_evicted =
-        bench.sites[0].effects.iter().any(|effect| matches!(effect, Effect::Run(Run::EvictActor(_))));
-    assert!(is_evicted, "a purged actor stays in memory");
+    assert!(is_evicted(bench), "a purged actor stays in memory");
     bench.wait("a deleted actor is purged", 1_000, |bench| stored_head(bench, 0, &address).is_none());
     Actor::load(bench, 0, address.clone()).write(bench, 5);
     let new = begin(bench, &address, &Outcome::default()).expect("the plan of a purged actor is discarded");
