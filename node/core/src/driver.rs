@@ -6,7 +6,8 @@
 //!
 //! **Design.** A thread that posts an event while the machine is idle runs the machine itself. If another thread
 //! is running it, the event goes to the inbox, and that thread handles it in its next batch. An idle node answers
-//! without a thread switch, and a busy one batches automatically.
+//! without a thread switch, and a busy one batches automatically. After [`TURN_MAX`], the thread returns to its own
+//! work and leaves the machine to the next thread that posts an event, or to a timer.
 //!
 //! ```text
 //!   post ─► inbox ─► batch ─► handle … flush ─► effects ─► persist ─► then send, answer, run
@@ -29,6 +30,7 @@ mod holder;
 pub(crate) mod world;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use gritmesh_runtime::sync::Mutex;
 use gritmesh_runtime::{Clock, Instant};
@@ -36,6 +38,10 @@ use gritmesh_runtime::{Clock, Instant};
 use self::holder::Holder;
 use crate::limits::DriverLimits;
 use crate::machine::{Effects, Machine};
+
+/// How long one thread runs a machine while other threads keep its inbox filled. The thread's own work waits
+/// meanwhile, and for a thread of the disk that work is every commit of the node.
+const TURN_MAX: Duration = Duration::from_millis(10);
 
 /// The interface between the drivers of all machines and their node: a clock, timers and deferred work.
 pub(crate) trait Performer: Send + Sync {
@@ -81,12 +87,16 @@ pub(crate) struct Driver<M: Machine> {
 }
 
 /// Calls [`Performer::broken`] if the machine panics while it handles a batch of events.
-struct PanicGuard<'a, P: Performer>(&'a P);
+struct PanicGuard<'a, P: Performer> {
+    performer: &'a P,
+    /// An application's destructor may send a message while its own panic unwinds. That does not harm the machine.
+    was_panicking: bool,
+}
 
 impl<P: Performer> Drop for PanicGuard<'_, P> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.broken();
+        if std::thread::panicking() && !self.was_panicking {
+            self.performer.broken();
         }
     }
 }
@@ -170,13 +180,16 @@ impl<M: Machine> Driver<M> {
     }
 
     fn drive<P: Perform<M>>(&self, performer: &Arc<P>) {
-        let mut deferred = Vec::new();
-        loop {
-            while deferred.len() < self.limits.deferred {
-                if !self.run_batch(performer, &mut deferred) {
-                    deferred.into_iter().for_each(|task| performer.run(task));
-                    return;
-                }
+        let (mut deferred, mut turn_end) = (Vec::new(), None);
+        while let Some(now) = self.run_batch(performer, &mut deferred) {
+            if now > *turn_end.get_or_insert(now + TURN_MAX) {
+                self.inbox.lock().running = false;
+                // The timer runs the machine if no other thread posts an event.
+                self.arm(performer, Some(now));
+                break;
+            }
+            if deferred.len() < self.limits.deferred {
+                continue;
             }
             // Handlers must not run while the machine is locked, so the driver releases the machine before it
             // starts them.
@@ -188,18 +201,24 @@ impl<M: Machine> Driver<M> {
             }
             inbox.running = true;
         }
+        deferred.into_iter().for_each(|task| performer.run(task));
     }
 
-    /// Handles one batch of events. If the inbox is empty, releases the machine and returns false.
-    fn run_batch<P: Perform<M>>(&self, performer: &Arc<P>, deferred: &mut Vec<P::Deferred>) -> bool {
-        let _guard = PanicGuard(&**performer);
+    /// Handles one batch of events, and returns when it began. If the inbox is empty, releases the machine and
+    /// returns `None`.
+    fn run_batch<P: Perform<M>>(
+        &self,
+        performer: &Arc<P>,
+        deferred: &mut Vec<P::Deferred>,
+    ) -> Option<Instant> {
+        let _guard = PanicGuard { performer: &**performer, was_panicking: std::thread::panicking() };
         let mut locked = self.machine.lock();
         let Locked { machine, effects, batch } = &mut *locked;
         {
             let mut inbox = self.inbox.lock();
             if inbox.events.is_empty() {
                 inbox.running = false;
-                return false;
+                return None;
             }
             match inbox.events.len() {
                 waiting if waiting <= self.limits.batch_events => std::mem::swap(&mut inbox.events, batch),
@@ -223,7 +242,7 @@ impl<M: Machine> Driver<M> {
         if has_postponed {
             performer.resume();
         }
-        true
+        Some(now)
     }
 
     fn arm<P: Perform<M>>(&self, performer: &Arc<P>, deadline: Option<Instant>) {
@@ -250,216 +269,4 @@ impl<M: Machine> std::fmt::Debug for Driver<M> {
 mod interleavings;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    /// A machine that panics on demand.
-    struct Brittle;
-
-    impl Machine for Brittle {
-        type Event = bool;
-        type Persist = ();
-        type Effect = ();
-
-        fn handle(&mut self, _: Instant, breaks: bool, _: &mut Effects<(), ()>) {
-            assert!(!breaks, "on purpose");
-        }
-
-        fn next_deadline(&self) -> Option<Instant> {
-            None
-        }
-
-        fn tick() -> bool {
-            false
-        }
-    }
-
-    struct Stage {
-        broken: AtomicBool,
-        clock: gritmesh_runtime::tokio::SystemClock,
-    }
-
-    impl Perform<Brittle> for Stage {
-        fn persist(&self, (): ()) {}
-        fn perform(&self, (): (), _: &mut Vec<()>) {}
-    }
-
-    impl Performer for Stage {
-        type Deferred = ();
-
-        fn clock(&self) -> &dyn Clock {
-            &self.clock
-        }
-
-        fn postpone(&self) -> bool {
-            false
-        }
-
-        fn resume(self: &Arc<Self>) {}
-
-        fn run(self: &Arc<Self>, (): ()) {}
-
-        fn broken(&self) {
-            self.broken.store(true, Ordering::Relaxed);
-        }
-
-        fn wake_at(self: &Arc<Self>, _: usize, _: Instant) {}
-    }
-
-    /// A machine whose deadline is the instant in its last event, or an hour from the start if there is none.
-    struct Patient(Option<Instant>);
-
-    const FAR: Instant = Instant::from_nanos(3_600_000_000_000);
-
-    impl Machine for Patient {
-        type Event = Option<Instant>;
-        type Persist = ();
-        type Effect = ();
-
-        fn handle(&mut self, _: Instant, near: Option<Instant>, _: &mut Effects<(), ()>) {
-            self.0 = near;
-        }
-
-        fn next_deadline(&self) -> Option<Instant> {
-            Some(self.0.unwrap_or(FAR))
-        }
-
-        fn tick() -> Option<Instant> {
-            None
-        }
-    }
-
-    /// Records the timers that the driver sets.
-    struct Timers(Mutex<Vec<Instant>>, gritmesh_runtime::tokio::SystemClock);
-
-    impl Perform<Patient> for Timers {
-        fn persist(&self, (): ()) {}
-        fn perform(&self, (): (), _: &mut Vec<()>) {}
-    }
-
-    impl Performer for Timers {
-        type Deferred = ();
-
-        fn clock(&self) -> &dyn Clock {
-            &self.1
-        }
-
-        fn postpone(&self) -> bool {
-            false
-        }
-
-        fn resume(self: &Arc<Self>) {}
-
-        fn run(self: &Arc<Self>, (): ()) {}
-        fn broken(&self) {}
-
-        fn wake_at(self: &Arc<Self>, _: usize, deadline: Instant) {
-            self.0.lock().push(deadline);
-        }
-    }
-
-    /// A machine whose effects are its events.
-    struct Echo;
-
-    impl Machine for Echo {
-        type Event = usize;
-        type Persist = ();
-        type Effect = usize;
-
-        fn handle(&mut self, _: Instant, event: usize, effects: &mut Effects<(), usize>) {
-            effects.push(event);
-        }
-
-        fn next_deadline(&self) -> Option<Instant> {
-            None
-        }
-
-        fn tick() -> usize {
-            0
-        }
-    }
-
-    /// Each machine posts to the next one, and defers a task.
-    struct Chain {
-        drivers: [Driver<Echo>; 3],
-        me: std::sync::Weak<Self>,
-        clock: gritmesh_runtime::tokio::SystemClock,
-        /// For each deferred task, the number of machines that were locked while it ran.
-        locked: Mutex<Vec<usize>>,
-    }
-
-    impl Perform<Echo> for Chain {
-        fn persist(&self, (): ()) {}
-
-        fn perform(&self, machine: usize, deferred: &mut Vec<()>) {
-            if let Some(next) = self.drivers.get(machine + 1) {
-                next.post(&self.me.upgrade().unwrap(), machine + 1);
-            }
-            deferred.push(());
-        }
-    }
-
-    impl Performer for Chain {
-        type Deferred = ();
-
-        fn clock(&self) -> &dyn Clock {
-            &self.clock
-        }
-
-        fn run(self: &Arc<Self>, (): ()) {
-            let locked = self.drivers.iter().filter(|driver| driver.machine.try_lock().is_none()).count();
-            self.locked.lock().push(locked);
-        }
-
-        fn postpone(&self) -> bool {
-            self.drivers.iter().any(Driver::postpone)
-        }
-
-        fn resume(self: &Arc<Self>) {
-            self.drivers.iter().for_each(|driver| driver.resume(self));
-        }
-
-        fn broken(&self) {}
-        fn wake_at(self: &Arc<Self>, _: usize, _: Instant) {}
-    }
-
-    #[test]
-    fn no_machine_is_locked_while_deferred_work_runs() {
-        let chain = Arc::new_cyclic(|me| Chain {
-            drivers: [0, 1, 2].map(|id| Driver::new(Echo, id, DriverLimits::PRODUCTION)),
-            me: me.clone(),
-            clock: gritmesh_runtime::tokio::SystemClock::start(),
-            locked: Mutex::default(),
-        });
-        chain.drivers[0].post(&chain, 0);
-        assert_eq!(*chain.locked.lock(), [0, 0, 0]);
-    }
-
-    #[test]
-    fn earlier_timers_do_not_duplicate_a_distant_one() {
-        let timers = Arc::new(Timers(Mutex::default(), gritmesh_runtime::tokio::SystemClock::start()));
-        let driver = Driver::new(Patient(None), 0, DriverLimits::PRODUCTION);
-        driver.post(&timers, None);
-        let near: Vec<Instant> = (1..=5).map(|second| Instant::from_nanos(second * 1_000_000_000)).collect();
-        for at in &near {
-            driver.post(&timers, Some(*at));
-            driver.tick(&timers, *at);
-        }
-        assert_eq!(*timers.0.lock(), [&[FAR][..], &near].concat());
-        driver.tick(&timers, FAR);
-        assert_eq!(timers.0.lock().len(), 7, "a timer that has fired is set again");
-    }
-
-    #[test]
-    fn a_machine_that_panics_is_reported() {
-        let clock = gritmesh_runtime::tokio::SystemClock::start();
-        let stage = Arc::new(Stage { broken: AtomicBool::new(false), clock });
-        let driver = Driver::new(Brittle, 0, DriverLimits::PRODUCTION);
-        driver.post(&stage, false);
-        assert!(!stage.broken.load(Ordering::Relaxed));
-        let posted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| driver.post(&stage, true)));
-        assert!(posted.is_err());
-        assert!(stage.broken.load(Ordering::Relaxed));
-    }
-}
+mod tests;

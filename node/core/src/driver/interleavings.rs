@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use gritmesh_runtime::sync::Mutex;
-use gritmesh_runtime::tokio::SystemClock;
-use gritmesh_runtime::{Clock, Instant};
+use gritmesh_runtime::{Clock, Instant, UnixTime};
 use shuttle::{check_random, thread};
 
 use super::{Driver, Perform, Performer};
@@ -62,7 +61,6 @@ impl Machine for Notes {
 }
 
 struct Stage {
-    clock: SystemClock,
     driver: OnceLock<Driver<Notes>>,
     ran: Mutex<Vec<u64>>,
     /// Timers that have not fired.
@@ -83,11 +81,22 @@ impl Perform<Notes> for Stage {
     }
 }
 
+/// Time stands still, so that a schedule can be replayed.
+impl Clock for Stage {
+    fn now(&self) -> Instant {
+        Instant::ZERO
+    }
+
+    fn unix_time(&self) -> UnixTime {
+        UnixTime(0)
+    }
+}
+
 impl Performer for Stage {
     type Deferred = u64;
 
     fn clock(&self) -> &dyn Clock {
-        &self.clock
+        self
     }
 
     fn run(self: &Arc<Self>, number: u64) {
@@ -112,7 +121,7 @@ impl Performer for Stage {
 
 fn stage(limits: DriverLimits) -> Arc<Stage> {
     let driver = OnceLock::from(Driver::new(Notes::default(), 0, limits));
-    Arc::new(Stage { clock: SystemClock::start(), driver, ran: Mutex::default(), timers: Mutex::default() })
+    Arc::new(Stage { driver, ran: Mutex::default(), timers: Mutex::default() })
 }
 
 fn post_from_all_sides(limits: DriverLimits) {

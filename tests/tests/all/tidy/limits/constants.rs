@@ -285,7 +285,10 @@ pub(super) const CONSTANTS: &[Constants] = &[
     },
     Constants {
         reason: "it divides long work among turns of a thread, and work takes no simulated time",
-        names: &[("node/core/src/passivation.rs", "VISITED_AT_ONCE")],
+        names: &[
+            ("node/core/src/driver.rs", "TURN_MAX"),
+            ("node/core/src/passivation.rs", "VISITED_AT_ONCE"),
+        ],
     },
     Constants {
         reason: "it is how long a thread spins for another one, and the simulator has only one",
