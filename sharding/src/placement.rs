@@ -268,7 +268,7 @@ impl Placement {
     }
 
     /// Whether a shard would lose its leader or a replica that it needs if this node stopped now.
-    fn is_needed(&self) -> bool {
+    pub fn is_needed(&self) -> bool {
         let awaits_me = |shard: &Shard| {
             // Calls that are waiting on this node must be sent to the shard's next leader. So the node keeps
             // running while the table still names it as the leader.

@@ -129,5 +129,5 @@ pub use gritmesh_runtime::{
 pub use builder::NodeBuilder;
 pub use cli::main;
 pub use compatible::assert_compatible;
-pub use node::{Node, NotReady};
+pub use node::{Node, NotDrained, NotReady};
 pub use start_error::StartError;

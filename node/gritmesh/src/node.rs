@@ -60,6 +60,12 @@ pub struct NotReady {
     pub waits_for: Vec<String>,
 }
 
+/// A drain has ended before the node was empty.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the node is not drained, so its disk is still needed")]
+#[non_exhaustive]
+pub struct NotDrained;
+
 impl Inner {
     /// Stops the node immediately. References to actors may keep parts of the node in memory, but its port and its data
     /// directory become free for another node.
@@ -244,10 +250,14 @@ impl Node {
         Ok(count)
     }
 
-    /// Moves all shards to other nodes, and waits until that is done. The node continues to route calls. Returns
-    /// early if no other node can take the shards, or if an operator cancels the drain.
-    pub async fn drain(&self) {
-        self.inner.core.drain().await;
+    /// Moves all shards and pieces of large objects to other nodes, and waits until that is done. The node continues
+    /// to route calls. A transfer may hang, so set a timeout.
+    ///
+    /// # Errors
+    /// If no other node can take over, if an operator cancels the drain, or if the node shuts down. Then its disk is
+    /// still needed. You can call this method again, for example after another node has joined.
+    pub async fn drain(&self) -> Result<(), NotDrained> {
+        self.inner.core.drain().await.then_some(()).ok_or(NotDrained)
     }
 
     /// Stops the node gracefully. It reports that it is not ready and still serves requests for a while

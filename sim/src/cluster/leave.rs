@@ -34,8 +34,13 @@ impl Sim {
         let environment = self.world.environment(NodeIndex(node));
         let limit = environment.spawn.sleep_until(environment.clock.now() + DRAIN_LIMIT);
         environment.spawn.spawn(Box::pin(async move {
-            let handover =
-                async { if drains { running.drain().await } else { running.prepare_stop().await } };
+            let handover = async {
+                if drains {
+                    running.drain().await;
+                } else {
+                    running.prepare_stop().await;
+                }
+            };
             match select(Box::pin(handover), limit).await {
                 Either::Left(_) | Either::Right(_) => running.leave().await,
             }

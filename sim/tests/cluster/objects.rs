@@ -70,6 +70,12 @@ impl Cluster {
         copies
     }
 
+    /// The number of pieces on the disk of one node.
+    fn pieces_on(&self, node: u16) -> usize {
+        let disk = self.0.world().disk_contents(NodeIndex(node));
+        disk.scan(disk_tables::PIECE, &[0][..]..&[1][..], usize::MAX).unwrap().len()
+    }
+
     /// The number of copies that the nodes must still send, as they report it.
     fn pieces_to_copy(&mut self) -> u64 {
         let nodes: Vec<Arc<Node>> = self.0.running().map(|(_, node)| Arc::clone(node)).collect();
@@ -234,6 +240,56 @@ fn pieces_follow_their_shards() {
     assert!(cluster.0.run_until(Duration::from_secs(60), Sim::is_ready));
     cluster.settles(PIECES);
     assert!(cluster.read(1, id).unwrap() == content(1));
+}
+
+#[test]
+fn a_drain_ends_when_other_nodes_have_the_pieces() {
+    let mut cluster = Cluster::start(16, 4, NodeOptions { shards: 1, ..NodeOptions::default() });
+    cluster.0.advance(Duration::from_secs(10));
+    cluster.store(0, 1);
+    cluster.settles(PIECES);
+    let [holder, spare] =
+        [PIECES, 0].map(|count| (0..4).find(|node| cluster.pieces_on(*node) == count).unwrap());
+    let [first, second] = [holder, spare].map(|node| cluster.0.node(node).cloned().unwrap());
+    assert!(cluster.0.block_on(first.drain()).unwrap());
+    assert_eq!(cluster.pieces_on(spare), PIECES);
+    assert!(first.report().drained, "{:?}", first.report());
+
+    // The shard returns. Now the spare node has only pieces, so its drain changes no holders.
+    cluster.0.block_on(first.undrain_node(first.info().node_id, Duration::from_secs(5))).unwrap().unwrap();
+    cluster.0.advance(Duration::from_secs(30));
+    assert_eq!((second.report().replicas, cluster.pieces_on(spare)), (0, PIECES));
+    assert!(cluster.0.block_on(second.drain()).expect("the drain does not wait for a regular round"));
+    assert_eq!(cluster.pieces_on(holder), PIECES);
+    assert!(second.report().drained, "{:?}", second.report());
+}
+
+#[test]
+fn a_drain_ends_in_a_small_cluster_and_the_last_node_keeps_the_pieces() {
+    let mut cluster = Cluster::start(17, 2, NodeOptions::default());
+    cluster.0.advance(Duration::from_secs(10));
+    cluster.store(0, 1);
+    for (node, is_drained) in [(1, true), (0, false)] {
+        let node = cluster.0.node(node).cloned().unwrap();
+        assert_eq!(cluster.0.block_on(node.drain()).unwrap(), is_drained);
+        assert_eq!(node.report().drained, is_drained, "{:?}", node.report());
+    }
+    assert_eq!(cluster.pieces_on(0), PIECES);
+}
+
+#[test]
+fn a_former_holder_keeps_its_pieces_while_their_shards_have_too_few_replicas() {
+    let mut options = NodeOptions::default();
+    options.limits.objects.settled_after = Duration::from_secs(1);
+    let mut cluster = Cluster::start(18, 2, options);
+    cluster.0.advance(Duration::from_secs(10));
+    cluster.store(0, 1);
+    // The node gives its replicas away, but still runs. So it is no holder, like a node that returns and catches up.
+    let former = cluster.0.node(1).cloned().unwrap();
+    cluster.0.block_on(former.prepare_stop()).unwrap();
+    cluster.0.advance(Duration::from_secs(30));
+    assert!(former.shard_statuses().iter().all(|shard| shard.replicas == ["n0"]));
+    assert_eq!([0, 1].map(|node| cluster.pieces_on(node)), [PIECES; 2]);
 }
 
 /// Four nodes with one object. Node 1 has just received its shards, and still lacks most of their pieces.

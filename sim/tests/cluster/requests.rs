@@ -55,10 +55,31 @@ fn who_waits_for_a_drain_stops_waiting_when_an_operator_cancels_it() {
     let mut sim = Sim::new(12).nodes(2).register::<Counter>().start();
     let (drained, itself) = (sim.node(1).unwrap().clone(), id(&sim, 1));
     let both = futures::future::join(drained.drain(), drained.undrain_node(itself, TIMEOUT));
-    let ((), cancelled) = sim.block_on(both).expect("the drain is no longer awaited");
-    assert_eq!(cancelled, Ok(()));
+    let (is_drained, cancelled) = sim.block_on(both).expect("the drain is no longer awaited");
+    assert_eq!((is_drained, cancelled), (false, Ok(())));
     let report = drained.report();
     assert!(!report.draining && report.replicas > 0, "{report:?}");
+}
+
+#[test]
+fn a_node_whose_drain_found_no_successor_waits_for_one_that_joins_later() {
+    for stops in [false, true] {
+        let mut sim = Sim::new(13).nodes(2).seeds(1).register::<Counter>().launch();
+        sim.crash(1);
+        assert!(sim.run_until(Duration::from_secs(20), |sim| sim.node(0).is_some()));
+        let first = sim.node(0).unwrap().clone();
+        assert!(sim.run_until(Duration::from_secs(20), |_| first.is_ready()));
+        assert!(!sim.block_on(first.drain()).unwrap(), "no other node can take the shards");
+        sim.restart(1);
+        assert!(sim.run_until(Duration::from_secs(20), |_| first.report().takeover_candidates == 1));
+        assert!(first.report().replicas > 0, "the shards have yet to move");
+        if stops {
+            sim.block_on(first.prepare_stop()).unwrap();
+        } else {
+            assert!(sim.block_on(first.drain()).unwrap());
+        }
+        assert_eq!(first.report().replicas, 0, "stops: {stops}");
+    }
 }
 
 /// When a node gets the command, it still sees other nodes that do not drain. So all nodes accept the command, and

@@ -140,9 +140,13 @@ impl ClusterView {
     /// `format_level`, which is the level of the shards.
     pub(super) fn live_takeover_candidates(&self, format_level: u8) -> usize {
         let view = self.members.load();
-        let supports = |member: &Member| member.format_level.is_none_or(|level| level >= format_level);
         let alive = self.takeover_candidates(&view).filter(|member| member.state == MemberState::Alive);
-        alive.filter(|member| supports(member)).count()
+        alive.filter(|member| supports(member, format_level)).count()
+    }
+
+    /// Like [`Self::has_takeover_candidate`], but the node must support `format_level`.
+    pub(super) fn has_takeover_candidate_for(&self, format_level: u8) -> bool {
+        self.takeover_candidates(&self.members.load()).any(|member| supports(member, format_level))
     }
 
     /// Whether any other node accepts shards. An unreachable node counts, because it may soon return.
@@ -156,6 +160,10 @@ impl ClusterView {
             view.active().filter(move |(node, member)| **node != me && member.info.weight > 0);
         takeover_candidates.map(|(_, member)| member)
     }
+}
+
+fn supports(member: &Member, format_level: u8) -> bool {
+    member.format_level.is_none_or(|level| level >= format_level)
 }
 
 /// All shards. Empty until the first shard table has arrived.

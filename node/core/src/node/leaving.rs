@@ -1,7 +1,7 @@
 //! The shutdown of a node: it hands over its shards, announces that it leaves the cluster, and stops.
 //!
 //! A node that stops usually restarts, so it hands over only its leaderships and keeps its replicas. A drain also
-//! moves the replicas to other nodes. It prepares the removal of a node.
+//! moves the replicas and the pieces of large objects to other nodes. It prepares the removal of a node.
 //!
 //! The last node that can serve shards drains only if the drain is forced. Without this rule, calls would
 //! still work, but no node would be ready. If two nodes start to drain at the same moment, each expects the
@@ -10,11 +10,15 @@
 
 use std::time::Duration;
 
-use super::Node;
-use crate::{control, engine};
+use super::{Node, report};
+use crate::control::{self, Control};
+use crate::engine;
 
-/// How often a stopping node checks whether its pending calls are answered.
+/// How often a stopping node checks whether its shards have moved, and whether its pending calls are answered.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
+
+/// How often a drain checks whether the node is empty. Each check reads the disk.
+const CHECK_EMPTY_EVERY: Duration = Duration::from_millis(100);
 
 /// A node that has announced its departure waits until no call has arrived for this time. In that time, the
 /// announcement can reach a distant node, and calls that the distant node sent before can arrive here.
@@ -24,9 +28,27 @@ const QUIET_TIME: Duration = Duration::from_millis(300);
 /// for others.
 const RELAYED_LIMIT: Duration = Duration::from_secs(5);
 
-/// Moves all shards to other nodes. Returns when the drain is complete or cancelled.
-pub(super) async fn drain(node: &Node) {
+/// Moves all shards and pieces to other nodes. Returns when the drain is complete or cancelled, when no other node can
+/// take over, or when this node stops. The result says whether the drain is complete.
+pub(super) async fn drain(node: &Node) -> bool {
     hand_over(node, control::Event::Drain).await;
+    // Pieces follow their shards later, and the caller may discard the disk after the drain.
+    let (clock, spawn) = (&node.environment.clock, &node.environment.spawn);
+    while !report::is_drained(node) {
+        if node.lifecycle.is_stop_announced() || !can_hand_over(node) {
+            return false;
+        }
+        spawn.sleep_until(clock.now() + CHECK_EMPTY_EVERY).await;
+    }
+    true
+}
+
+/// Whether this node still drains and is a member, and another node can take its data. A suspected node counts, as it
+/// does for the shards: a short delay must not end a drain.
+fn can_hand_over(node: &Node) -> bool {
+    let format_level = node.machines.peek_control(Control::format_level);
+    let goes_on = node.lifecycle.is_draining() && !node.lifecycle.is_leaving();
+    goes_on && node.cluster.has_takeover_candidate_for(format_level)
 }
 
 /// Hands over the leaderships because the node is about to stop. Returns when no shard needs the node any longer.
@@ -43,10 +65,15 @@ async fn hand_over(node: &Node, how: control::Event) {
     let ended = node.lifecycle.begin_drain(true).wait();
     node.machines.tell_control(how);
     ended.await;
+    // A drain ends only once. It may have ended earlier for lack of another node, and one may have joined since.
+    let (clock, spawn) = (&node.environment.clock, &node.environment.spawn);
+    while node.machines.peek_control(|control| control.placement().is_needed()) && can_hand_over(node) {
+        spawn.sleep_until(clock.now() + CHECK_EVERY).await;
+    }
     // Wait for the answers to calls that this node has sent to other nodes before now. Some of these calls waited here
     // for an actor that was handed over, and their callers get the answer from this node. Do not wait for later calls:
     // a node under load would then never stop.
-    let begun = node.environment.clock.now();
+    let begun = clock.now();
     wait_for_calls(node, |sent| sent.since < begun, Duration::MAX).await;
 }
 

@@ -358,13 +358,13 @@ impl Node {
         all_nodes::finalize_upgrade(self, dry_run, timeout).await
     }
 
-    /// Moves all shards to other nodes. Calls are still routed. Returns when no shard is left, no other node can
-    /// take one, or an operator cancels the drain. A transfer may hang, so set a timeout.
-    pub async fn drain(&self) {
-        leaving::drain(self).await;
+    /// Moves all shards and pieces of large objects to other nodes. Calls are still routed. Returns true when none is
+    /// left, and false if no other node can take one or the drain ends early. A transfer may hang, so set a timeout.
+    pub async fn drain(&self) -> bool {
+        leaving::drain(self).await
     }
 
-    /// Like [`Self::drain`], but the node keeps its replica of a shard if the other replicas form a majority.
+    /// Like [`Self::drain`], but the node keeps its pieces, and its replica of a shard if the others form a majority.
     pub async fn prepare_stop(&self) {
         leaving::prepare_stop(self).await;
     }

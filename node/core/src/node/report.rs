@@ -56,30 +56,38 @@ fn of_application(types: &[String]) -> Vec<String> {
     types.iter().filter(|name| !own.contains(&name.as_str())).cloned().collect()
 }
 
-/// The status of this node.
-pub(super) fn own(node: &Node) -> NodeReport {
-    let here = node.machines.shards_here();
-    // A shard must still be handed over if the engines or the shard table say that this node leads it.
-    let (me, routes) = (node.info.node_id, node.cluster.routes());
+/// The number of shards that must still be handed over: the engines or the shard table say that this node leads them.
+fn shards_led(node: &Node) -> usize {
+    let (me, routes, here) = (node.info.node_id, node.cluster.routes(), node.machines.shards_here());
     let leads = |shard: &&Shard| shard.leader == Some(me) || here.get(&shard.id).is_some_and(|own| own.leads);
-    let shards_led = shards(&routes).iter().filter(leads).count() as u32;
-    let replicas = here.len() as u32;
-    // `here` omits replicas that stand aside until a newer release of Gritmesh runs. The drain must replace them too,
-    // so it is not complete while the shard table lists this node as a voter.
+    shards(&routes).iter().filter(leads).count()
+}
+
+/// Whether a drain has ended and has left nothing on this node, so that the node may be removed permanently.
+pub(super) fn is_drained(node: &Node) -> bool {
+    if !node.lifecycle.has_drained() || shards_led(node) > 0 || !node.machines.shards_here().is_empty() {
+        return false;
+    }
+    // `shards_here` omits replicas that stand aside until a newer release of Gritmesh runs. The drain must replace them
+    // too, so it is not complete while the shard table lists this node as a voter.
+    let (me, routes) = (node.info.node_id, node.cluster.routes());
     let aside: usize = node.machines.peek_engines(Engine::standing_aside).sum();
     let is_voter = aside > 0 && shards(&routes).iter().any(|shard| shard.replicas.contains(&me));
+    !is_voter && !objects::has_pieces(node)
+}
+
+/// The status of this node.
+pub(super) fn own(node: &Node) -> NodeReport {
     let format_level = node.machines.peek_control(Control::format_level);
-    // A drained node may be removed permanently. So it must also have handed over its pieces of large objects.
-    let is_empty = || shards_led == 0 && replicas == 0 && !is_voter && !objects::has_pieces(node);
     NodeReport {
-        node_id: me.to_string(),
+        node_id: node.info.node_id.to_string(),
         name: node.info.name.clone(),
         readiness: readiness::check(node),
         draining: node.lifecycle.is_draining(),
-        drained: node.lifecycle.has_drained() && is_empty(),
+        drained: is_drained(node),
         takeover_candidates: node.cluster.live_takeover_candidates(format_level) as u32,
-        shards_led,
-        replicas,
+        shards_led: shards_led(node) as u32,
+        replicas: node.machines.shards_here().len() as u32,
         actors: node.hosting.directory().len() as u64,
     }
 }

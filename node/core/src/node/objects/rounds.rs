@@ -7,9 +7,10 @@
 //! **Design.** A node goes through its claims, page by page. It asks the catalogs whether old uploads are
 //! still needed, and removes the claims of those that are not. It offers all other pieces to their holders,
 //! and sends the pieces that they lack. If this node is not a holder of a piece, it deletes the piece only
-//! after all holders have confirmed that they have it. A round begins when the holders of any shard change,
-//! when a node returns, and once an hour. A round can begin again at any time without a record of its
-//! progress, because pieces that a holder has are not sent again.
+//! after all holders have confirmed that they have it. If the shard has too few replicas, only a node that drains
+//! does so. A round begins when the holders of any shard change, when a node returns, when this node begins to
+//! drain, and once an hour. A round can begin again at any time without a record of its progress, because pieces
+//! that a holder has are not sent again.
 //!
 //! **Deliberately absent.** A comparison by hashes of ranges, which would save offers. Claims are small: a
 //! round over a terabyte of pieces sends only about a gigabyte of claims.
@@ -53,22 +54,25 @@ pub(in crate::node) fn start(node: &Arc<Node>) {
         let mut changed = due;
         loop {
             spawn.sleep_until(clock.now() + limits.check_every).await;
-            let (holders, is_awaited) = match weak.upgrade() {
-                Some(node) => {
-                    (holders_of_all_shards(&node), node.transfers.copies.confirmation.lock().take_awaited())
-                }
+            let (holders, drains, is_awaited) = match weak.upgrade() {
+                Some(node) => (
+                    holders_of_all_shards(&node),
+                    is_given_up(&node),
+                    node.transfers.copies.confirmation.lock().take_awaited(),
+                ),
                 None => return,
             };
             let now = clock.now();
             if is_awaited {
                 due = due.min(now + limits.round_again);
             }
-            if seen != Some(holders) {
+            // The drain of a node without replicas changes no holders, but it waits for a round, too.
+            if seen != Some((holders, drains)) {
                 (changed, again) = (now, limits.round_again);
             } else if now < due {
                 continue;
             }
-            seen = Some(holders);
+            seen = Some((holders, drains));
             let is_settled = now >= changed + limits.settled_after;
             let is_complete = run(&weak, holders, is_settled).await;
             if let Some(node) = weak.upgrade() {
@@ -94,6 +98,11 @@ pub(in crate::node) fn has_pieces(node: &Node) -> bool {
     let range = claims_after(None);
     let found = node.environment.disk.scan(disk_tables::PIECE, &range.start..&range.end, 1);
     !found.is_ok_and(|rows| rows.is_empty())
+}
+
+/// Whether this node drains, and still has pieces that its rounds must hand over.
+fn has_pieces_to_give_up(node: &Node) -> bool {
+    is_given_up(node) && has_pieces(node)
 }
 
 /// Whether this node has pieces that no complete round has offered to their current holders. If so, the
@@ -148,7 +157,7 @@ async fn run(weak: &Weak<Node>, holders: blake3::Hash, is_settled: bool) -> bool
             // already passed. So a drained node needs further rounds until it has no pieces.
             Ok(Page { last: None, is_complete: is_end_complete }) => {
                 node.transfers.copies.round.lock().passed(Token(u64::MAX));
-                return is_complete && is_end_complete && !(is_given_up(&node) && has_pieces(&node));
+                return is_complete && is_end_complete && !has_pieces_to_give_up(&node);
             }
             Ok(page) => {
                 last = page.last;
@@ -235,7 +244,7 @@ async fn run_page(
 
 /// Offers pieces to their holders, and sends the pieces that they lack. Returns whether all holders that can
 /// be reached now have all pieces. The other holders get them in the round that begins when they return. If
-/// this node is not a holder and `may_delete` is true, it deletes the pieces that all holders have.
+/// this node is not a holder and `may_delete` is true, it deletes the surplus pieces that all holders have.
 async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: bool) -> bool {
     let me = node.info.node_id;
     let others: Vec<NodeId> = places.holders.iter().copied().filter(|holder| *holder != me).collect();
@@ -264,8 +273,10 @@ async fn spread(node: &Node, places: &Places, claims: Arc<[Claim]>, may_delete: 
         }
     }
     let are_reached = places.all > 0 && places.holders.len() == places.all;
+    // A shard with too few replicas needs the copies here, for example while this node catches up after an absence.
+    let is_surplus = places.all >= node.options.sharding.replication || is_given_up(node);
     let is_everywhere = |at: usize| copies[at] == others.len();
-    if may_delete && are_reached && !places.holders.contains(&me) {
+    if may_delete && are_reached && is_surplus && !places.holders.contains(&me) {
         // If the shard has returned to this node meanwhile, keep its pieces. Other nodes may have deleted their copies,
         // because they rely on the copies here.
         let gone =

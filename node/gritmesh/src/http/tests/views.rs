@@ -171,7 +171,7 @@ async fn two_nodes_share_the_shards_and_answer_for_each_other() {
     assert!(build.starts_with("2+"), "each node shows the builds of all others: {build}");
 
     assert_eq!(second.post("/v1/node/drain", "").status, 202);
-    tokio::time::timeout(Duration::from_secs(20), second.node.drain()).await.expect("drained");
+    tokio::time::timeout(Duration::from_secs(20), second.node.drain()).await.unwrap().expect("drained");
     assert_eq!(second.get("/readyz").status, 503);
     assert_eq!(second.get("/v1/where/counter/7").value["name"], json!("first"));
     assert_eq!(second.post("/v1/call/counter/7/add", "1").status, 200, "it still routes calls");
@@ -221,7 +221,7 @@ async fn requests_for_another_node_travel_over_the_peer_connection() {
     let order = json!({ "node": theirs }).to_string();
     let answer = first.post("/v1/node/drain", &order);
     assert_eq!((answer.status, &answer.value["name"]), (202, &json!("second")));
-    tokio::time::timeout(Duration::from_secs(20), second.node.drain()).await.expect("drained");
+    tokio::time::timeout(Duration::from_secs(20), second.node.drain()).await.unwrap().expect("drained");
     let (drained, own) = (first.get(&path).value, first.get("/v1/node").value);
     assert_eq!((&drained["draining"], &drained["shards_led"]), (&json!(true), &json!(0)));
     assert_eq!((&own["name"], &own["draining"]), (&json!("first"), &json!(false)));

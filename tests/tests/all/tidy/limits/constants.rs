@@ -252,6 +252,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/membership/members/types.rs", "PATIENCE"),
             ("membership/src/swim/evidence.rs", "SILENCE"),
             ("node/core/src/node/leaving.rs", "CHECK_EVERY"),
+            ("node/core/src/node/leaving.rs", "CHECK_EMPTY_EVERY"),
             ("node/core/src/node/leaving.rs", "QUIET_TIME"),
             ("node/core/src/node/leaving.rs", "RELAYED_LIMIT"),
             ("node/core/src/node/housekeeping.rs", "PERIOD"),
