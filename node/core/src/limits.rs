@@ -161,9 +161,9 @@ limits! {
         full_heard_for: Duration = Duration::from_secs(5), small ["500ms"];
         /// How often a node tells the other members of a shard that its own replica is damaged.
         damage_told_every: Duration = Duration::from_secs(2), small ["50ms"];
-        /// The timeout of a leadership transfer, after which the shard is served here again. It includes the time in
-        /// which running calls finish. After these calls, the transfer fails early if the other node does not take over
-        /// within one election timeout.
+        /// The timeout of a leadership transfer, after which the shard is served here again. It counts from the end of
+        /// the running calls. The transfer fails early if the other node does not take over within one election
+        /// timeout.
         hand_over: Duration = Duration::from_secs(3), small ["1500ms"];
         /// The first backoff of a call that could not be routed. It doubles with each retry.
         retry_min: Duration = Duration::from_millis(20), small ["1ms"];

@@ -150,11 +150,8 @@ impl Shard {
 
     /// Decides whether a call is delivered, waits or goes elsewhere.
     pub(crate) fn admit(&mut self, header: &Header, context: &mut Context<'_>) -> Admission {
-        let is_here = |address: &ActorAddress| {
-            let tokens = context.shared.tokens(self.id);
-            tokens.is_some_and(|(start, end)| (start..=end).contains(&address.token()))
-        };
-        let admission = self.serving.admit(|| header.chain.to_vec().iter().any(is_here));
+        let holds_up = |actor: &ActorAddress| context.shared.is_evicting(actor.token());
+        let admission = self.serving.admit(|| header.chain.to_vec().iter().any(holds_up));
         if admission == Admission::Deliver && self.has_unpersisted_steps(header, context) {
             context.shared.writer.flush_soon();
             return Admission::Unpersisted;
@@ -214,14 +211,15 @@ impl Shard {
 
     /// Handles the end of an eviction: the actors that were in memory at its start have been removed.
     pub(crate) fn handle_evicted(&mut self, context: &mut Context<'_>) {
-        match self.serving.handle_evicted() {
+        let until = context.now + context.shared.options.limits.engine.hand_over;
+        match self.serving.handle_evicted(until) {
             Evicted::Waits => return,
-            Evicted::Again => return context.shared.evictions.begin(self.id, true, context.out),
+            Evicted::Again => context.shared.evictions.begin(self.id, true, context.out),
             Evicted::Done => context.shared.agenda.advance(self.id),
         }
         match self.serving.leads() {
-            // The next `advance` transfers the leadership.
-            true if self.serving.is_handing_over() => {}
+            // The `advance` after the last eviction transfers the leadership.
+            true if self.serving.is_handing_over() => context.shared.agenda.wake_by(until),
             true => self.try_activate(context),
             false => context.shared.agenda.note_routing_change(),
         }

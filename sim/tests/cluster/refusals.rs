@@ -149,6 +149,15 @@ impl Shipment {
         Ok(())
     }
 
+    async fn request_delivery(&mut self, ctx: &mut Context<'_>) -> Result<(), CallError> {
+        ctx.this::<Self>().deliver().send()
+    }
+
+    async fn deliver(&mut self, ctx: &mut Context<'_>) {
+        call_carrier(20, ctx).await;
+        self.is_closed = true;
+    }
+
     async fn close_file(&mut self) {
         self.is_closed = true;
     }
@@ -274,6 +283,28 @@ fn a_message_that_is_sent_again_while_its_handler_runs_waits_for_its_backoff() {
     assert_eq!((carrier.runs("told"), letters_of_shipments(&sim, "track")), (1, 0));
     sim.advance(Duration::from_secs(35));
     assert_eq!((carrier.runs("told"), letters_of_shipments(&sim, "track")), (2, 1));
+}
+
+#[test]
+fn a_drain_waits_for_long_handlers_and_runs_none_of_them_twice() {
+    let carrier = Arc::new(Carrier::default());
+    let mut sim = Sim::new(7).nodes(3).register::<Shipment>().provide(Arc::clone(&carrier)).start();
+    let ids: Vec<String> = (0..12).map(|number| number.to_string()).collect();
+    for id in &ids {
+        let shipment = sim.actor::<Shipment>(id);
+        sim.block_on(async { shipment.request_delivery().await }).unwrap().unwrap();
+    }
+    sim.advance(Duration::from_secs(1));
+    let node = Arc::clone(sim.node(1).unwrap());
+    let began = sim.now();
+    assert!(sim.block_on(async { node.drain().await }).unwrap());
+    assert!(sim.now() - began > Duration::from_secs(10), "no handler has run on the node");
+    sim.advance(Duration::from_secs(30));
+    for id in &ids {
+        let shipment = sim.actor::<Shipment>(id);
+        assert!(sim.block_on(async { shipment.is_closed().await }).unwrap().unwrap(), "shipment {id}");
+        assert_eq!(carrier.runs(id), 1, "runs of shipment {id}");
+    }
 }
 
 #[test]

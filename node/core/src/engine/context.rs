@@ -87,6 +87,11 @@ impl Shared {
         self.routes.as_ref()?.table.shard(shard).map(|shard| (shard.start, shard.end))
     }
 
+    /// Whether the actors of the shard that has this token are leaving memory. Only this engine's shards are known.
+    pub(crate) fn is_evicting(&self, token: Token) -> bool {
+        self.routes.as_ref().is_some_and(|routes| self.evictions.running(routes.table.shard_of(token).id) > 0)
+    }
+
     /// Records that the connection to a peer is lost.
     pub(super) fn handle_lost(&mut self, peer: NodeId) {
         let shards = self.routes.as_ref().map(|routes| routes.table.shards());

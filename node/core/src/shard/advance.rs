@@ -367,12 +367,10 @@ impl Shard {
 
     /// Starts to transfer the leadership to another replica, if this one serves the shard.
     pub(super) fn hand_over(&mut self, to: NodeId, context: &mut Context<'_>) {
-        let until = context.now + context.shared.options.limits.engine.hand_over;
         let can_lead = context.shared.returned_peers.can_lead(context.now, to);
-        if can_lead && self.serving.hand_over(to, until) {
+        if can_lead && self.serving.hand_over(to) {
             context.shared.evictions.begin(self.id, true, context.out);
             context.out.push(Effect::Reach(self.id, Mark::HandsOver));
-            context.shared.agenda.wake_by(until);
         }
     }
 

@@ -56,8 +56,9 @@ pub(super) struct Serving {
 #[derive(Debug)]
 struct LeadershipTransfer {
     to: NodeId,
-    /// If the transfer has not begun by this time, it is cancelled and the shard is served here again.
-    until: Instant,
+    /// If the transfer has not begun by this time, it is cancelled and the shard is served here again. `None` while
+    /// handlers still run: the shard could not be served before they end, and a cancellation would refuse their steps.
+    until: Option<Instant>,
     /// Whether all actors have left memory and the replica has started the transfer.
     begun: bool,
 }
@@ -185,25 +186,26 @@ impl Serving {
 
     /// Starts to transfer the leadership to another replica. Calls wait from now on, and all actors leave memory
     /// first. Returns false if the shard is not served here or a transfer is running.
-    pub(super) fn hand_over(&mut self, to: NodeId, until: Instant) -> bool {
+    pub(super) fn hand_over(&mut self, to: NodeId) -> bool {
         if self.phase != Phase::Active || self.transfer.is_some() {
             return false;
         }
         self.phase = Phase::Draining;
         self.eviction.begin();
-        self.transfer = Some(LeadershipTransfer { to, until, begun: false });
+        self.transfer = Some(LeadershipTransfer { to, until: None, begun: false });
         true
     }
 
-    /// Decides how to handle a call. During a transfer, a call is still delivered if a handler of this shard waits
-    /// for it, because the transfer waits for that handler.
+    /// Decides how to handle a call. During a transfer, a call is still delivered if an eviction waits for its
+    /// caller. That may be the eviction of another shard: two shards that leave together must not wait for each other.
     pub(super) fn admit(&mut self, is_awaited: impl FnOnce() -> bool) -> Admission {
         match self.phase {
             Phase::Inactive => Admission::Elsewhere,
             Phase::Activating => Admission::Moving,
             Phase::Active => Admission::Deliver,
             Phase::Draining => {
-                let may_deliver = self.transfer.as_ref().is_some_and(|transfer| !transfer.begun);
+                // After the last eviction, the transfer waits for no handler, and no actor may be loaded any more.
+                let may_deliver = self.transfer.is_some() && self.eviction.is_under_way();
                 if !may_deliver || !is_awaited() {
                     return Admission::Moving;
                 }
@@ -214,15 +216,19 @@ impl Serving {
         }
     }
 
-    /// Handles the end of an eviction.
-    pub(super) fn handle_evicted(&mut self) -> Evicted {
+    /// Handles the end of an eviction. After the first one, a planned transfer must begin before `until`.
+    pub(super) fn handle_evicted(&mut self, until: Instant) -> Evicted {
         self.eviction.rounds = self.eviction.rounds.saturating_sub(1);
         if self.eviction.is_under_way() {
             return Evicted::Waits;
         }
-        if self.transfer.is_some() && self.eviction.has_delivered {
-            self.eviction.begin();
-            return Evicted::Again;
+        if let Some(transfer) = &mut self.transfer {
+            // Later evictions count towards the timeout: `deactivate` hooks that call each other would never end them.
+            transfer.until.get_or_insert(until);
+            if self.eviction.has_delivered {
+                self.eviction.begin();
+                return Evicted::Again;
+            }
         }
         if !self.leads {
             self.phase = Phase::Inactive;
@@ -246,7 +252,7 @@ impl Serving {
     /// Lets the time for a transfer to the node `to` run out now. [`Self::expire_transfer`] must follow.
     pub(super) fn fail_transfer(&mut self, now: Instant, to: NodeId) {
         if let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.to == to) {
-            transfer.until = now;
+            transfer.until = Some(now);
         }
     }
 
@@ -254,7 +260,7 @@ impl Serving {
     /// a transfer was cancelled. Only the replica ends a transfer that has begun: until then, the log refuses steps.
     pub(super) fn expire_transfer(&mut self, now: Instant, applied_to: u64, keeps_lead: bool) -> bool {
         let has_failed = |transfer: &mut LeadershipTransfer| {
-            if transfer.begun { keeps_lead } else { transfer.until <= now }
+            if transfer.begun { keeps_lead } else { transfer.until.is_some_and(|until| until <= now) }
         };
         let expired = self.transfer.take_if(has_failed).is_some();
         if expired {
@@ -268,7 +274,7 @@ impl Serving {
     }
 
     pub(super) fn transfer_deadline(&self) -> Option<Instant> {
-        self.transfer.as_ref().filter(|transfer| !transfer.begun).map(|transfer| transfer.until)
+        self.transfer.as_ref().filter(|transfer| !transfer.begun).and_then(|transfer| transfer.until)
     }
 
     /// Stores the end of the lease. Returns whether it has changed.

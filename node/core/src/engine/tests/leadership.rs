@@ -38,6 +38,21 @@ fn leadership_is_transferred_after_the_actors_have_left_memory() {
 }
 
 #[test]
+fn a_transfer_waits_for_a_long_handler_and_commits_its_step() {
+    let mut world = World::three();
+    world.evicts = false;
+    world.feed(0, [want_other()]);
+    let mut writer = world.writer(0, "slow");
+    world.advance_ms(20_000);
+    let step = world.commit(0, &mut writer, b"done");
+    assert_eq!(*step.lock(), [Ok(())]);
+    world.evicts = true;
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
+    world.advance_ms(200);
+    assert_eq!((world.leader(), world.steps(1, "slow")), (Some(1), 1));
+}
+
+#[test]
 fn calls_of_running_handlers_are_delivered_during_a_transfer() {
     let mut world = World::three();
     world.evicts = false;
@@ -51,6 +66,24 @@ fn calls_of_running_handlers_are_delivered_during_a_transfer() {
     world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
     world.advance_ms(200);
     assert_eq!(world.leader(), Some(1));
+}
+
+#[test]
+fn a_transfer_ends_although_each_eviction_loads_another_actor() {
+    let mut world = World::three();
+    world.evicts = false;
+    world.feed(0, [want_other()]);
+    for _ in 0..10 {
+        world.take(0);
+        if world.submit_from("t/caller") != delivered() {
+            break;
+        }
+        world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
+        world.advance_ms(1_000);
+    }
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);
+    world.advance_ms(200);
+    assert_eq!(world.leader(), Some(0), "the transfer has timed out");
 }
 
 #[test]
@@ -298,6 +331,7 @@ fn a_shard_is_not_served_again_before_its_actors_have_left_memory() {
     let mut world = World::three();
     world.evicts = false;
     world.feed(0, [want_other()]);
+    world.feed(0, [Event::PeerDown(OTHER)]);
     world.advance_ms(4_000);
     assert_eq!((world.leader(), world.leads(0)), (None, true));
     world.feed(0, [Event::Shard(ZERO, ShardEvent::Evicted)]);

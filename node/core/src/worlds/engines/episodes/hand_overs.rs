@@ -49,6 +49,9 @@ fn call_from_handlers(bench: &mut Bench) -> (bool, bool) {
 /// memory too before the shard moves. The other calls follow the shard.
 pub(super) fn with_running_handlers(bench: &mut Bench) {
     let (to, mut parked) = (begin(bench), 0);
+    // Handlers may take longer than the timeout of a transfer.
+    let running = pick(&mut bench.rng, &[ms(0), bench.limits.engine.hand_over + ms(500)]);
+    bench.advance(running);
     for _ in 0..3 {
         let before = delivered(bench, 0);
         for _ in 0..6 {
@@ -80,6 +83,7 @@ pub(super) fn failing(bench: &mut Bench) {
     assert!(!call(bench, 0, address, Chain::EMPTY), "a new call is delivered during a transfer");
     let within_ms = match bench.rng.below(3) {
         0 => {
+            bench.tell(0, Event::PeerDown(node_id(to)));
             bench.advance(bench.limits.engine.hand_over + ms(500));
             assert!(
                 (0..3).all(|node| !bench.serves(node)),
