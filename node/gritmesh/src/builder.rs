@@ -260,7 +260,8 @@ impl NodeBuilder {
     /// Starts the node. When this returns, the node runs but may not have joined the cluster yet.
     /// [`Node::ready`] waits until it has joined.
     ///
-    /// Must be called on a multi-threaded tokio runtime.
+    /// Must be called on a multi-threaded tokio runtime. The node's timers and connections run on that runtime, so
+    /// it must outlive the node: tests with a runtime each cannot share a node.
     ///
     /// # Errors
     /// The first problem that prevents the start. Its text is one line that says how to fix it.

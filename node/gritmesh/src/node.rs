@@ -4,6 +4,7 @@ mod stop_plan;
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use gritmesh_core::{Client, ClusterEvents, ClusterStatus, LargeObjects, Location
 use gritmesh_runtime::{ActorAddress, AddressError, NodeInfo};
 use gritmesh_store_rocksdb::RocksDisk;
 use gritmesh_transport::Peers;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, interval, timeout, timeout_at};
 
 use crate::config::{Settings, Timeouts};
@@ -25,6 +28,9 @@ use stop_plan::{StopPlan, TRANSFER_TIME_MAX};
 /// How often a waiting caller checks whether the node is ready. No event reports readiness, because it depends
 /// on several conditions.
 const READY_CHECK_PERIOD: Duration = Duration::from_millis(20);
+
+/// How long a shutdown waits for the disk to close, even if its time is used up. A healthy disk needs less.
+const DISK_CLOSE_MIN: Duration = Duration::from_secs(5);
 
 /// A node of a cluster. Cloning it is cheap, and all clones are the same node.
 ///
@@ -45,7 +51,11 @@ struct Inner {
     timeouts: Timeouts,
     /// A future that completes when the shutdown task ends. All callers of `shutdown` wait for it.
     stopped: OnceLock<Shared<BoxFuture<'static, ()>>>,
+    /// The runtime on which the node has started. The caller of `shutdown` may have another one, or none.
+    runtime: Handle,
     disk: Arc<RocksDisk>,
+    /// Whether a thread of a shutdown closes the disk. If the disk hangs, no other thread must wait for it.
+    is_disk_closing: AtomicBool,
     token: Token,
 }
 
@@ -67,19 +77,38 @@ pub struct NotReady {
 pub struct NotDrained;
 
 impl Inner {
-    /// Stops the node immediately. References to actors may keep parts of the node in memory, but its port and its data
-    /// directory become free for another node.
+    /// Stops the node immediately. References to actors may keep parts of the node in memory, but its port becomes
+    /// free for another node.
     fn abort(&self) {
         self.client.end();
         self.peers.abort();
         self.core.stop();
-        self.disk.close();
+    }
+
+    /// Closes the disk, which frees the data directory for another node. Stops waiting at `end`.
+    async fn close_disk(&self, end: Instant) {
+        let (disk, (done, closed)) = (Arc::clone(&self.disk), oneshot::channel::<()>());
+        // The end of a runtime waits for its blocking tasks, so a disk that hangs needs a thread of its own.
+        let closer = std::thread::Builder::new().name("disk-close".into()).spawn(move || {
+            disk.close();
+            drop(done);
+        });
+        if closer.is_err() {
+            return self.disk.close();
+        }
+        self.is_disk_closing.store(true, Ordering::Relaxed);
+        if timeout_at(end, closed).await.is_err() {
+            tracing::warn!("the disk was not closed in time; the data directory stays locked until it is");
+        }
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.abort();
+        if !*self.is_disk_closing.get_mut() {
+            self.disk.close();
+        }
     }
 }
 
@@ -97,9 +126,20 @@ pub(crate) struct Parts {
 impl Node {
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { core, peers, web, bound, timeouts, disk, token } = parts;
-        let stopped = OnceLock::new();
-        let client = Client::new(Arc::new(Arc::clone(&core)));
-        Self { inner: Arc::new(Inner { core, client, peers, web, bound, timeouts, stopped, disk, token }) }
+        let inner = Inner {
+            client: Client::new(Arc::new(Arc::clone(&core))),
+            stopped: OnceLock::new(),
+            runtime: Handle::current(),
+            is_disk_closing: AtomicBool::new(false),
+            core,
+            peers,
+            web,
+            bound,
+            timeouts,
+            disk,
+            token,
+        };
+        Self { inner: Arc::new(inner) }
     }
 
     /// A reference to an actor in the default tenant, on any node.
@@ -263,7 +303,8 @@ impl Node {
     /// Stops the node gracefully. It reports that it is not ready and still serves requests for a while
     /// (`timeouts.lame_duck`). Then it finishes its HTTP requests, hands over the shards it leads, announces that
     /// it leaves, and closes its connections. The whole shutdown takes at most `timeouts.shutdown` (60 s). The
-    /// earlier phases end early if the later ones need the time. After that limit, the node aborts the remaining work.
+    /// earlier phases end early if the later ones need the time. After that limit, the node aborts the remaining work,
+    /// and waits at most 5 s more for its disk. An operator's `verify` that still runs keeps the data directory locked.
     ///
     /// The node keeps its replicas, so a restart copies only what it has missed. Call [`Self::drain`] first if the
     /// node will not return.
@@ -271,7 +312,7 @@ impl Node {
     /// Once begun, the shutdown continues even if this future is dropped. So a task of [`Self::spawn`] can begin it.
     pub async fn shutdown(&self) {
         // The shutdown task's error is ignored. It means a panic, which is already reported, or that the runtime ends.
-        let begin = || tokio::spawn(self.clone().stop_gracefully()).map(drop).boxed().shared();
+        let begin = || self.inner.runtime.spawn(self.clone().stop_gracefully()).map(drop).boxed().shared();
         self.inner.stopped.get_or_init(begin).clone().await;
     }
 
@@ -306,6 +347,7 @@ impl Node {
             tracing::warn!("the connections to peers were not closed in time and are aborted");
         }
         self.inner.abort();
+        self.inner.close_disk(end.max(Instant::now() + DISK_CLOSE_MIN)).await;
     }
 
     /// The metrics of the node, without those of its HTTP server and its connections.

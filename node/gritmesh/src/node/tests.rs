@@ -106,6 +106,34 @@ async fn a_shutdown_continues_if_nobody_waits_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_thread_without_a_runtime_may_begin_the_shutdown() {
+    let data = TempDir::new().unwrap();
+    let node = start(builder(&data)).await;
+    std::thread::scope(|scope| scope.spawn(|| node.shutdown().now_or_never()).join().unwrap());
+    port_is_freed(node.peer_address()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_that_hangs_does_not_block_the_shutdown() {
+    use gritmesh_runtime::{Batch, Disk};
+
+    let data = TempDir::new().unwrap();
+    let node = start(builder(&data)).await;
+    let ((entered, hangs), (release, released)) =
+        (oneshot::channel(), std::sync::mpsc::sync_channel::<()>(0));
+    let hang = Box::new(move |_| {
+        entered.send(()).unwrap();
+        released.recv_timeout(PATIENCE).unwrap();
+    });
+    node.inner.disk.write(Batch::synced(Vec::new()).into(), hang);
+    hangs.await.unwrap();
+    node.inner.abort();
+    node.inner.close_disk(tokio::time::Instant::now() + Duration::from_millis(50)).await;
+    drop(node);
+    release.send(()).expect("the node has ended while its disk still hung");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_node_ends_although_a_reference_remains() {
     let data = TempDir::new().unwrap();
     let node = start(builder(&data)).await;
