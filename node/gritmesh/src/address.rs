@@ -223,8 +223,14 @@ fn own_interfaces() -> Vec<IpAddr> {
 /// have the same list, so the list can contain the node itself.
 pub(crate) fn own_addresses(listen: &str, bound: SocketAddr, advertised: SocketAddr) -> Vec<String> {
     let mut own = vec![listen.to_owned(), bound.to_string(), advertised.to_string()];
-    if bound.ip().is_loopback() || bound.ip().is_unspecified() {
-        own.extend([format!("localhost:{}", bound.port()), format!("127.0.0.1:{}", bound.port())]);
+    // Another node may have this port on another loopback address, and a listener on IPv6 accepts no IPv4. If both
+    // nodes took the first seed for their own, each would found a cluster.
+    let ip = bound.ip();
+    if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST {
+        own.push(format!("localhost:{}", bound.port()));
+    }
+    if ip == Ipv4Addr::UNSPECIFIED {
+        own.push(format!("127.0.0.1:{}", bound.port()));
     }
     if bound.ip().is_unspecified() {
         let interfaces = own_interfaces().into_iter().filter(|ip| ip.is_ipv4() == bound.is_ipv4());

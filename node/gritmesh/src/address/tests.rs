@@ -166,6 +166,19 @@ fn a_node_that_listens_on_all_addresses_recognises_each_as_its_own() {
     }
 }
 
+#[test]
+fn a_node_claims_only_the_loopback_addresses_that_reach_it() {
+    let claims = |listen: &str| {
+        let bound: SocketAddr = listen.parse().unwrap();
+        let own = own_addresses(listen, bound, bound);
+        ["localhost:7946", "127.0.0.1:7946"].map(|text| own.contains(&text.to_owned()))
+    };
+    assert_eq!(claims("127.0.0.1:7946"), [true, true]);
+    assert_eq!(claims("127.0.0.2:7946"), [false, false]);
+    assert_eq!(claims("[::1]:7946"), [true, false]);
+    assert_eq!(claims("[::]:7946"), [true, false]);
+}
+
 /// Another node may listen on the same port in the other IP version.
 #[test]
 fn addresses_of_the_other_ip_version_are_spare_and_only_for_a_node_on_ipv4() {
