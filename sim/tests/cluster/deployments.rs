@@ -450,6 +450,25 @@ fn a_replaced_build_goes_away_and_the_current_one_stays() {
 }
 
 #[test]
+fn a_node_without_a_majority_neither_lists_nor_prunes_builds() {
+    let mut sim = start(4);
+    let build = deploy(&mut sim, "one").unwrap();
+    sim.advance(Duration::from_secs(2));
+    (1..3).for_each(|node| sim.crash(node));
+    sim.advance(Duration::from_secs(20));
+    let deployments = sim.node(0).unwrap().deployments();
+    let failures = [
+        sim.block_on(deployments.list()).unwrap().unwrap_err(),
+        sim.block_on(deployments.describe(&build.build_id)).unwrap().unwrap_err(),
+        sim.block_on(deployments.prune(None, false)).unwrap().unwrap_err(),
+    ];
+    for failure in failures {
+        assert!(failure.detail.starts_with("the table of builds cannot be read"), "{failure}");
+    }
+    assert_eq!(deployments.known(), [build]);
+}
+
+#[test]
 fn an_invalid_bundle_changes_nothing_and_one_version_has_one_content() {
     let mut sim = start(5);
     deploy(&mut sim, "one").unwrap();

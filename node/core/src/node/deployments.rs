@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 use gritmesh_actor::{Actor, codec};
 use gritmesh_deployment::{
-    Build, BuildState, BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey,
+    Build, BuildState, BuildTable, DeploymentError, DeploymentEvent, DeploymentRequest, DeploymentSurvey,
 };
-use gritmesh_runtime::{Failure, NodeId};
+use gritmesh_runtime::{Failure, FailureCode, NodeId};
 
 use super::{DynamicCall, Node};
 use crate::deployments::{DeploymentActor, decider_of};
@@ -77,29 +77,43 @@ impl Deployments {
         if build.is_some() {
             return Ok(vec![self.decide(DeploymentRequest::Prune { build, dry_run }).await?]);
         }
-        let mut pruned = Vec::new();
-        for build in self.list().await? {
-            let is_over = matches!(build.state, BuildState::Drained | BuildState::Failed);
+        let (mut over, mut pruned) = (self.list().await?, Vec::new());
+        over.retain(|build| matches!(build.state, BuildState::Drained | BuildState::Failed));
+        for build in over {
             let request = DeploymentRequest::Prune { build: Some(build.build_id), dry_run };
-            if is_over && let Ok(build) = self.decide(request).await {
-                pruned.push(build);
+            match self.decide(request).await {
+                Ok(build) => pruned.push(build),
+                Err(failure) if is_needed_or_gone(&failure) => {}
+                Err(failure) => return Err(failure),
             }
         }
         Ok(pruned)
     }
 
-    /// Lists all builds, the newest first. If the deployment actor does not answer, returns the builds in this node's
-    /// copy of the build table.
+    /// Lists all builds, the newest first. The list shows every decision that was made before the call.
+    ///
+    /// # Errors
+    /// If the deployment actor does not answer.
     pub async fn list(&self) -> Result<Vec<Build>, Failure> {
-        Ok(self.table().await.builds().rev().map(|build| build.build.clone()).collect())
+        self.refresh().await?;
+        Ok(self.known())
+    }
+
+    /// Lists the builds in this node's copy of the build table, the newest first. The copy may be outdated.
+    pub fn known(&self) -> Vec<Build> {
+        let table = self.node.hosting.builds.table();
+        table.builds().rev().map(|build| build.build.clone()).collect()
     }
 
     /// The build with this id or hash.
     ///
     /// # Errors
-    /// [`NotFound`](gritmesh_runtime::FailureCode::NotFound) if there is no such build.
+    /// [`NotFound`](gritmesh_runtime::FailureCode::NotFound) if there is no such build. Another code if the
+    /// deployment actor does not answer.
     pub async fn describe(&self, build: &str) -> Result<Build, Failure> {
-        Ok(self.table().await.find(build)?.build.clone())
+        self.refresh().await?;
+        let table = self.node.hosting.builds.table();
+        Ok(table.find(build)?.build.clone())
     }
 
     /// The reasons why a build cannot be pruned. Empty if nothing needs the build.
@@ -125,12 +139,20 @@ impl Deployments {
         direct_call::run(&self.node, table.find(build)?, call).await
     }
 
+    /// Brings this node's copy of the build table up to date.
+    async fn refresh(&self) -> Result<(), Failure> {
+        let decider = decider_of(Arc::<Node>::clone(&self.node));
+        let table = decider.table().await.map_err(|error| {
+            Failure::new(error.code(), format!("the table of builds cannot be read: {error}"))
+        })?;
+        follow::learn(&self.node, table);
+        Ok(())
+    }
+
     /// Fetches the build table from the deployment actor. If that actor does not answer, returns this node's copy.
     async fn table(&self) -> Arc<BuildTable> {
-        let decider = decider_of(Arc::<Node>::clone(&self.node));
-        match decider.table().await {
-            Ok(table) => follow::learn(&self.node, table),
-            Err(error) => tracing::debug!(%error, "the deployment actor did not answer"),
+        if let Err(error) = self.refresh().await {
+            tracing::debug!(%error, "the deployment actor did not answer");
         }
         self.node.hosting.builds.table()
     }
@@ -188,6 +210,12 @@ impl fmt::Debug for Deployments {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Deployments").finish_non_exhaustive()
     }
+}
+
+/// Whether a request to prune has failed only because work needs the build, or because the build is already pruned.
+fn is_needed_or_gone(failure: &Failure) -> bool {
+    failure.code == FailureCode::NotFound
+        || matches!(DeploymentError::of(failure), Some(DeploymentError::Needed { .. }))
 }
 
 /// Restores the deployed builds that this node knew before it stopped.

@@ -170,9 +170,9 @@ fn until_loaded(
         progress.show(format!("{build_id} is {}: {what}", state.as_str()));
         thread::sleep(LOAD_PAUSE);
         value = progress.retries().run(|| client.get(&build_path(&build_id, ""))).map_err(|api_error| {
-            // The nodes continue to load the build even if this command reaches none of them. So the outcome is
-            // unknown.
-            if api_error.code() == "unreachable" {
+            // The nodes continue to load the build even if this command reaches none of them, or the deployment
+            // actor is paused. So the outcome is unknown.
+            if matches!(api_error.code(), "unreachable" | "paused") {
                 let detail = format!("the nodes began to load {build_id}, but now: {}", api_error.detail());
                 ApiError::new("unknown_outcome", detail)
             } else {

@@ -107,7 +107,8 @@ fn request(caller: &CallerNode<'_>, action: BuildAction) -> Option<usize> {
             Err(failure) if is_refusal(failure) => RequestEnd::Refused,
             Err(_) => RequestEnd::Unknown,
         };
-        let listed = node.deployments().list().await.unwrap_or_default();
+        let deployments = node.deployments();
+        let listed = deployments.list().await.unwrap_or_else(|_| deployments.known());
         // The list begins with the newest build.
         let builds: Vec<u64> = listed.iter().rev().filter_map(|build| build.version.parse().ok()).collect();
         let mut history = history.lock();

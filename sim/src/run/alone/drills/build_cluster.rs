@@ -264,10 +264,17 @@ impl BuildCluster {
         assert!(self.sim.run_until(SOON, agree), "the nodes do not learn the last decision");
     }
 
+    /// The builds, the newest first. If the deployment actor does not answer, those that the node knows.
+    pub(super) fn builds(&mut self, node: u16) -> Vec<Build> {
+        ask(&mut self.sim, node, |node| async move {
+            let deployments = node.deployments();
+            deployments.list().await.unwrap_or_else(|_| deployments.known())
+        })
+    }
+
     /// The state of a build, or `None` if it is pruned.
     pub(super) fn state(&mut self, node: u16, build: &Build) -> Option<BuildState> {
-        let listed = ask(&mut self.sim, node, |node| async move { node.deployments().list().await });
-        let listed = listed.expect("a node lists the builds");
+        let listed = self.builds(node);
         listed.iter().find(|listed| listed.build_id == build.build_id).map(|listed| listed.state)
     }
 

@@ -59,9 +59,8 @@ fn command_decider(cluster: &mut BuildCluster, node: u16, command: ActorCommand)
 fn stay_behind(cluster: &mut BuildCluster, rng: &mut Rng, behind: u16) {
     let other = deploy_without(cluster, behind, 2);
     command_decider(cluster, other, ActorCommand::Pause { reason: "a drill".to_owned() });
-    let listed = ask(&mut cluster.sim, other, |node| async move { node.deployments().list().await });
-    let newest = listed.ok().and_then(|builds| Some(builds.first()?.version.clone()));
-    assert_eq!(newest.as_deref(), Some("2"), "without the deployment actor, a node lists its own copy");
+    let newest = cluster.builds(other).first().map(|build| build.version.clone());
+    assert_eq!(newest.as_deref(), Some("2"), "without the deployment actor, a node has its own copy");
     for node in (0..3).filter(|node| *node != behind) {
         cluster.sim.world_mut().slow_link(NodeIndex(node), NodeIndex(behind), 60);
     }

@@ -145,9 +145,7 @@ impl Drill {
         let (request, expected) = if self.rng.chance(0.5) {
             (DeploymentRequest::Rollback { name: "cluster".to_owned(), force: true }, current)
         } else {
-            let listed =
-                ask(&mut self.cluster.sim, asked, |node| async move { node.deployments().list().await });
-            let newest = listed.expect("a node lists the builds").remove(0);
+            let newest = self.cluster.builds(asked).remove(0);
             (DeploymentRequest::Promote { build: newest.build_id }, 4)
         };
         let decided = self.cluster.decide(asked, request).expect("a ramp can be ended");
