@@ -120,9 +120,15 @@ pub(super) async fn activate(
     let version = version.unwrap_or_else(|| object.chars().take(VERSION_DIGITS).collect());
     tracing::info!(%peer, name, version, hash = object, "request to activate a build");
     let (types, schema) = (Vec::new(), String::new());
+    let (percent, has_condition) = (ramp.unwrap_or(100), if_current.is_some());
     let request =
         DeploymentRequest::Activate { name, version, object, types, schema, ramp, if_current, take_over };
-    let build = decide(&state, request).await?;
+    let mut build = decide(&state, request).await?;
+    // An activation leaves a running build as it is. A ramp can raise the share, but cannot check `if_current`.
+    if build.state == BuildState::Ramping && build.ramp_percent < percent && !has_condition {
+        build = decide(&state, DeploymentRequest::Ramp { build: build.build_id, percent }).await?;
+    }
+    let build = check_share(&state, build, percent)?;
     let status = match build.state {
         BuildState::Fetching | BuildState::Verifying => StatusCode::ACCEPTED,
         _ => StatusCode::OK,
@@ -133,6 +139,32 @@ pub(super) async fn activate(
 async fn decide(state: &AppState, request: DeploymentRequest) -> Result<BuildStatus, Problem> {
     let decided = state.core.deployments().decide(request).await;
     decided.map(BuildStatus::from).map_err(refused)
+}
+
+/// Refuses a request for `percent` of the actors that has left the build without them. The table of builds accepts
+/// a request for a build that already loads or runs, and changes nothing, so that a repeated request does no harm.
+fn check_share(state: &AppState, build: BuildStatus, percent: u8) -> Result<BuildStatus, Problem> {
+    let BuildStatus { build_id, name, ramp_percent, .. } = &build;
+    let known = state.core.deployments().known();
+    let ramping = known.iter().find(|other| other.name == *name && other.state == BuildState::Ramping);
+    let detail = match (build.state, ramping) {
+        (BuildState::Current, Some(other)) if percent > 0 => format!(
+            "build {build_id} is current, but build {} runs {} % of the actors: `gritmesh deploy rollback {name}` \
+             returns them",
+            other.build_id, other.ramp_percent
+        ),
+        (BuildState::Fetching | BuildState::Verifying | BuildState::Inactive | BuildState::Ramping, _)
+            if *ramp_percent < percent =>
+        {
+            format!(
+                "build {build_id} is {} with a share of {ramp_percent} %: once it is loaded, `gritmesh deploy ramp` \
+                 or `gritmesh deploy promote` raises the share",
+                build.state.as_str()
+            )
+        }
+        _ => return Ok(build),
+    };
+    Err(Problem::new(HttpCode::DeploymentRefused, detail))
 }
 
 /// Distinguishes a refusal by the rules of deployments from other failures.
@@ -261,7 +293,8 @@ pub(super) async fn ramp(
 ) -> Result<Json<BuildStatus>, Problem> {
     let RampOrder { percent } = read_command(request).await?;
     tracing::info!(%peer, build, percent, "request to change the share of a build");
-    Ok(Json(decide(&state, DeploymentRequest::Ramp { build, percent }).await?))
+    let build = decide(&state, DeploymentRequest::Ramp { build, percent }).await?;
+    Ok(Json(check_share(&state, build, percent)?))
 }
 
 /// Makes a build the current one: it runs all actors
@@ -279,7 +312,8 @@ pub(super) async fn promote(
     Operator(peer): Operator,
 ) -> Result<Json<BuildStatus>, Problem> {
     tracing::info!(%peer, build, "request to promote a build");
-    Ok(Json(decide(&state, DeploymentRequest::Promote { build }).await?))
+    let build = decide(&state, DeploymentRequest::Promote { build }).await?;
+    Ok(Json(check_share(&state, build, 100)?))
 }
 
 /// The application to roll back.

@@ -95,6 +95,37 @@ fn a_new_version_replaces_the_old_one_under_load() {
 }
 
 #[test]
+fn a_request_during_a_ramp_gets_its_share_or_is_refused() {
+    let cluster = Cluster::start(1);
+    let (one, two) = (module("counter.wasm"), module("counter2.wasm"));
+    let push_two = ["push", two.as_str(), "--name", "counter", "--version", "2"];
+    let share = |flags: &[&str]| {
+        let words = [push_two.as_slice(), flags].concat();
+        deploy(&cluster, 0, &words)["ramp_percent"].as_u64().unwrap()
+    };
+    let assert_refused = |words: &[&str], advice: &str| {
+        let address = ["--node", cluster.nodes[0].web.address()];
+        let all = [["deploy"].as_slice(), words, address.as_slice()].concat();
+        let refused = finish(cluster.folder.path(), all);
+        assert_eq!(refused.code, Some(1), "{refused:?}");
+        assert!(refused.stderr.contains(advice), "{refused:?}");
+    };
+    let first = push(&cluster, 0, "counter.wasm", "1");
+    let first = first["build_id"].as_str().unwrap();
+    assert_eq!(share(&["--ramp", "10"]), 10);
+
+    assert_refused(&["promote", first], "deploy rollback counter");
+    assert_refused(&["ramp", first, "--percent", "100"], "deploy rollback counter");
+    assert_refused(&["push", one.as_str(), "--name", "counter", "--version", "1"], "deploy rollback counter");
+    assert_refused(&[push_two.as_slice(), ["--if-current", first].as_slice()].concat(), "deploy ramp");
+
+    assert_eq!(share(&["--ramp", "50"]), 50);
+    assert_eq!(share(&["--ramp", "10"]), 50, "a late repetition changes nothing");
+    assert_eq!(share(&[]), 100);
+    assert_eq!(push(&cluster, 0, "counter2.wasm", "2")["state"], "current");
+}
+
+#[test]
 fn a_build_without_actors_answers_queries_on_stored_states() {
     let cluster = Cluster::start(1);
     let web = &cluster.nodes[0].web;

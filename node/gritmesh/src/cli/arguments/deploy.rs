@@ -33,9 +33,14 @@ Examples:
     #[command(after_help = "Examples:\n  gritmesh deploy promote cart-2-1767225600000")]
     Promote(BuildArguments),
     /// Return to the previous build
-    #[command(
-        after_help = "Examples:\n  gritmesh deploy rollback cart\n  gritmesh deploy rollback cart --force"
-    )]
+    #[command(after_help = "\
+If a build still loads or runs a share of the actors, the command cancels it, and the current build stays. A loaded
+build with a share of 0 does not count: the command would replace the current build. Remove such a build with
+`deploy prune BUILD`.
+
+Examples:
+  gritmesh deploy rollback cart
+  gritmesh deploy rollback cart --force")]
     Rollback(RollbackArguments),
     /// Remove builds that nothing needs; the nodes also do this by themselves
     #[command(after_help = "Examples:\n  gritmesh deploy prune --dry-run\n  gritmesh deploy prune")]
@@ -77,7 +82,7 @@ pub(in crate::cli) struct PushArguments {
     /// The version [default: that in gritmesh.toml, or one derived from the content]
     #[arg(long, value_name = "TEXT")]
     pub(in crate::cli) version: Option<String>,
-    /// The share of actors that the build runs at first [default: all]
+    /// The share of actors that the build runs; undo 0 with `deploy prune BUILD`, not `rollback` [default: all]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(in crate::cli) ramp: Option<u8>,
     /// Do nothing unless this build is current
