@@ -120,6 +120,7 @@ fn notes(node: &Node, ready: bool) -> Vec<String> {
     if let Some(routes) = &*node.cluster.routes() {
         note_members(node, routes, &mut notes);
     }
+    notes.extend(awaited::given_up_note(node));
     let damaged = node.machines.damaged_replicas().len();
     if damaged > 0 {
         notes.push(format!("{damaged} replicas on this node are damaged and will be replaced"));

@@ -160,7 +160,7 @@ fn a_build_without_actors_answers_queries_on_stored_states() {
 /// The values of secrets belong to the nodes, and a bundle only names them.
 #[test]
 fn a_bundle_waits_for_its_secrets() {
-    let cluster = Cluster::start(1);
+    let mut cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
     let shop = cluster.folder.path().join("shop");
     fs::create_dir(&shop).unwrap();
@@ -171,7 +171,19 @@ fn a_bundle_waits_for_its_secrets() {
     let secrets = node.data.join("secrets");
     fs::create_dir(&secrets).unwrap();
     fs::write(secrets.join("PAYMENT_KEY"), "hunter2\n").unwrap();
-    assert_eq!(deploy(&cluster, 0, &["push", "./shop"])["state"], "current");
+    let build = deploy(&cluster, 0, &["push", "./shop"]);
+    assert_eq!(build["state"], "current");
+
+    // A node that restarts without the secret is ready, but names the build that it lacks.
+    fs::remove_file(secrets.join("PAYMENT_KEY")).unwrap();
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.start();
+    node.until_ready();
+    let note = format!("build `{}`: the secret `PAYMENT_KEY`", build["build_id"].as_str().unwrap());
+    until("the node notes the build that it cannot load", || {
+        node.web.get("/readyz?verbose")?.value()["notes"].to_string().contains(&note).then_some(())
+    });
 }
 
 fn activate(web: &Web, order: &Value) -> (u16, Value) {

@@ -29,6 +29,13 @@ pub(in crate::node) fn describe(node: &Node) -> Option<String> {
     Some(format!("the code of {count} deployed builds, which it is loading; the first is `{first}`"))
 }
 
+/// Warns of a build that runs actors, but not on this node. The node stays ready, because otherwise one bad build could
+/// make all nodes unready.
+pub(in crate::node) fn given_up_note(node: &Node) -> Option<String> {
+    let (build, reason) = node.hosting.builds.first_given_up(node.options.limits.deployments.fetches)?;
+    Some(format!("this node cannot load the deployed build `{build}`: {reason}"))
+}
+
 /// Whether another member knows a later deployment decision than this node, or has not announced its own yet.
 pub(super) fn is_behind(node: &Node) -> bool {
     let (known, view) = (node.hosting.builds.decision(), node.view());

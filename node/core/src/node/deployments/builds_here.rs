@@ -145,15 +145,23 @@ impl BuildsHere {
             Some(Bundle::Loading { failures, .. }) => *failures < fetches,
             Some(Bundle::Loaded(_) | Bundle::Failed(_)) => false,
         };
-        let runs = |build: &&DeployedBuild| {
-            build.build.types.iter().any(|name| {
-                let (current, ramping) = state.table.of_type(name);
-                let mut running = current.into_iter().chain(ramping);
-                running.any(|running| running.build.build_id == build.build.build_id)
-            })
-        };
-        let unloaded = state.table.builds().filter(is_awaited).filter(runs);
+        let unloaded = running_builds(&state.table).filter(is_awaited);
         unloaded.map(|build| build.build.build_id.clone()).collect()
+    }
+
+    /// The id of the first build that runs actors but that this node cannot load, or has failed to fetch `fetches`
+    /// times in a row, and the reason.
+    pub(super) fn first_given_up(&self, fetches: usize) -> Option<(String, String)> {
+        let state = self.state.lock();
+        let with_reason = |build: &DeployedBuild| {
+            let reason = match state.bundles.get(&build.build.object)? {
+                Bundle::Failed(reason) => reason.as_str(),
+                Bundle::Loading { failures, .. } if *failures >= fetches => "its bundle cannot be fetched",
+                Bundle::Loading { .. } | Bundle::Loaded(_) => return None,
+            };
+            Some((build.build.build_id.clone(), reason.to_owned()))
+        };
+        running_builds(&state.table).find_map(with_reason)
     }
 
     /// Whether a deployed build has this actor type, whether or not this node has loaded it.
@@ -237,6 +245,16 @@ impl BuildsHere {
 /// Whether the nodes are still loading this build in order to activate it.
 pub(super) fn is_loading(build: &DeployedBuild) -> bool {
     matches!(build.build.state, BuildState::Fetching | BuildState::Verifying)
+}
+
+/// The builds that run actors: they are current or ramping for one of their types.
+fn running_builds(table: &BuildTable) -> impl Iterator<Item = &DeployedBuild> {
+    table.builds().filter(move |build| {
+        build.build.types.iter().any(|name| {
+            let (current, ramping) = table.of_type(name);
+            current.into_iter().chain(ramping).any(|running| running.build.build_id == build.build.build_id)
+        })
+    })
 }
 
 fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: usize) -> TypeSelection {
@@ -352,7 +370,11 @@ mod tests {
             builds.end_load(&build.object, None);
         }
         assert_eq!((builds.unloaded(2).len(), builds.unloaded(3).len()), (0, 1), "two attempts have failed");
+        let given_up = |reason: &str| Some((build.build_id.clone(), reason.to_owned()));
+        assert_eq!(builds.first_given_up(2), given_up("its bundle cannot be fetched"));
+        assert_eq!(builds.first_given_up(3), None);
         builds.end_load(&build.object, Some(Bundle::Failed("it is invalid".to_owned())));
         assert_eq!(builds.unloaded(3), [""; 0]);
+        assert_eq!(builds.first_given_up(3), given_up("it is invalid"));
     }
 }
