@@ -228,6 +228,23 @@ fn only_an_object_that_the_catalog_does_not_list_is_missing() {
 }
 
 #[test]
+fn a_verification_calls_a_piece_lost_only_if_all_members_lack_it() {
+    let mut cluster = Cluster::start(15, 3, NodeOptions::default());
+    let id = cluster.store(0, 1);
+    cluster.settles(PIECES);
+    let first = [&[0][..], id.as_bytes(), b"default"].concat();
+    for node in 0..3 {
+        cluster.0.world_mut().lose_record(NodeIndex(node), disk_tables::PIECE, &first);
+    }
+    let objects = cluster.objects(0);
+    assert_eq!(cluster.0.block_on(objects.verify(id)).unwrap(), Err(LargeObjectError::Lost { piece: id }));
+    cluster.0.crash(2);
+    cluster.0.advance(Duration::from_secs(10));
+    let verified = cluster.0.block_on(objects.verify(id)).unwrap();
+    assert_eq!(verified, Err(LargeObjectError::Unavailable { piece: id }), "the third node may have a copy");
+}
+
+#[test]
 fn pieces_follow_their_shards() {
     let mut cluster = Cluster::start(12, 5, NodeOptions::default());
     let id = cluster.store(0, 1);

@@ -6,12 +6,12 @@
 //!
 //! **Design.** Every node that is up must confirm three things. First, each shard in its table has a leader and a full
 //! set of replicas on nodes that are up. Second, none of its own replicas and none of its followers is damaged or needs
-//! a snapshot. Third, the present holders have confirmed all its pieces in one round. Each piece is on some node that
-//! is up, so these answers cover all pieces.
+//! a snapshot. Third, the present holders have confirmed all its pieces in one round. These answers cover each piece
+//! that is on some node that is up.
 //!
 //! **Deliberately absent.** The content is not checked, because the scrubber does that. New steps are not checked
 //! either, nor are pieces that were stored after the round. Both are always written to a majority, so they survive the
-//! loss of one more disk.
+//! loss of one more disk. Only a verification of the objects notices a piece that only absent nodes have.
 
 use std::collections::BTreeSet;
 

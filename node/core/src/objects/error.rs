@@ -50,6 +50,12 @@ pub enum LargeObjectError {
         /// The id of the piece.
         piece: ObjectId,
     },
+    /// A verification has asked every member for a piece of the object, and none has an intact copy.
+    #[error("no node has an intact copy of piece {piece} of the object: store the object again")]
+    Lost {
+        /// The id of the piece.
+        piece: ObjectId,
+    },
     /// The upload began too long ago, so its first pieces may have expired. Or its start time is in the future,
     /// which means that a clock is wrong.
     #[error("the upload has begun too long ago, or in the future: begin a new one")]
@@ -103,6 +109,7 @@ impl From<LargeObjectError> for Failure {
             | LargeObjectError::BrokenUpload
             | LargeObjectError::OtherContent { .. }
             | LargeObjectError::Invalid(_)
+            | LargeObjectError::Lost { .. }
             | LargeObjectError::Changed { .. } => FailureCode::BadArguments,
             LargeObjectError::Catalog(failure) => failure.code,
         };

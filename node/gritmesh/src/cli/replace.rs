@@ -20,6 +20,8 @@ use crate::http_client::{ApiError, HttpClient};
 
 const PATH: &str = "/v1/cluster/redundancy";
 const COMPLETE: &str = "all shards and large objects have their copies";
+const UNCHECKED: &str = "pieces of large objects that only absent nodes have were not checked: before you discard a \
+                         readable disk of such a node, `grit fsck` must succeed for each tenant";
 
 /// Interval between two progress requests. For each request, the contacted node asks all other nodes.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
@@ -44,7 +46,9 @@ pub(super) fn run(arguments: &ReplaceArguments, output: &Output) -> Result<(), C
         );
         return Err(ApiError::new("unknown_node", detail).into());
     }
-    let mut lost = until_complete(&client, arguments.timeout, output)?.absent;
+    let status = until_complete(&client, arguments.timeout, output)?;
+    note_unchecked(&status, output);
+    let mut lost = status.absent;
     lost.retain(|member| meant.means(&member.name, &member.node_id));
     for member in &lost {
         note_unreached(&client.post("/v1/node/forget", &json!({ "node": member.node_id }))?, output);
@@ -63,8 +67,16 @@ pub(super) fn redundancy(connection: &ConnectionArguments, output: &Output) -> R
     if !status.complete {
         return Err(missing_copies(&status).into());
     }
+    note_unchecked(&status, output);
     output.answer(&value, COMPLETE);
     Ok(())
+}
+
+/// Each node confirms only the pieces on its own disk, so nobody reports a piece that only absent nodes have.
+fn note_unchecked(status: &RedundancyStatus, output: &Output) {
+    if !status.absent.is_empty() {
+        output.note(UNCHECKED);
+    }
 }
 
 fn until_complete(

@@ -71,7 +71,9 @@ impl From<LargeObjectError> for Problem {
             LargeObjectError::OtherContent { found } => {
                 Self::new(HttpCode::OtherContent, detail).with("found", found.to_string())
             }
-            LargeObjectError::Invalid(_) => Self::new(HttpCode::InvalidObject, detail),
+            LargeObjectError::Invalid(_) | LargeObjectError::Lost { .. } => {
+                Self::new(HttpCode::InvalidObject, detail)
+            }
             LargeObjectError::Changed { found } => {
                 Self::new(HttpCode::PreconditionFailed, detail).with("found", found)
             }

@@ -155,11 +155,13 @@ fn a_node_that_lost_its_disk_is_replaced_by_an_empty_one() {
     let replace = ["node", "replace", "node-3", "--timeout", "5s", "--node", cluster.nodes[2].web.address()];
     let replaced = || {
         let done = || Some(finish(&folder, replace)).filter(|done| done.code != Some(3));
-        until_within(Duration::from_secs(180), "the old node is replaced", done).succeeded()
+        until_within(Duration::from_secs(180), "the old node is replaced", done)
     };
-    assert!(replaced().starts_with("node-3 is replaced"));
+    let first = replaced();
+    assert!(first.stderr.contains("`grit fsck` must succeed"), "{first:?}");
+    assert!(first.succeeded().starts_with("node-3 is replaced"));
     assert_eq!(cluster.nodes[0].status()["members"].as_array().unwrap().len(), 3);
-    assert!(replaced().starts_with("node-3 is up"));
+    assert!(replaced().succeeded().starts_with("node-3 is up"));
     until("the copies stay complete", || (typed(&["cluster", "redundancy"]).code == Some(0)).then_some(()));
     let verified: Value = serde_json::from_str(&typed(&["grit", "fsck", "-o", "json"]).succeeded()).unwrap();
     assert_eq!([&verified["objects"], &verified["repaired"], &verified["unverified"]], [1, 0, 0]);

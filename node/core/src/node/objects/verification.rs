@@ -77,7 +77,11 @@ async fn verify_piece(
     });
     let bytes = match intact {
         Some(bytes) => bytes,
-        None => objects.read(id).finish().await.map_err(|_| LargeObjectError::Unavailable { piece: id })?,
+        None => objects.read(id).finish().await.map_err(|error| match error {
+            // The read says this only if all members have answered, also those that held the piece before.
+            LargeObjectError::Missing { .. } => LargeObjectError::Lost { piece: id },
+            _ => LargeObjectError::Unavailable { piece: id },
+        })?,
     };
     let unverified = (places.all - places.holders.len()) as u64;
     let mut counts = VerifiedObject { pieces: 1, unverified, ..VerifiedObject::default() };

@@ -141,7 +141,7 @@ impl Drill {
             damage(&mut self.sim, &mut self.rng, node, &piece);
         }
         if self.rng.chance(0.3) {
-            assert_eq!(self.verified(through), Err(LargeObjectError::Unavailable { piece: piece.id() }));
+            assert_eq!(self.verified(through), Err(LargeObjectError::Lost { piece: piece.id() }));
         }
         let (client, ids) = (objects(&self.sim, through), self.pieces.iter().map(Object::id).collect());
         let missing = self.sim.block_on(client.missing(client.new_upload(), ids)).expect("an offer ends");
