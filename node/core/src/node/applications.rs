@@ -228,6 +228,12 @@ impl Node {
         self.hosting.actor_type(actor_type).is_some_and(|hosted| !hosted.info().durable)
     }
 
+    /// Whether this node does not host the type, and knows that it is volatile on another node. This node learns that
+    /// about a second after gossip announces the other node's build.
+    pub fn is_volatile_elsewhere(&self, actor_type: &str) -> bool {
+        self.hosting.actor_type(actor_type).is_none() && self.builds.is_volatile(actor_type)
+    }
+
     /// The parameters of a method, in order. This node need not host the type. If the parameters differ between builds,
     /// returns a list that `fits` accepts, if there is one.
     ///

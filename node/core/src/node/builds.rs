@@ -56,6 +56,8 @@ struct Known {
     searching: usize,
     /// The schemas of other nodes that this node has compared with its own, by their hashes.
     compared: BTreeSet<String>,
+    /// The names of the volatile types of these schemas, by the same hashes.
+    volatile: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Builds {
@@ -171,6 +173,7 @@ impl Builds {
     ) -> BTreeMap<String, NodeId> {
         let mut known = self.known.lock();
         known.compared.retain(|schema| announced.contains_key(schema));
+        known.volatile.retain(|schema, _| announced.contains_key(schema));
         announced.retain(|schema, _| known.compared.insert(schema.clone()));
         announced
     }
@@ -178,6 +181,16 @@ impl Builds {
     /// Records that a schema must be compared again, because its node did not answer.
     pub(super) fn repeat_comparison(&self, schema: &str) {
         self.known.lock().compared.remove(schema);
+    }
+
+    /// Records the volatile types of another node's schema, for as long as some node announces it.
+    pub(super) fn note_volatile(&self, schema: &str, types: BTreeSet<String>) {
+        self.known.lock().volatile.insert(schema.to_owned(), types);
+    }
+
+    /// Whether the type is volatile in a known schema of another node.
+    pub(super) fn is_volatile(&self, actor_type: &str) -> bool {
+        self.known.lock().volatile.values().any(|types| types.contains(actor_type))
     }
 }
 
@@ -199,5 +212,17 @@ mod tests {
             now += builds.limits().hand_over_every;
         }
         assert_eq!(builds.order_to_ask(ShardId(1), replicas.to_vec()), replicas);
+    }
+
+    /// The next build may make the type durable.
+    #[test]
+    fn a_type_is_volatile_only_while_its_schema_is_announced() {
+        let builds = Builds::new(BuildLimits::PRODUCTION);
+        builds.note_volatile("old", ["cart".to_owned()].into());
+        assert!(!builds.is_volatile("order"));
+        for (schema, is_volatile) in [("old", true), ("new", false)] {
+            builds.begin_comparisons([(schema.to_owned(), NodeId([1; 32]))].into());
+            assert_eq!(builds.is_volatile("cart"), is_volatile, "{schema}");
+        }
     }
 }

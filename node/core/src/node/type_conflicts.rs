@@ -4,6 +4,8 @@
 //! compares each type that both nodes host. A difference alone is no conflict: the old and the new build of one
 //! application differ, too. So a type is reported only if neither of its two definitions is a compatible replacement
 //! for the other.
+//!
+//! The node also notes which types of the schema are volatile, because gossip carries only the names of types.
 
 use gritmesh_actor::codec;
 use gritmesh_actor::schema::{Finding, Impact, Schema, TypeSchema};
@@ -21,7 +23,7 @@ pub(super) fn look(node: &Node) {
     for (schema, member) in node.builds.begin_comparisons(announced) {
         let comparing = node.machines.node();
         node.environment.spawn.spawn(Box::pin(async move {
-            if let Err(error) = compare(&comparing, member).await {
+            if let Err(error) = compare(&comparing, member, &schema).await {
                 tracing::debug!(%error, "the schema of another node is not known yet");
                 comparing.builds.repeat_comparison(&schema);
             }
@@ -35,13 +37,15 @@ pub(super) fn own_schema(node: &Node) -> NodeAnswer {
     NodeAnswer::Schema(if schema.len() <= LISTED_BYTES_MAX { schema } else { Vec::new() })
 }
 
-async fn compare(node: &Node, member: NodeId) -> Result<(), NodeRequestError> {
+async fn compare(node: &Node, member: NodeId, hash: &str) -> Result<(), NodeRequestError> {
     let schema = |answer| if let NodeAnswer::Schema(schema) = answer { Some(schema) } else { None };
     let timeout = node.builds.limits().answer;
     let answer = requests::ask(node, member, NodeRequest::Schema, timeout).await?;
     let schema = requests::extract(node, member, answer, schema)?;
     // A schema that is too large, or that a later release describes in another way, is not compared.
     let Ok(schema) = codec::decode::<Schema>(&schema) else { return Ok(()) };
+    let volatile = schema.types.iter().filter(|(_, of_type)| !of_type.durable);
+    node.builds.note_volatile(hash, volatile.map(|(name, _)| name.clone()).collect());
     let conflicts = conflicts(&node.hosting.schema(), &schema);
     let described = conflicts.iter().take(DESCRIBED);
     let differences: Vec<String> =

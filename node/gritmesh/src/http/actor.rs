@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, Request, State};
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use gritmesh_actor::codec;
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
@@ -24,7 +25,7 @@ use super::api::{ActorPath, Refusal, TenantHeader};
 use super::authorization::{Operator, check_tenant};
 use super::cluster::refuse_unknown_type;
 use super::problem::{HttpCode, Problem, bad_request};
-use super::request::{QueryParameters, address, bad_path, read_command};
+use super::request::{QueryParameters, address, bad_path, read_command, refuse_key};
 use super::state::SharedState;
 
 /// Default number of steps in the answer of the route `log`. The leader returns at most a thousand.
@@ -318,7 +319,9 @@ pub(super) async fn delete(
     State(state): State<SharedState>,
     Subject(actor): Subject,
     Operator(peer): Operator,
+    headers: HeaderMap,
 ) -> Result<Json<Deleted>, Problem> {
+    refuse_key(&headers)?;
     tracing::info!(%actor, %peer, "request to delete an actor");
     state.core.delete(&actor).await?;
     Ok(Json(Deleted { deleted: true }))

@@ -19,7 +19,7 @@ use super::cluster::refuse_unknown_type;
 use super::named_arguments;
 use super::principal;
 use super::problem::{HttpCode, Problem, bad_request};
-use super::request::{address, bad_path, header, read_body};
+use super::request::{IDEMPOTENCY_KEY, address, bad_path, header, read_body};
 use super::state::{AppState, SharedState};
 use crate::config::parse_duration;
 
@@ -34,7 +34,6 @@ pub(super) const CALL: &str = "/v1/call/{type}/{id}/{method}";
 pub(super) const SEND: &str = "/v1/send/{type}/{id}/{method}";
 
 pub(super) const DEADLINE: &str = "x-deadline";
-pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The header that marks a recorded answer. An earlier request with the same idempotency key got the same
 /// answer.
 const IDEMPOTENCY_REPLAYED: &str = "idempotent-replayed";
@@ -97,6 +96,10 @@ pub(super) async fn send(State(state): State<SharedState>, request: Request) -> 
     }
     let stored = state.send_durably(&call, delay).await?;
     let is_durable = stored != Stored::Never;
+    // The leader may know that the type is volatile before this node does.
+    if !is_durable && call.key.is_some() {
+        return Err(key_of_volatile(call.address.actor_type()));
+    }
     match delay {
         _ if is_durable => {}
         Duration::ZERO => state.core.send_dynamic(call),
@@ -136,7 +139,7 @@ impl AppState {
             Ok(false) => Ok(Stored::Now),
             Ok(true) => Ok(Stored::Before),
             // The leader did not store the message, for one of two reasons. The actor may be volatile, which this node
-            // cannot know unless it hosts the type. Or the leader runs an older release that cannot store messages.
+            // checks only if it hosts the type. Or the leader runs an older release that cannot store messages.
             // `ActorQuery::Paused` tells the two apart: all releases know this query, and refuse it only for volatile
             // actors.
             Err(failure) if failure.code == FailureCode::UnknownMethod => {
@@ -247,9 +250,9 @@ impl Invocation {
             return Err(Failure::new(FailureCode::UnknownMethod, detail).into());
         }
         let key = idempotency_key(&headers)?;
-        if key.is_some() && state.core.is_volatile(&actor_type) {
-            let detail = format!("`{actor_type}` is volatile and stores no answers: omit `Idempotency-Key`");
-            return Err(Problem::new(HttpCode::NotSupported, detail));
+        let core = &state.core;
+        if key.is_some() && (core.is_volatile(&actor_type) || core.is_volatile_elsewhere(&actor_type)) {
+            return Err(key_of_volatile(&actor_type));
         }
         let asked = match (header(&headers, DEADLINE)?, parameters.timeout.as_deref()) {
             (Some(_), Some(_)) => return Err(bad_request("give `X-Deadline` or `?timeout=`, not both")),
@@ -268,7 +271,7 @@ impl Invocation {
         };
         let body = read_body(body).await?;
         let arguments = match parameters.args {
-            Some(ArgumentForm::Named) => named_arguments::read(&state.core, &address, &method, &body).await?,
+            Some(ArgumentForm::Named) => named_arguments::read(core, &address, &method, &body).await?,
             None => codec::arguments_from_json(&body).map_err(|error| {
                 let detail =
                     format!("the body must be a JSON array of arguments, or the single argument: {error}");
@@ -277,6 +280,12 @@ impl Invocation {
         };
         Ok(Self { call: DynamicCall { address, method, arguments, timeout, key, principal }, build, delay })
     }
+}
+
+/// The refusal of an idempotency key for a volatile actor, which would run every repetition.
+fn key_of_volatile(actor_type: &str) -> Problem {
+    let detail = format!("`{actor_type}` is volatile and stores no answers: omit `Idempotency-Key`");
+    Problem::new(HttpCode::NotSupported, detail)
 }
 
 /// The idempotency key of a request.

@@ -21,7 +21,7 @@ use super::api::{Refusal, TenantHeader};
 use super::authorization::{Operator, check_local};
 use super::bundle_source::BundleSource;
 use super::problem::{HttpCode, Problem, bad_request};
-use super::request::{bad_path, read_command, tenant};
+use super::request::{bad_path, read_command, refuse_key, tenant};
 use super::state::{AppState, SharedState};
 
 /// A bundle without a version gets this many digits of its hash as its version.
@@ -341,6 +341,7 @@ pub(super) async fn rollback(
     Operator(peer): Operator,
     request: Request,
 ) -> Result<Json<BuildStatus>, Problem> {
+    refuse_key(request.headers())?;
     let RollbackOrder { name, force } = read_command(request).await?;
     tracing::info!(%peer, name, force, "request to roll back");
     Ok(Json(decide(&state, DeploymentRequest::Rollback { name, force }).await?))

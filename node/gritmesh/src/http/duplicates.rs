@@ -5,10 +5,10 @@
 
 use axum::extract::{Query, Request};
 
-use super::call::{DEADLINE, IDEMPOTENCY_KEY};
+use super::call::DEADLINE;
 use super::origin::{FETCH_MODE, FETCH_SITE};
 use super::problem::{Problem, bad_request};
-use super::request::{TENANT, check_single};
+use super::request::{IDEMPOTENCY_KEY, TENANT, check_single};
 
 /// The headers that may occur only once: all headers whose values this API reads from every client.
 const SINGLE: [&str; 14] = [

@@ -13,6 +13,7 @@ use super::problem::{Problem, bad_request};
 use super::state::SharedState;
 
 pub(super) const TENANT: &str = "x-tenant";
+pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The parameters after the `?` of a request.
 pub(super) struct QueryParameters<T>(pub(super) T);
@@ -59,6 +60,15 @@ pub(super) fn check_single(headers: &HeaderMap, name: &str) -> Result<(), Proble
     match headers.get_all(name).iter().nth(1) {
         Some(_) => Err(bad_request(format!("the header `{name}` occurs more than once"))),
         None => Ok(()),
+    }
+}
+
+/// Refuses an idempotency key for a command that takes effect again when it is repeated. With a key, the client would
+/// believe that a repetition is safe.
+pub(super) fn refuse_key(headers: &HeaderMap) -> Result<(), Problem> {
+    match headers.contains_key(IDEMPOTENCY_KEY) {
+        true => Err(bad_request("this command runs again if it is repeated: omit `Idempotency-Key`")),
+        false => Ok(()),
     }
 }
 

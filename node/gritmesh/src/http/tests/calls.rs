@@ -9,6 +9,22 @@ use tempfile::TempDir;
 
 use super::{start, start_on, start_ready};
 use crate::http::call::check_volatile;
+use crate::{actor, handlers};
+
+/// A volatile actor that not every node hosts.
+#[actor(volatile)]
+#[derive(Default)]
+struct Tally {
+    total: u64,
+}
+
+#[handlers]
+impl Tally {
+    fn add(&mut self, n: u64) -> u64 {
+        self.total += n;
+        self.total
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn arguments_are_an_array_or_a_single_value_or_absent() {
@@ -179,6 +195,26 @@ async fn messages_are_accepted_and_delayed_ones_wait() {
     assert!(sent.elapsed() >= Duration::from_millis(300));
     assert_eq!(node.post("/v1/send/nobody/a/add", "1").problem(), (404, "unknown_type"));
     assert_eq!(node.post("/v1/send/counter/a/add", "{").problem(), (400, "bad_arguments"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_does_not_host_a_volatile_type_refuses_a_key_for_it() {
+    let host = start(|builder| builder.register::<Tally>()).await;
+    host.ready().await;
+    let seed = host.node.peer_address().to_string();
+    let other = start(|builder| builder.name("other").seeds([seed])).await;
+    other.ready().await;
+    let keyed = |path: &str, n: &[u8]| other.request("POST", path, &[("Idempotency-Key", "k")], n);
+    // The node fetches the schema of the host in the background.
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while keyed("/v1/call/tally/a/add", b"0").status != 501 {
+        assert!(Instant::now() < deadline, "the key is still accepted");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    for path in ["/v1/call/tally/a/add", "/v1/send/tally/a/add"] {
+        assert_eq!(keyed(path, b"1").problem(), (501, "not_supported"), "{path}");
+    }
+    assert_eq!(other.post("/v1/call/tally/a/add", "5").value, json!(5), "no refused request has run");
 }
 
 /// The leader may run an older release, which cannot store messages.

@@ -37,6 +37,17 @@ async fn every_route_refuses_what_it_does_not_declare() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_would_run_twice_refuses_an_idempotency_key() {
+    let node = start_ready().await;
+    node.post("/v1/call/counter/x/add", "5");
+    for (path, body) in [("/v1/actors/counter/x/delete", ""), ("/v1/rollback", r#"{"name": "shop"}"#)] {
+        let answer = node.request("POST", path, &[("Idempotency-Key", "k")], body.as_bytes());
+        assert_refused(&answer, "`Idempotency-Key`", path);
+    }
+    assert_eq!(node.post("/v1/call/counter/x/get", "").value, json!(5), "the actor is not deleted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_and_missing_names_are_refused() {
     let node = start_ready().await;
     for path in ["/v1/types/a:b/pause", "/v1/types/a:b/resume"] {
