@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join;
 use gritmesh_actor::{CallError, Context, Registry, ReminderError, Schedule, actor, handlers};
 use gritmesh_core::{Node, ParameterName, StuckKind, StuckQuery, StuckStatus};
-use gritmesh_runtime::Failure;
+use gritmesh_runtime::{Failure, FailureCode};
 use gritmesh_sim::Sim;
 use serde::{Deserialize, Serialize};
 
@@ -150,6 +150,23 @@ fn a_node_that_pauses_two_methods_at_once_keeps_both_pauses() {
     assert_eq!(mills.0.block_on(pauses).unwrap(), (Ok(()), Ok(())));
     assert_eq!(mills.paused().len(), 2);
     assert!(Mills::ids().all(|id| is_paused(&mills.grind(&id))));
+}
+
+#[test]
+fn only_a_host_pauses_a_method_and_any_node_resumes_it() {
+    let other = Registry::new().with::<crate::Tally>();
+    let host = other.clone().with::<Mill>();
+    let mut mills = Mills(Sim::new(35).nodes(3).builds([other, host]).start());
+    mills.0.roll(0, 1);
+    mills.0.advance(Duration::from_secs(5));
+    let refused = mills.pause(Some("gring")).unwrap_err();
+    assert!(
+        refused.code == FailureCode::UnknownType && refused.detail.ends_with("one of: n0"),
+        "{refused:?}"
+    );
+    let node = mills.node(0);
+    assert_eq!(mills.0.block_on(node.pause_type("mill", Some("grind"), "a fire")).unwrap(), Ok(()));
+    assert_eq!(mills.resume(Some("grind")), Ok(true));
 }
 
 /// The next build renames `grind`, and gives it another parameter.

@@ -253,6 +253,7 @@ impl Node {
     ///
     /// # Errors
     /// If the type is volatile or unknown, or if a shard has not confirmed the change. Then repeat the call.
+    /// Also if `method` is given, and this node does not host the type.
     pub async fn pause_type(
         &self,
         actor_type: &str,

@@ -137,17 +137,30 @@ async fn store(
     Ok(())
 }
 
-/// Refuses a type that no node hosts, a type of Gritmesh itself, and a method that the type does not have.
+/// Refuses a type that no node hosts, a type of Gritmesh itself, and a method that the type does not have. Only a
+/// node that hosts the type knows its methods and their aliases, so other nodes refuse every method.
 fn check_exists(node: &Node, actor_type: &str, method: Option<&str>) -> Result<(), Failure> {
     if actor_type.starts_with(BUILT_IN) {
         let detail = format!("`{actor_type}` is a type of Gritmesh itself, and cannot be paused");
         return Err(Failure::new(FailureCode::BadArguments, detail));
     }
-    if node.cluster.hosts_of(actor_type).is_empty() {
+    let hosts = node.cluster.hosts_of(actor_type);
+    if hosts.is_empty() {
         let detail = format!("no node of the cluster hosts actor type `{actor_type}`");
         return Err(Failure::new(FailureCode::UnknownType, detail));
     }
-    let (Some(method), Some(known)) = (method, node.hosting.actor_type(actor_type)) else { return Ok(()) };
+    let Some(method) = method else { return Ok(()) };
+    let Some(known) = node.hosting.actor_type(actor_type) else {
+        if node.hosting.types().current().has(actor_type) {
+            let detail = format!("this node is still loading the build of actor type `{actor_type}`");
+            return Err(Failure::new(FailureCode::NotDelivered, detail));
+        }
+        let detail = format!(
+            "this node does not host actor type `{actor_type}`, so it cannot check the method; send the command to \
+             one of: {hosts}"
+        );
+        return Err(Failure::new(FailureCode::UnknownType, detail));
+    };
     let methods = &known.schema().methods;
     if MethodNames::of(methods).any(|names| names.contains(method)) {
         return Ok(());
