@@ -12,6 +12,10 @@ use crate::imports;
 const MODULE_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of imports. A module may import a function several times, and each instance creates every import.
 const IMPORTS_MAX: u64 = 100;
+/// Maximum number of exports. Each instance creates every export. Guests usually have about ten.
+const EXPORTS_MAX: u64 = 1_000;
+/// Maximum size of the names of all exports. Each instance has its own copy, outside of its memory.
+const EXPORT_NAME_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of the passive data segments. Each instance has its own copy, outside of its memory.
 const PASSIVE_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of functions, and of their types.
@@ -111,10 +115,13 @@ fn check_part<'a>(
             }
         }
         Payload::ExportSection(section) => {
+            limit("exports", section.count().into(), EXPORTS_MAX)?;
             for export in section {
                 let export = export.map_err(refused)?;
                 exports.push((export.name, export.kind));
             }
+            let bytes = exports.iter().map(|(name, _)| name.len() as u64).sum();
+            limit("bytes in names of exports", bytes, EXPORT_NAME_BYTES_MAX)?;
         }
         Payload::CodeSectionEntry(function) => check_function(&function)?,
         _ => {}

@@ -86,7 +86,9 @@ impl BundleFiles {
 
 /// Returns the canonical form of a path. Refuses a path that leads out of the bundle.
 pub(super) fn checked(path: &str) -> Result<String, BundleError> {
-    let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
+    // A path in an archive can have millions of parts. Such a path is too long anyway.
+    let parts: Vec<&str> = parts.take(PATH_BYTES_MAX).collect();
     let is_strange = |c: char| c.is_control() || c == '\\';
     let is_valid = !path.starts_with('/')
         && !path.chars().any(is_strange)

@@ -13,6 +13,9 @@ use crate::config::{Limits, Size, check_bundle_limits};
 /// The name of the manifest, at the top of a bundle.
 pub(super) const MANIFEST: &str = "gritmesh.toml";
 
+/// Maximum size of the manifest. The parser needs many times this size in memory, even for empty lines.
+pub(super) const MANIFEST_BYTES_MAX: usize = 1 << 20;
+
 /// The manifest of a bundle. A bundle without a manifest has no name, no version and no assets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,6 +91,11 @@ fn invalid(text: &str, error: &toml::de::Error) -> BundleError {
 
 impl Manifest {
     pub(super) fn parse(text: &[u8]) -> Result<Self, BundleError> {
+        if text.len() > MANIFEST_BYTES_MAX {
+            let reason =
+                format!("it has more than {} MiB: move long texts to assets", MANIFEST_BYTES_MAX >> 20);
+            return Err(BundleError::Manifest(reason));
+        }
         let text = std::str::from_utf8(text).map_err(|error| BundleError::Manifest(error.to_string()))?;
         let mut manifest: Self = toml::from_str(text).map_err(|error| invalid(text, &error))?;
         if let Some(module) = &mut manifest.module {

@@ -195,6 +195,17 @@ fn an_archive_that_unpacks_to_too_much_is_refused() {
     assert!(matches!(refusal(&many), BundleError::TooManyFiles));
 }
 
+#[test]
+fn a_manifest_that_is_too_large_is_refused() {
+    let mut text = vec![b' '; manifest::MANIFEST_BYTES_MAX];
+    assert_eq!(Manifest::parse(&text).unwrap(), Manifest::default());
+    text.push(b'\n');
+    let files: &[(&str, &[u8])] = &[("gritmesh.toml", &text), ("a.wasm", MODULE)];
+    for error in [refusal(files), Bundle::from_path(folder(files).path()).unwrap_err()] {
+        assert!(error.to_string().contains("more than 1 MiB"), "{error}");
+    }
+}
+
 /// Damaged archives are refused or read, and never cause a panic.
 #[test]
 fn damaged_archives_are_refused_or_read() {

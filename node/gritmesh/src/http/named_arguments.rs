@@ -1,6 +1,8 @@
 //! Named arguments: with `?args=named`, the body of a call or message is an object with the arguments by name.
 //! The names of the parameters also explain a wrong number of arguments.
 
+use std::collections::BTreeMap;
+
 use gritmesh_actor::codec;
 use gritmesh_core::{Node, ParameterName};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
@@ -8,6 +10,37 @@ use serde_json::{Map, Value};
 
 use super::cluster::refuse_unknown_type;
 use super::problem::Problem;
+
+/// The arguments by name, in a compact form. A request keeps them while it waits for other nodes, and parsed JSON
+/// can be a hundred times as large as its text.
+#[derive(Debug, Default)]
+struct NamedArguments {
+    /// All names, one after another.
+    names: String,
+    /// All values as MessagePack, one after another.
+    values: Vec<u8>,
+    /// For each argument, where its name and its value end.
+    ends: Vec<(usize, usize)>,
+}
+
+impl NamedArguments {
+    fn new(parsed: &Map<String, Value>) -> Result<Self, String> {
+        let mut named = Self::default();
+        for (name, value) in parsed {
+            named.names.push_str(name);
+            named.values.extend(codec::encode(value).map_err(|error| error.to_string())?);
+            named.ends.push((named.names.len(), named.values.len()));
+        }
+        Ok(named)
+    }
+
+    /// The name and the encoded value of each argument.
+    fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        let starts = std::iter::once((0, 0)).chain(self.ends.iter().copied());
+        let bounds = starts.zip(self.ends.iter().copied());
+        bounds.map(|(start, end)| (&self.names[start.0..end.0], &self.values[start.1..end.1]))
+    }
+}
 
 /// Reads named arguments. Returns them in the order of the method's parameters, as a MessagePack array.
 pub(super) async fn read(
@@ -18,10 +51,21 @@ pub(super) async fn read(
 ) -> Result<Vec<u8>, Problem> {
     let named = named(body).map_err(refusal)?;
     refuse_unknown_type(core, actor.actor_type())?;
-    let fits = |parameters: &[ParameterName]| in_order(parameters, named.clone()).is_ok();
+    let fits = |parameters: &[ParameterName]| in_order(parameters, &named).is_ok();
     let parameters = core.parameters(actor.actor_type(), method, fits).await?;
-    let arguments = in_order(&parameters, named).map_err(refusal)?;
-    codec::encode(&arguments).map_err(|error| refusal(error.to_string()).into())
+    let arguments = in_order(&parameters, &named).map_err(refusal)?;
+    array_of(&arguments).map_err(|detail| refusal(detail).into())
+}
+
+/// Joins encoded values into a MessagePack array.
+fn array_of(values: &[&[u8]]) -> Result<Vec<u8>, String> {
+    // An array of as many nils has the same header, and each nil is one byte.
+    let mut array = codec::encode(&vec![Value::Null; values.len()]).map_err(|error| error.to_string())?;
+    array.truncate(array.len() - values.len());
+    for value in values {
+        array.extend_from_slice(value);
+    }
+    Ok(array)
 }
 
 /// Adds the method's parameters to the failure of a call that has too many or too few arguments. `given` is their
@@ -59,12 +103,12 @@ fn refusal(detail: String) -> Failure {
 }
 
 /// The arguments by name. An empty body means no arguments.
-fn named(body: &[u8]) -> Result<Map<String, Value>, String> {
+fn named(body: &[u8]) -> Result<NamedArguments, String> {
     if body.iter().all(u8::is_ascii_whitespace) {
-        return Ok(Map::new());
+        return Ok(NamedArguments::default());
     }
     match codec::read_json(body) {
-        Ok(Value::Object(named)) => Ok(named),
+        Ok(Value::Object(parsed)) => NamedArguments::new(&parsed),
         Ok(_) => {
             Err("with `?args=named`, the body must be a JSON object of the arguments by name".to_owned())
         }
@@ -73,15 +117,17 @@ fn named(body: &[u8]) -> Result<Map<String, Value>, String> {
 }
 
 /// Puts the arguments in the order of the parameters. Optional arguments at the end may be absent.
-fn in_order(parameters: &[ParameterName], mut named: Map<String, Value>) -> Result<Vec<Value>, String> {
-    if let Some(unknown) = named.keys().find(|name| parameters.iter().all(|known| known.name != **name)) {
+fn in_order<'a>(parameters: &[ParameterName], named: &'a NamedArguments) -> Result<Vec<&'a [u8]>, String> {
+    let is_known = |name: &str| parameters.iter().any(|known| known.name == name);
+    if let Some((unknown, _)) = named.iter().find(|(name, _)| !is_known(name)) {
         let known = listed(parameters);
         return Err(format!("the method has no parameter `{unknown}`; its parameters: {known}"));
     }
-    let mut arguments: Vec<(&ParameterName, Option<Value>)> =
-        parameters.iter().map(|parameter| (parameter, named.remove(&parameter.name))).collect();
+    let mut named: BTreeMap<&str, &[u8]> = named.iter().collect();
+    let mut arguments: Vec<(&ParameterName, Option<&[u8]>)> =
+        parameters.iter().map(|parameter| (parameter, named.remove(parameter.name.as_str()))).collect();
     let is_needed =
-        |(parameter, value): &(&ParameterName, Option<Value>)| !parameter.is_optional || value.is_some();
+        |(parameter, value): &(&ParameterName, Option<&[u8]>)| !parameter.is_optional || value.is_some();
     arguments.truncate(arguments.iter().rposition(is_needed).map_or(0, |last| last + 1));
     let given = arguments.into_iter().map(|(parameter, value)| {
         value.ok_or_else(|| match parameter.is_optional {
@@ -108,7 +154,9 @@ mod tests {
     }
 
     fn ordered(names: &[&str], body: &Value) -> Result<Value, String> {
-        in_order(&parameters(names), named(body.to_string().as_bytes())?).map(Value::Array)
+        let named = named(body.to_string().as_bytes())?;
+        let array = array_of(&in_order(&parameters(names), &named)?)?;
+        Ok(codec::to_json(&array).unwrap())
     }
 
     #[test]
@@ -119,7 +167,32 @@ mod tests {
         let body = json!({ "currency": null, "amount": 5, "to": { "a": 1 } });
         assert_eq!(ordered(&transfer, &body), Ok(json!([{ "a": 1 }, 5, null])), "null is a value");
         assert_eq!(ordered(&[], &json!({})), Ok(json!([])));
-        assert_eq!(named(b" "), Ok(Map::new()));
+        assert_eq!(named(b" ").unwrap().iter().count(), 0);
+    }
+
+    #[test]
+    fn named_arguments_have_the_same_bytes_as_a_list() {
+        let values = [json!([{ "": 0 }, -1]), json!("größe"), json!(0.5), json!(u64::MAX)];
+        for count in [0, 1, 15, 16, 40] {
+            let names: Vec<String> = (0..count).map(|number| format!("ä{number}")).collect();
+            let list: Vec<Value> = values.iter().cycle().take(count).cloned().collect();
+            let body = Value::Object(names.iter().cloned().zip(list.iter().cloned()).collect());
+            let named = named(body.to_string().as_bytes()).unwrap();
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            let arguments = in_order(&parameters(&names), &named).unwrap();
+            assert_eq!(array_of(&arguments).unwrap(), codec::encode(&list).unwrap(), "{count}");
+        }
+    }
+
+    #[test]
+    fn waiting_arguments_need_about_as_much_memory_as_their_text() {
+        let nested = json!({ "a": vec![json!({ "": 0 }); 1_000] });
+        let wide = Value::Object((0..1_000).map(|number| (number.to_string(), json!(0))).collect());
+        for body in [nested.to_string(), wide.to_string()] {
+            let NamedArguments { names, values, ends } = named(body.as_bytes()).unwrap();
+            let held = names.len() + values.len() + size_of_val(ends.as_slice());
+            assert!(held < 3 * body.len(), "{held} bytes for a text of {}", body.len());
+        }
     }
 
     #[test]

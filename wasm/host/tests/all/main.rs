@@ -271,6 +271,20 @@ fn unsuitable_modules_are_refused_before_they_run() {
 }
 
 #[test]
+fn exports_are_limited_because_each_instance_copies_them() {
+    let exporting = |count: usize, width: usize| {
+        let export = |number: usize| format!("(export \"{number:0width$}\" (func $handle))");
+        Guest::new("(i64.const 0)").with_function(&(0..count).map(export).collect::<String>())
+    };
+    // The guest has five more exports, whose names have 42 bytes.
+    assert!(GuestHost::new(settings()).load(&exporting(995, 65).module()).is_ok());
+    let many = refusal(&exporting(996, 3)).to_string();
+    assert_eq!(many, "the module has 1001 exports, more than 1000");
+    let long = refusal(&exporting(70, 1_000)).to_string();
+    assert_eq!(long, "the module has 70042 bytes in names of exports, more than 65536");
+}
+
+#[test]
 fn a_description_cannot_exhaust_the_stack_of_the_node() {
     let state = b"\x81\xa5types\x91\x83\xa4name\xa1t\xa7methods\x90\xa5state\x81\xa1f";
     let frame = [&state[..], &b"\x81\xa8optional".repeat(100_000), b"\xa3any"].concat();
