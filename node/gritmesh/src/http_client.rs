@@ -68,6 +68,15 @@ impl ApiError {
         api_error
     }
 
+    /// Creates the error of a command of which some requests have failed. It is retryable if all failures may pass.
+    pub(crate) fn not_all<'a>(detail: String, mut failures: impl Iterator<Item = &'a Self>) -> Self {
+        // The node has answered earlier requests of the command, so its address is right.
+        match failures.all(|why| why.is_retryable() || why.code() == "unreachable") {
+            true => Self::retryable("not_all", detail),
+            false => Self::new("not_all", detail),
+        }
+    }
+
     pub(crate) fn code(&self) -> &str {
         self.0["code"].as_str().unwrap_or("unknown")
     }

@@ -259,10 +259,12 @@ fn run_for_all(
     if !failed.is_empty() {
         return Err(not_all(&failed, done, output).into());
     }
+    let counts = json!({ "found": found, "done": done, "total": total, "unreachable": missing.unreachable });
+    let outcome = if all { missing.check(&counts) } else { Ok(()) };
     match (output.is_json(), dry_run) {
-        (true, _) => output.json(
-            &json!({ "found": found, "done": done, "total": total, "unreachable": missing.unreachable }),
-        ),
+        // The error has the counts, and must be the only document.
+        (true, _) if outcome.is_err() => {}
+        (true, _) => output.json(&counts),
         (false, true) => output.line(&format!("{found} of {total} selected")),
         (false, false) => output.line(&format!("{done} of {total} {end}")),
     }
@@ -272,7 +274,8 @@ fn run_for_all(
     if types > 0 {
         output.note(&format!("not included: {types} paused types or methods; see `actor resume-type`"));
     }
-    missing.report(all, output)
+    missing.note(output);
+    outcome
 }
 
 /// Removes the entries of paused types and methods from a page, and returns how many it removed. Only these entries
@@ -300,17 +303,24 @@ impl Missing {
         self.partial |= page.partial;
     }
 
-    /// Prints why the lists may be incomplete. With `--all`, incomplete lists are an error.
-    fn report(self, all: bool, output: &Output) -> Result<(), CommandError> {
-        let is_missing = !self.unreachable.is_empty() || self.shards_without_leader > 0 || self.partial;
+    /// Fails if the lists may be incomplete. The error has all members of `counts`.
+    fn check(&self, counts: &Value) -> Result<(), CommandError> {
+        if self.unreachable.is_empty() && self.shards_without_leader == 0 && !self.partial {
+            return Ok(());
+        }
+        let detail = "the lists of some nodes are missing or incomplete: repeat the command";
+        let mut api_error = ApiError::retryable("not_all", detail);
+        for (name, count) in counts.as_object().into_iter().flatten() {
+            api_error.0[name.as_str()] = count.clone();
+        }
+        Err(api_error.into())
+    }
+
+    /// Prints why the lists may be incomplete.
+    fn note(self, output: &Output) {
         let unreachable: Vec<String> = self.unreachable.into_iter().collect();
         note_partial(self.partial, output);
         note_missing(&unreachable, self.shards_without_leader, output);
-        if all && is_missing {
-            let detail = "the lists of some nodes are missing or incomplete: repeat the command";
-            return Err(ApiError::retryable("not_all", detail).into());
-        }
-        Ok(())
     }
 }
 
@@ -322,7 +332,7 @@ pub(super) fn not_all(failed: &[(String, ApiError)], done: usize, output: &Outpu
         }
     }
     let detail = format!("{} of {} requests failed", failed.len(), failed.len() + done);
-    let mut api_error = ApiError::new("not_all", detail);
+    let mut api_error = ApiError::not_all(detail, failed.iter().map(|(_, why)| why));
     api_error.0["done"] = done.into();
     api_error.0["failed"] =
         failed.iter().map(|(actor, why)| json!({ "actor": actor, "why": why.0 })).collect();

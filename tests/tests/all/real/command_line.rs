@@ -3,6 +3,7 @@
 
 pub(super) mod proxy;
 
+use std::io::{BufReader, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
@@ -210,4 +211,63 @@ fn a_result_that_cannot_be_written_is_a_failure() {
     let finished = Command::new(gritmesh()).args(["secret", "new"]).stdout(full).output().unwrap();
     assert_eq!(finished.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&finished.stderr).contains("cannot be written"), "{finished:?}");
+}
+
+/// Runs a command with `-o json` against a server that answers GET with `list`, and refuses every POST with the next
+/// of `refusals`. Returns the only document that the command prints.
+#[track_caller]
+fn bulk_error(words: &[&str], list: &Value, refusals: &[(&str, bool)]) -> Value {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, list) = (listener.local_addr().unwrap().to_string(), list.to_string());
+    let refusal =
+        |(code, retryable): &(&str, bool)| json!({ "code": code, "retryable": retryable }).to_string();
+    let mut refusals: Vec<String> = refusals.iter().rev().map(refusal).collect();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut stream = BufReader::new(stream.unwrap());
+            let (status, body) = match proxy::message(&mut stream).unwrap().starts_with(b"GET") {
+                true => ("200 OK", list.clone()),
+                false => ("409 Conflict", refusals.pop().unwrap()),
+            };
+            let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}", body.len());
+            write!(stream.get_mut(), "{head}\r\n\r\n{body}").unwrap();
+        }
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let finished =
+        finish(folder.path(), words.iter().copied().chain(["--node", address.as_str(), "-o", "json"]));
+    assert_eq!(finished.stdout.lines().count(), 1, "{words:?}: {finished:?}");
+    let error: Value = serde_json::from_str(&finished.stdout).unwrap();
+    assert_eq!(error["code"], "not_all", "{error}");
+    assert_eq!(error["exit"], json!(finished.code), "{error}");
+    error
+}
+
+#[test]
+fn a_bulk_command_with_an_incomplete_list_prints_one_document() {
+    let list = json!({ "stuck": [], "total": 0, "unreachable": ["node-2"] });
+    for verb in ["resume", "skip", "replay"] {
+        let error = bulk_error(&["stuck", verb, "--all"], &list, &[]);
+        assert_eq!([&error["exit"], &error["found"], &error["done"], &error["total"]], [3, 0, 0, 0]);
+        assert_eq!(error["unreachable"], json!(["node-2"]));
+    }
+}
+
+#[test]
+fn a_bulk_command_may_be_repeated_if_all_its_failures_are_temporary() {
+    let paused = ["account/alice", "account/bob"].map(|actor| {
+        json!({
+            "kind": "paused", "actor": actor, "code": "paused", "detail": "an audit", "since_unix_ms": 1,
+            "behind": 0, "node": "a",
+        })
+    });
+    let objects =
+        ["0a", "0b"].map(|id| json!({ "id": id, "bytes": 1, "pinned": true, "refs": 0, "attachments": 0 }));
+    let list = json!({ "stuck": paused, "total": 2, "unreachable": [], "objects": objects });
+    for words in [["stuck", "resume"], ["grit", "fsck"]] {
+        for (second, exit) in [(("busy", true), 3), (("invalid_object", false), 1)] {
+            let error = bulk_error(&words, &list, &[("no_quorum", true), second]);
+            assert_eq!(error["exit"], exit, "{words:?}: {error}");
+        }
+    }
 }

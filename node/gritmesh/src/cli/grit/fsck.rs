@@ -70,7 +70,7 @@ fn verify_all(client: &HttpClient, output: &Output) -> Result<(), CommandError> 
         failed.iter().for_each(|(object, why)| output.note(&format!("{}: {}", object.id, why.detail())));
     }
     let detail = format!("{} of {} objects cannot be verified", failed.len(), verified + failed.len());
-    let mut error = ApiError::new("not_all", detail);
+    let mut error = ApiError::not_all(detail, failed.iter().map(|(_, why)| why));
     error.0["verified"] = value;
     error.0["failed"] = failed.iter().map(|(object, why)| json!({ "id": object.id, "why": why.0 })).collect();
     Err(error.into())
