@@ -8,7 +8,7 @@
 //! paused, no build can read their state, or no node hosts their type. For these, the node itself makes the step that
 //! stores the letter. That step does not need the state.
 //!
-//! **Deliberately absent.** Requests are not stored on disk. If the leader fails before the next attempt, the operator
+//! **Deliberately absent.** Requests are not stored on disk. If the leader changes before the next attempt, the operator
 //! repeats the request.
 
 use std::collections::{BTreeSet, VecDeque};

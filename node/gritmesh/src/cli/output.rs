@@ -280,7 +280,9 @@ fn hint_of(code: &str) -> Option<&'static str> {
         }
         "last_node" => "start another node, or drain this one anyway with `--force`",
         "unauthorized" => "give the node's own token with `--token @FILE`, or in the variable GRITMESH_TOKEN",
-        "forbidden" => "run this on the node's own machine, or start the node with `--token`",
+        "forbidden" => {
+            "start the node with `--token`, or reach it on its own machine through 127.0.0.1, if it listens there"
+        }
         _ => return None,
     })
 }

@@ -85,12 +85,12 @@ fn proxy_header(headers: &HeaderMap) -> Option<&HeaderName> {
 }
 
 /// Checks that a request may run administrative commands. It must have the node's token. If the node has no
-/// token, the request must come from this machine, without a proxy and not from a web page.
+/// token, the request must come through loopback, without a proxy and not from a web page.
 fn authorize(state: &AppState, from: SocketAddr, headers: &HeaderMap) -> Result<(), Problem> {
     let Some(token) = state.token.get() else {
         if !from.ip().to_canonical().is_loopback() {
-            let detail =
-                "administrative requests are accepted only from this machine; set `--token` to allow others";
+            let detail = "administrative requests are accepted only through loopback, such as 127.0.0.1; set \
+                          `--token` to allow others";
             return Err(Problem::new(HttpCode::Forbidden, detail));
         }
         if let Some(name) = proxy_header(headers) {
@@ -124,8 +124,8 @@ pub(super) fn check_local(from: SocketAddr, headers: &HeaderMap) -> Result<(), P
     match is_local && !headers.contains_key(ORIGIN) {
         true => Ok(()),
         false => {
-            let detail = "a `file` source is accepted only from the node's own machine, without a proxy; `deploy push` \
-                          sends a bundle from any machine";
+            let detail = "a `file` source is accepted only from the node's own machine, through loopback and without a \
+                          proxy; `deploy push` sends a bundle from any machine";
             Err(Problem::new(HttpCode::Forbidden, detail))
         }
     }

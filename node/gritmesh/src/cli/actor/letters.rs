@@ -32,7 +32,7 @@ pub(super) fn run(verb: &LettersVerb, output: &Output) -> Result<(), CommandErro
             let LetterArguments { sender, sequence, .. } = arguments;
             let text = format!(
                 "message {sequence} from {sender} becomes a dead letter of {address} at its next attempt, usually \
-                 within a minute"
+                 within a minute; repeat this if `actor letters ls` does not show it then"
             );
             output.answer(&answer, &text);
             Ok(())
