@@ -237,6 +237,17 @@ impl<S> Activation<S> {
     /// the state.
     fn retire(&self, mut mailbox: MutexGuard<'_, Mailbox<S>>) -> Jobs<dyn Job<S>> {
         let ActivationInfo { address, host } = &self.info;
+        if let Some(commits) = mailbox.undecided_commits() {
+            // Weak, to avoid a reference cycle: the host holds the callbacks of the commits.
+            let (address, host) = (address.clone(), Arc::downgrade(host));
+            commits.outlive(move || {
+                let successor = host.upgrade().and_then(|host| host.directory().get(&address));
+                // A volatile actor of another build has not loaded the stored state.
+                if let Some(successor) = successor.filter(|successor| successor.info().durable) {
+                    successor.roll_back();
+                }
+            });
+        }
         // The activation leaves the directory first, so that a rerouted call cannot find the closed
         // activation again.
         host.directory().remove(address, std::ptr::from_ref(self).cast());

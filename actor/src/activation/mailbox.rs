@@ -217,6 +217,11 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         self.commits.get_or_insert_default()
     }
 
+    /// The pending commits, if there is at least one.
+    pub(crate) fn undecided_commits(&self) -> Option<&PendingCommits> {
+        self.commits.as_deref().filter(|commits| commits.outstanding() > 0)
+    }
+
     pub(crate) fn first(&self) -> Option<&Header> {
         self.queue.front().map(|job| job.header())
     }

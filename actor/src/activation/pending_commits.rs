@@ -1,8 +1,8 @@
 //! Answers that wait for a commit after their turn has ended.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use gritmesh_runtime::sync::Mutex;
@@ -20,12 +20,20 @@ pub(crate) struct PendingCommits {
     /// The wakers of the turns that wait until fewer commits are pending: the next turn, and queries that run
     /// while a handler waits.
     waiting: Mutex<Vec<Waker>>,
+    /// Removes a later activation of the actor from memory. Set if this activation ends while commits are pending.
+    evict_successor: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl PendingCommits {
     /// Keeps a guard until the activation is closed and no commit is pending.
     pub(crate) fn hold(&self, guard: Arc<ReleaseGuard>) {
         self.guards.lock().push(guard);
+    }
+
+    /// Records that the activation ends before its commits are decided. `evict_successor` runs whenever one of its
+    /// steps is committed.
+    pub(crate) fn outlive(&self, evict_successor: impl Fn() + Send + Sync + 'static) {
+        self.evict_successor.get_or_init(|| Box::new(evict_successor));
     }
 
     pub(crate) fn outstanding(&self) -> usize {
@@ -61,6 +69,13 @@ impl PendingCommit {
     pub(crate) fn new(commits: &Arc<PendingCommits>) -> Self {
         commits.outstanding.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(commits))
+    }
+
+    /// If the activation of this commit has ended, removes the actor's next activation from memory.
+    pub(crate) fn evict_successor(&self) {
+        if let Some(evict) = self.0.evict_successor.get() {
+            evict();
+        }
     }
 }
 

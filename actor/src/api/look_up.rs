@@ -7,7 +7,8 @@ use crate::api::context::Context;
 
 impl Context<'_> {
     /// A reference to another actor of the same tenant. Calls through it end by the deadline of the call that
-    /// this handler answers, because no caller waits after that.
+    /// this handler answers, because no caller waits after that. In a durable actor, the reference ends with the
+    /// handler, so a spawned task cannot use it.
     ///
     /// # Panics
     /// If `id` is not a valid id; use [`Self::try_actor`] for ids that come from outside.

@@ -23,7 +23,7 @@ pub(crate) fn submit(
     step: Option<Draft>,
     deadline: Option<Instant>,
 ) {
-    let (on_commit, pending) = PendingReply::new(activation, state.commits(), reply);
+    let (on_commit, pending) = PendingReply::new(activation, state.commits(), reply, step.is_some());
     state.commit(step, on_commit);
     let host = &activation.details().host;
     if let Some(deadline) = deadline
@@ -80,6 +80,7 @@ impl PendingReply {
         activation: &Arc<dyn TurnOwner>,
         commits: &Arc<PendingCommits>,
         reply: OnCommit,
+        has_step: bool,
     ) -> (OnCommit, Arc<Self>) {
         let pending = Arc::new(Self(Mutex::new(Reply::Held(reply))));
         let (decided, commit) = (Arc::clone(&pending), PendingCommit::new(commits));
@@ -93,6 +94,12 @@ impl PendingReply {
                 // Roll back before answering: a caller that retries must not find the state of a refused
                 // step.
                 activation.roll_back();
+            }
+            if has_step && result.is_ok() {
+                // The node holds back the calls of an actor whose steps are not on the disk. But it can admit a call
+                // just before a step reaches it. If the step's activation ends meanwhile, that call loads the state
+                // before the step. No query may read that state after an answer that shows the step.
+                commit.evict_successor();
             }
             decided.decide(result);
             drop(commit);

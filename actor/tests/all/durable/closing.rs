@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use gritmesh_actor::{CallError, ReleaseGuard, codec};
+use futures::channel::oneshot;
+use gritmesh_actor::{
+    AnyActivation, CallError, EncodedPayload, Envelope, Host, ReleaseGuard, ReplyTo, codec,
+};
 use gritmesh_runtime::{Failure, FailureCode};
 
 use super::ledger::{Ledger, world};
@@ -28,6 +31,33 @@ fn a_guard_is_held_until_every_commit_is_decided() {
     assert!(released.load(Ordering::SeqCst));
     world.settle();
     assert_eq!(waiting.take(), Some(Ok(1)));
+}
+
+/// A node loads an actor from its disk, so the later activation lacks the step.
+#[test]
+fn an_activation_that_was_loaded_before_a_commit_is_evicted_before_the_answer() {
+    type Leave = fn(Arc<dyn AnyActivation>);
+    let ways: [Leave; 2] = [|activation| activation.close(None), AnyActivation::roll_back];
+    for leave in ways {
+        let (world, host) = world();
+        host.store().hold();
+        let (sender, mut was_in_memory) = oneshot::channel();
+        let observed = Arc::clone(&host);
+        let reply = ReplyTo::Callback(Box::new(move |result| {
+            assert!(result.is_ok());
+            sender.send(observed.activation("ledger/a").is_some()).unwrap();
+        }));
+        let payload = EncodedPayload::new(codec::encode(&(1,)).unwrap(), reply, Arc::clone(&host) as _);
+        let header = host.header("ledger/a", "add");
+        Arc::clone(&host).submit(Envelope { header, payload: Box::new(payload) });
+        world.settle();
+        leave(host.activation("ledger/a").unwrap());
+        let reader = host.actor::<Ledger>("a");
+        let _read = world.begin(async move { reader.total().await });
+        assert!(host.activation("ledger/a").is_some());
+        host.store().release();
+        assert_eq!(was_in_memory.try_recv(), Ok(Some(false)));
+    }
 }
 
 #[test]
@@ -77,7 +107,7 @@ fn a_cleared_directory_frees_pending_replies() {
     host.store().hold();
     let ledger = host.actor::<Ledger>("a");
     let waiting = world.begin(async move { ledger.add(1).await });
-    gritmesh_actor::Host::directory(&*host).clear();
+    Host::directory(&*host).clear();
     host.store().refuse(FailureCode::Unknown);
     world.settle();
     assert!(matches!(waiting.take(), Some(Err(CallError::Unknown { .. }))));
