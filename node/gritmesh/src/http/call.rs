@@ -132,14 +132,16 @@ const IN_MEMORY: &str = "the actor is volatile: the message is in this node's me
 impl AppState {
     /// Commits a message to a durable actor.
     async fn send_durably(&self, call: &DynamicCall, delay: Duration) -> Result<Stored, Failure> {
-        if self.core.is_volatile(call.address.actor_type()) {
+        let actor_type = call.address.actor_type();
+        // A leader that does not host the type would store the message, and a volatile actor runs no stored message.
+        if self.core.is_volatile(actor_type) || self.core.is_volatile_elsewhere(actor_type) {
             return Ok(Stored::Never);
         }
         match self.core.send_durably(call.clone(), delay).await {
             Ok(false) => Ok(Stored::Now),
             Ok(true) => Ok(Stored::Before),
             // The leader did not store the message, for one of two reasons. The actor may be volatile, which this node
-            // checks only if it hosts the type. Or the leader runs an older release that cannot store messages.
+            // does not know yet. Or the leader runs an older release that cannot store messages.
             // `ActorQuery::Paused` tells the two apart: all releases know this query, and refuse it only for volatile
             // actors.
             Err(failure) if failure.code == FailureCode::UnknownMethod => {

@@ -198,7 +198,7 @@ async fn messages_are_accepted_and_delayed_ones_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_does_not_host_a_volatile_type_refuses_a_key_for_it() {
+async fn a_node_that_does_not_host_a_volatile_type_refuses_keys_and_stores_no_message() {
     let host = start(|builder| builder.register::<Tally>()).await;
     host.ready().await;
     let seed = host.node.peer_address().to_string();
@@ -215,6 +215,15 @@ async fn a_node_that_does_not_host_a_volatile_type_refuses_a_key_for_it() {
         assert_eq!(keyed(path, b"1").problem(), (501, "not_supported"), "{path}");
     }
     assert_eq!(other.post("/v1/call/tally/a/add", "5").value, json!(5), "no refused request has run");
+    // The node without the type leads the shards of some of these actors.
+    for id in 0..32 {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        assert_eq!(other.post(&format!("/v1/send/tally/{id}/add"), "1").value["kept_in"], "memory", "{id}");
+        while other.post(&format!("/v1/call/tally/{id}/add"), "0").value != json!(1) {
+            assert!(Instant::now() < deadline, "the message to tally/{id} does not run");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
 }
 
 /// The leader may run an older release, which cannot store messages.
