@@ -58,6 +58,9 @@ impl Deployments {
     /// continues by itself, and the returned build has the state `Fetching` or `Verifying`. If the nodes cannot
     /// load the build, its state is `Failed`.
     ///
+    /// Activating a build that already loads or runs changes nothing, and neither does promoting the current build.
+    /// So use `Ramp` to raise a share, and `Rollback` to end a ramp.
+    ///
     /// # Errors
     /// If the request is refused: [`DeploymentError::of`](gritmesh_deployment::DeploymentError::of) returns
     /// the reason. If the bundle is invalid, or if the deployment actor does not answer.
