@@ -87,8 +87,8 @@ struct TypeHosts {
     hosted_by: Vec<bool>,
     /// The nodes that are known to host the type.
     nodes: Arc<[NodeId]>,
-    /// A ring of `nodes`. `None` if every living node hosts the type, because the call then always goes to
-    /// the leader.
+    /// A ring of `nodes`. `None` if every living node hosts the type or is assumed to host it, because the call then
+    /// always goes to the leader.
     ring: Option<Arc<Ring>>,
 }
 
@@ -107,7 +107,7 @@ impl Hosting {
             let known = |class: &Class| *class != UNKNOWN && hosted_by[usize::from(*class)];
             let nodes: Vec<NodeId> =
                 classes.iter().filter(|(_, class)| known(class)).map(|(node, _)| *node).collect();
-            let ring = (nodes.len() < classes.len()).then(|| rings.of(&nodes, Ring::new));
+            let ring = hosted_by.contains(&false).then(|| rings.of(&nodes, Ring::new));
             TypeHosts { name: name.to_owned(), hosted_by, nodes: nodes.into(), ring }
         };
         let types = names.into_iter().map(type_hosts).collect();

@@ -141,3 +141,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_node_whose_types_are_unknown_costs_no_ring() {
+    let routing = routing([host(1, &["a"]), host(2, &["a"]), unknown(3)]);
+    assert!(routing.hosting.find("a").ring.is_none());
+    assert_eq!(routing.route(token(2), "a"), to(3, 2));
+    assert_eq!(routing.route(token(3), "a"), Route::NoLeader { shard: ShardId(3) });
+}
