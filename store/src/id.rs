@@ -6,6 +6,9 @@ use std::str::FromStr;
 /// The input that BLAKE3 hashes at once with the widest vector instructions: 16 chunks of 1 KiB.
 const PARALLEL_BYTES: usize = 16 * 1024;
 
+/// The same with the narrowest vector instructions: 4 chunks. Many nodes of maps lie between both sizes.
+const PARALLEL_BYTES_MIN: usize = 4 * 1024;
+
 /// The kind of an object. The kind is hashed into the id, so the bytes of an object cannot be used as an
 /// object of another kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,11 +69,13 @@ impl ObjectId {
     /// The id of an object with this canonical encoding.
     pub fn of(kind: ObjectKind, bytes: &[u8]) -> Self {
         let mut hasher = blake3::Hasher::new();
-        match bytes.split_at_checked(PARALLEL_BYTES - 1) {
+        if bytes.len() < PARALLEL_BYTES_MIN {
+            hasher.update(&[kind as u8]).update(bytes);
+        } else {
             // After a single byte, the hasher would take the first chunks one by one, without vector instructions.
-            Some((start, rest)) => hasher.update(&[&[kind as u8], start].concat()).update(rest),
-            None => hasher.update(&[kind as u8]).update(bytes),
-        };
+            let (start, rest) = bytes.split_at(bytes.len().min(PARALLEL_BYTES - 1));
+            hasher.update(&[&[kind as u8], start].concat()).update(rest);
+        }
         Self(*hasher.finalize().as_bytes())
     }
 
@@ -135,7 +140,8 @@ mod tests {
 
     #[test]
     fn an_id_is_the_hash_of_the_kind_and_the_bytes_at_every_size() {
-        for size in [0, 1, PARALLEL_BYTES - 2, PARALLEL_BYTES - 1, PARALLEL_BYTES, 4 * PARALLEL_BYTES + 18] {
+        let limits = [2, PARALLEL_BYTES_MIN, PARALLEL_BYTES, 4 * PARALLEL_BYTES + 18];
+        for size in limits.into_iter().flat_map(|limit| limit - 2..=limit) {
             let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
             let hash = blake3::hash(&[&[ObjectKind::Tree as u8], &bytes[..]].concat());
             assert_eq!(ObjectId::of(ObjectKind::Tree, &bytes).as_bytes(), hash.as_bytes(), "{size} bytes");

@@ -67,6 +67,9 @@ impl FullFollowers {
     /// Pauses and resumes followers. Must be called before the `raft` library's messages are sent.
     pub(super) fn update(&mut self, now: Instant, consensus: &mut Consensus) {
         let paused = self.choose(now, consensus);
+        if paused.is_empty() && self.paused.is_empty() {
+            return;
+        }
         if consensus.leads() {
             paused.iter().for_each(|replica| pause(*replica, consensus));
             self.paused.difference(&paused).for_each(|replica| resume(*replica, consensus));

@@ -80,6 +80,10 @@ pub(super) const CONSTANTS: &[Constants] = &[
         ],
     },
     Constants {
+        reason: "it follows from the processor, and chooses between two ways to compute the same hash",
+        names: &[("store/src/id.rs", "PARALLEL_BYTES_MIN")],
+    },
+    Constants {
         reason: "it limits how much one report of a peer changes a node's view: with different values, nodes would not agree",
         names: &[
             ("membership/src/lies.rs", "INVENTED_MAX"),
