@@ -60,7 +60,7 @@ use std::collections::BTreeSet;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, ShardId};
 
-use crate::table::{Shard, ShardTable};
+use crate::table::{Shard, ShardTable, holders_of};
 use anti_entropy::{AntiEntropy, Comparison};
 pub use event::{Candidate, Effect, Event, Missing, Move};
 pub use limits::PlacementLimits;
@@ -81,6 +81,7 @@ pub struct Placement {
     targets: Targets,
     moves: Moves,
     anti_entropy: AntiEntropy,
+    is_in_series: bool,
 }
 
 impl Placement {
@@ -94,11 +95,24 @@ impl Placement {
             targets: Targets::new(&options),
             moves: Moves::new(&options),
             anti_entropy: AntiEntropy::new(&options, rng),
+            is_in_series: false,
         }
     }
 
     /// Handles one event and appends the resulting effects, in order.
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Vec<Effect>) {
+        self.record(now, event, out);
+        self.act(now, out);
+        self.is_in_series = false;
+    }
+
+    /// Handles one event of a series, but leaves the work on the whole table to the next call of [`Self::handle`]. The
+    /// caller must end the series with such a call, for example with [`Event::Tick`].
+    ///
+    /// A failover or a join causes reports about many shards. If each report caused a review of all shards, the work
+    /// would grow with the square of their number.
+    pub fn record(&mut self, now: Instant, event: Event, out: &mut Vec<Effect>) {
+        self.is_in_series = true;
         match event {
             Event::Candidates(candidates) => self.handle_candidates(now, candidates, out),
             Event::Table(table) => {
@@ -148,7 +162,11 @@ impl Placement {
             }
             Event::Tick => {}
         }
-        self.act(now, out);
+    }
+
+    /// Whether [recorded](Self::record) events wait for a call of [`Self::handle`].
+    pub const fn is_in_series(&self) -> bool {
+        self.is_in_series
     }
 
     /// The time by which the caller must send [`Event::Tick`], unless another event arrives first.
@@ -293,7 +311,7 @@ impl Placement {
             return;
         };
         let led = self.reports.led();
-        let voters: BTreeSet<NodeId> = led.iter().flat_map(|shard| shard.replicas.iter().copied()).collect();
+        let voters = holders_of(led.iter().copied());
         self.members.watch(now, &voters);
         self.targets.refresh(now, table, &self.members);
         let need_ends = self.targets.expire_needs(now);
@@ -301,7 +319,9 @@ impl Placement {
             self.moves.review_at(due);
         }
         self.moves.keep_only(&led);
-        let led = led.iter().filter_map(|shard| self.led_shard(shard)).collect();
+        let needs_target =
+            |shard: &&Shard| self.moves.needs_target(now, shard.id, self.members.is_draining());
+        let led = led.into_iter().filter(needs_target).filter_map(|shard| self.led_shard(shard)).collect();
         self.moves.request(now, led, self.members.is_draining(), out);
     }
 

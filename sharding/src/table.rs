@@ -25,6 +25,7 @@ mod error;
 mod limits;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use gritmesh_runtime::{Epoch, NodeId, ShardId, Token};
 
@@ -105,7 +106,8 @@ pub struct ShardTable {
     /// touches only a few cache lines.
     starts: Vec<u64>,
     shards: Vec<Shard>,
-    places: BTreeMap<ShardId, usize>,
+    /// The index of each shard. It never changes, so copies of the table share it.
+    places: Arc<BTreeMap<ShardId, usize>>,
 }
 
 impl ShardTable {
@@ -147,7 +149,7 @@ impl ShardTable {
                 return Err(TableError::DuplicateShard { shard: shard.id });
             }
         }
-        Ok(Self { starts: shards.iter().map(|shard| shard.start.0).collect(), shards, places })
+        Ok(Self { starts: shards.iter().map(|shard| shard.start.0).collect(), shards, places: places.into() })
     }
 
     /// All shards, in the order of their ranges.
@@ -162,7 +164,9 @@ impl ShardTable {
 
     /// A shard by its id.
     pub fn shard(&self, id: ShardId) -> Option<&Shard> {
-        self.places.get(&id).map(|place| &self.shards[*place])
+        // A new cluster numbers its shards in the order of their ranges, which saves the search.
+        let guessed = self.shards.get(id.0 as usize).filter(|shard| shard.id == id);
+        guessed.or_else(|| self.places.get(&id).map(|place| &self.shards[*place]))
     }
 
     /// Replaces the known descriptor of a shard if this one is newer. A peer may have sent it, so the
@@ -202,10 +206,7 @@ impl ShardTable {
 
     /// The nodes that hold a shard.
     pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
-        // A few nodes occur many times. `collect` would sort all occurrences first.
-        let mut holders = BTreeSet::new();
-        holders.extend(self.shards.iter().flat_map(|shard| &shard.replicas));
-        holders
+        holders_of(self.shards.iter())
     }
 
     /// Whether another table divides the tokens in the same way.
@@ -251,6 +252,14 @@ impl ShardTable {
         let word = hash.as_bytes()[..8].try_into().expect("the slice has eight bytes");
         u64::from_le_bytes(word).max(1)
     }
+}
+
+/// The nodes that hold one of these shards.
+pub(crate) fn holders_of<'a>(shards: impl Iterator<Item = &'a Shard>) -> BTreeSet<NodeId> {
+    // A few nodes occur many times. `collect` would sort all occurrences first.
+    let mut holders = BTreeSet::new();
+    holders.extend(shards.flat_map(|shard| &shard.replicas));
+    holders
 }
 
 /// The index of the range that contains a token. The first range starts at 0, so such a range always exists.

@@ -28,11 +28,14 @@ use gritmesh_membership as membership;
 use gritmesh_membership::{ClusterEvent, Membership};
 use gritmesh_runtime::{ClusterId, Instant, NodeId, Rng};
 use gritmesh_sharding as sharding;
-use gritmesh_sharding::{Candidate, Descriptor, Placement, Routing, Shard, ShardTable};
+use gritmesh_sharding::{Candidate, Descriptor, Placement, Routing, ShardTable};
 
 pub(crate) use event::{Destination, Effect, Effects, Event, Persist, Persisting, Start};
 use format_levels::FormatLevels;
-use translation::{Hosts, broadcast_version, candidate, failed_dial, for_placement, notify_if_older, send};
+use translation::{
+    Hosts, InnerEffect, broadcast_version, candidate, failed_dial, for_placement, is_cut_off,
+    notify_if_older, send,
+};
 
 use crate::engine::{Report, Routes};
 use crate::limits::ControlLimits;
@@ -61,14 +64,6 @@ pub(crate) struct Control {
     malformed: u64,
     levels: FormatLevels,
     limits: ControlLimits,
-}
-
-/// An effect of the membership machine or of the placement machine. Some effects of each machine become
-/// events of the other.
-#[derive(Debug)]
-enum InnerEffect {
-    Membership(membership::Effect),
-    Placement(sharding::Effect),
 }
 
 impl Control {
@@ -125,6 +120,13 @@ impl Control {
     fn tell_placement(&mut self, now: Instant, event: sharding::Event) {
         let mut effects = Vec::new();
         self.placement.handle(now, event, &mut effects);
+        self.inner_effects.extend(effects.into_iter().map(InnerEffect::Placement));
+    }
+
+    /// Passes a report about one shard to placement, which acts on all reports at the end of the batch.
+    fn record(&mut self, now: Instant, report: sharding::Event) {
+        let mut effects = Vec::new();
+        self.placement.record(now, report, &mut effects);
         self.inner_effects.extend(effects.into_iter().map(InnerEffect::Placement));
     }
 
@@ -246,18 +248,11 @@ impl Control {
             out.persist(Persist { what: Persisting::Table, changes });
         }
         let routing = Routing::new(table, self.hosts.hosting());
-        let cut_off = table.shards().iter().filter(|shard| self.is_cut_off(shard)).map(|shard| shard.id);
+        let view = self.membership.view();
+        let cut_off = table.shards().iter().filter(|shard| is_cut_off(view, shard)).map(|shard| shard.id);
         let detours = self.membership.detours();
         let routes = Routes { routing, table: table.clone(), cut_off: cut_off.collect(), detours };
         out.push(Effect::Routes { routes: Arc::new(routes), mixed: self.hosts.are_mixed() });
-    }
-
-    /// Whether a shard has no majority of live replicas, as seen from this node.
-    fn is_cut_off(&self, shard: &Shard) -> bool {
-        let members = &self.membership.view().members;
-        let is_alive = |node: &&NodeId| members.get(*node).is_some_and(|it| it.state.is_active());
-        let alive = shard.replicas.iter().filter(is_alive).count();
-        !shard.replicas.is_empty() && alive <= shard.replicas.len() / 2
     }
 
     fn handle_received(&mut self, now: Instant, from: NodeId, body: &[u8], out: &mut Effects) {
@@ -288,7 +283,7 @@ impl Control {
 
     fn descriptor(&mut self, now: Instant, bytes: &[u8]) {
         match Descriptor::decode(bytes) {
-            Ok(descriptor) => self.tell_placement(now, sharding::Event::Descriptor(descriptor)),
+            Ok(descriptor) => self.record(now, sharding::Event::Descriptor(descriptor)),
             Err(_) => self.malformed += 1,
         }
     }
@@ -360,9 +355,7 @@ impl Machine for Control {
             Event::Needed(shard, node) => self.tell_placement(now, sharding::Event::Needed { shard, node }),
             Event::Report(Report::Founded) => self.handle_founded(out),
             Event::Report(Report::Level(level)) => self.handle_format_level(now, level, out),
-            Event::Report(report) => {
-                for_placement(report).into_iter().for_each(|it| self.tell_placement(now, it))
-            }
+            Event::Report(report) => for_placement(report).into_iter().for_each(|it| self.record(now, it)),
             Event::Drain => self.drain(now, membership::Event::SetWeight(0), out),
             Event::Stop => self.drain(now, membership::Event::AnnounceStop, out),
             Event::Undrain { weight } => {
@@ -382,6 +375,13 @@ impl Machine for Control {
             }
         }
         self.exchange_effects(now, out);
+    }
+
+    fn flush(&mut self, now: Instant, out: &mut Effects) {
+        while self.placement.is_in_series() {
+            self.tell_placement(now, sharding::Event::Tick);
+            self.exchange_effects(now, out);
+        }
     }
 
     fn next_deadline(&self) -> Option<Instant> {

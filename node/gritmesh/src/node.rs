@@ -210,7 +210,7 @@ impl Node {
     /// Waits without a time limit until this node has joined or founded a cluster and every shard has a leader.
     pub async fn ready(&self) {
         let mut check = interval(READY_CHECK_PERIOD);
-        while !self.readiness().ready {
+        while !self.inner.core.is_ready() {
             check.tick().await;
         }
     }

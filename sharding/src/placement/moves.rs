@@ -128,12 +128,21 @@ impl Moves {
     }
 
     /// Forgets the moves of all shards that are not in `led`.
-    pub(super) fn keep_only(&mut self, led: &[Shard]) {
+    pub(super) fn keep_only(&mut self, led: &[&Shard]) {
         self.pending.retain(|shard, _| led.iter().any(|own| own.id == *shard));
     }
 
-    /// Requests the missing moves of the shards that are led on this node. A draining node does not wait
-    /// until the view has stopped changing.
+    /// Whether [`Self::request`] needs the target of a shard. While no move may start, only pending moves matter.
+    pub(super) fn needs_target(&self, now: Instant, shard: ShardId, is_draining: bool) -> bool {
+        self.may_start(now, is_draining) || self.pending.contains_key(&shard)
+    }
+
+    /// Whether the view has stopped changing. A draining node does not wait for that.
+    fn may_start(&self, now: Instant, is_draining: bool) -> bool {
+        is_draining || self.debounce.is_none_or(|debounce| debounce.until <= now)
+    }
+
+    /// Requests the missing moves of the shards that are led on this node.
     pub(super) fn request(
         &mut self,
         now: Instant,
@@ -141,7 +150,7 @@ impl Moves {
         is_draining: bool,
         out: &mut Vec<Effect>,
     ) {
-        let settled = is_draining || self.debounce.is_none_or(|debounce| debounce.until <= now);
+        let settled = self.may_start(now, is_draining);
         let mut waiting: Vec<LedShard> = Vec::new();
         for shard in led {
             let is_begun = settled && self.begun.remove(&shard.id);
@@ -225,7 +234,9 @@ impl Moves {
         self.review = Review::Now;
     }
 
+    /// The replica forgets its target with its leadership, and may lead again before the next review.
     pub(super) fn handle_lost_leadership(&mut self, shard: ShardId) {
+        self.pending.remove(&shard);
         self.begun.remove(&shard);
     }
 

@@ -11,6 +11,7 @@
 //! report for now, and the leader contradicts the peer only if it still leads after [`DISPUTE_TIME`].
 //! By then a deposed leader has heard from its successor or lost its lease.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -47,6 +48,9 @@ pub(super) struct Reports {
     asked_by_all: usize,
     sabotage: ShardingSabotage,
     table: Option<ShardTable>,
+    /// The hash of the table, and the nodes that hold a shard. Each comparison with a peer needs them, and the table
+    /// seldom changes in between.
+    summary: OnceCell<(u64, BTreeSet<NodeId>)>,
     /// The last reports of the local leaders about their shards. At most one for each shard.
     own: BTreeMap<ShardId, Descriptor>,
     /// Reports of peers that contradict the leaders on this node. At most one for each shard of the table.
@@ -79,6 +83,7 @@ impl Reports {
             asked_by_all: options.limits.asked_by_all,
             sabotage: options.sabotage,
             table: None,
+            summary: OnceCell::new(),
             own: BTreeMap::new(),
             disputes: BTreeMap::new(),
             contradicted: BTreeMap::new(),
@@ -92,12 +97,17 @@ impl Reports {
 
     /// The hash of the table, or 0 without a table.
     pub(super) fn hash(&self) -> u64 {
-        self.table.as_ref().map_or(0, ShardTable::hash)
+        self.summary().0
     }
 
     /// The nodes that hold a shard, according to the table.
     pub(super) fn holders(&self) -> BTreeSet<NodeId> {
-        self.table.as_ref().map(ShardTable::holders).unwrap_or_default()
+        self.summary().1.clone()
+    }
+
+    fn summary(&self) -> &(u64, BTreeSet<NodeId>) {
+        let of = |table: &ShardTable| (table.hash(), table.holders());
+        self.summary.get_or_init(|| self.table.as_ref().map(of).unwrap_or_default())
     }
 
     /// Whether the shard's leader is on this node.
@@ -112,11 +122,11 @@ impl Reports {
 
     /// The shards that are led on this node, except those for which a peer's report contradicts the local
     /// leader.
-    pub(super) fn led(&self) -> Vec<Shard> {
+    pub(super) fn led(&self) -> Vec<&Shard> {
         let shards = self.own.keys().filter_map(|shard| self.table.as_ref()?.shard(*shard));
         let undisputed =
             |shard: &&Shard| shard.leader == Some(self.me) && !self.disputes.contains_key(&shard.id);
-        shards.filter(undisputed).cloned().collect()
+        shards.filter(undisputed).collect()
     }
 
     /// When the first dispute between a peer's report and the local leader ends. `None` if there is none.
@@ -128,7 +138,8 @@ impl Reports {
         std::mem::take(&mut self.changes)
     }
 
-    const fn note_change(&mut self) {
+    fn note_change(&mut self) {
+        self.summary.take();
         self.changes = Changes { table: true, needs_review: true };
     }
 

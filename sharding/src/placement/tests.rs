@@ -668,3 +668,15 @@ fn tables_with_other_ranges_and_unknown_shards_change_nothing() {
 }
 
 mod lies;
+
+#[test]
+fn a_leader_that_returns_within_one_series_of_reports_gets_its_target_again() {
+    let mut fixture = Fixture::leading(1, &[1], &[1, 2, 3]);
+    assert_eq!(wants(fixture.after(200)).len(), SHARDS as usize);
+    let (own, mut out) = (described(0, 2, 1, 1, &[1]), Vec::new());
+    for report in [Event::LostLeadership(ShardId(0)), Event::OwnReport(own.clone())] {
+        fixture.machine.record(fixture.now, report, &mut out);
+    }
+    assert_eq!(out, [Effect::Broadcast(own)]);
+    assert_eq!(fixture.handle(Event::Tick), [want(0, &[1, 2, 3], 1), Effect::TableChanged]);
+}

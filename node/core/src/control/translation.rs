@@ -13,6 +13,14 @@ use super::event::{Destination, Effect, Effects};
 use crate::engine::Report;
 use crate::wire::Topic;
 
+/// An effect of the membership machine or of the placement machine. Some effects of each machine become
+/// events of the other.
+#[derive(Debug)]
+pub(super) enum InnerEffect {
+    Membership(membership::Effect),
+    Placement(sharding::Effect),
+}
+
 pub(super) fn send(to: NodeId, topic: &Topic, out: &mut Effects) {
     out.push(Effect::Send { to, body: topic.to_bytes() });
 }
@@ -130,6 +138,14 @@ pub(super) fn for_placement(report: Report) -> Option<sharding::Event> {
         }
         Report::Founded | Report::Level(_) => return None,
     })
+}
+
+/// Whether a shard has no majority of live replicas in this view.
+pub(super) fn is_cut_off(view: &membership::View, shard: &sharding::Shard) -> bool {
+    let members = &view.members;
+    let is_alive = |node: &&NodeId| members.get(*node).is_some_and(|it| it.state.is_active());
+    let alive = shard.replicas.iter().filter(is_alive).count();
+    !shard.replicas.is_empty() && alive <= shard.replicas.len() / 2
 }
 
 #[cfg(test)]

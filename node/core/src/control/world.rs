@@ -77,6 +77,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     }
     process.check_reports(&mut rng)?;
     process.check_levels(&mut rng)?;
+    process.check_batch()?;
     check_members(&mut rng)?;
     check_gossip_order(&mut rng)?;
     together::check(&mut rng)
@@ -114,6 +115,7 @@ impl Process {
     fn handle(&mut self, event: Event) {
         let mut out = Effects::new();
         self.control.handle(self.now, event, &mut out);
+        self.control.flush(self.now, &mut out);
         for effect in out.take_others() {
             match effect {
                 Effect::Routes { routes, .. } => self.routes = Some(routes),
@@ -171,6 +173,29 @@ impl Process {
             require(found == is_cut_off, || format!("{case}: `cut off` is {found}"))?;
         }
         Ok(())
+    }
+
+    /// A batch of reports causes one copy of the routes, which has them all.
+    fn check_batch(&mut self) -> Checked {
+        let (mut out, peer) = (Effects::new(), NodeId([2; 32]));
+        let version = Version { term: 100, epoch: Epoch(100) };
+        for shard in (0..SHARDS).map(ShardId) {
+            let body = Topic::Descriptor(Descriptor::led_by(shard, version, peer).encode()).to_bytes();
+            let report = match shard.0 % 2 {
+                0 => Event::Received { from: peer, body },
+                _ => Event::Report(Report::Learn { shard, version, leader: Some(peer) }),
+            };
+            self.control.handle(self.now, report, &mut out);
+        }
+        self.control.flush(self.now, &mut out);
+        let count_new = |effect| {
+            let Effect::Routes { routes, .. } = effect else { return None };
+            Some(routes.table.shards().iter().filter(|shard| shard.version() == version).count())
+        };
+        let counts: Vec<usize> = out.take_others().filter_map(count_new).collect();
+        require(counts == [SHARDS as usize], || {
+            format!("the routes of one batch have {counts:?} of {SHARDS} reports")
+        })
     }
 
     /// The operator learns the highest format level that the node has found or heard of.

@@ -111,6 +111,7 @@ impl Group {
     fn handle(&mut self, node: usize, event: Event) -> Checked {
         let mut out = Effects::new();
         self.peers[node].control.handle(self.now, event, &mut out);
+        self.peers[node].control.flush(self.now, &mut out);
         for write in out.take_for_disk() {
             self.peers[node].written.extend(write.changes);
             let result = if self.is_disk_full { Err(DiskError::Full) } else { Ok(()) };
