@@ -346,7 +346,7 @@ impl Cluster {
         self.post(through, &format!("/v1/call/{actor}/add?timeout=250ms"), "[1]").map(drop)
     }
 
-    fn signal(&self, node: usize, signal: &str) -> Result<()> {
+    pub(crate) fn signal(&self, node: usize, signal: &str) -> Result<()> {
         let pid = self.nodes[node].id().to_string();
         ensure!(Command::new("kill").args([signal, &pid]).status()?.success(), "kill {signal} {pid} failed");
         Ok(())

@@ -38,6 +38,7 @@ mod report;
 mod retention;
 mod retries;
 mod role;
+mod shards;
 mod simulation;
 mod stored;
 mod transfer;
@@ -191,6 +192,15 @@ enum Part {
         #[arg(long)]
         binary: Option<PathBuf>,
     },
+    /// Founding and failover of three node processes with many shards.
+    Shards {
+        /// The number of shards.
+        #[arg(long, default_value_t = 1024)]
+        shards: u32,
+        /// The `gritmesh` binary; by default the one next to this program.
+        #[arg(long)]
+        binary: Option<PathBuf>,
+    },
     /// HTTP calls over persistent connections.
     Http,
     /// Sandboxed actors next to native ones, and deployments to three processes, also under load.
@@ -267,6 +277,7 @@ fn main() -> Result<ExitCode> {
         Part::Memory => print(memory::measure(runs)),
         Part::Remote => print(remote::measure(runs)),
         Part::Cluster { binary } => print(cluster::measure(runs, binary)),
+        Part::Shards { shards, binary } => print(shards::measure(runs, shards, binary)),
         Part::Http => print(http::measure(runs)),
         Part::Guests { workerd } => {
             let of_peer = if workerd.is_some() { &guests::WORKERD_MINIMA[..] } else { &[] };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use gritmesh_sim::{RunOptions, Sim, TraceOptions, measure, run};
+use gritmesh_sim::{Report, RunOptions, Sim, TraceOptions, measure, run, run_cluster};
 
 use crate::figures::Figures;
 use crate::process::cpu_seconds;
@@ -43,8 +43,11 @@ pub(crate) fn measure(runs: usize) -> Result<Figures> {
     for number in 0..runs as u64 {
         let (passed, took_s) = timed(|| measure::light_load(number, SPEED_OVER))?;
         figures.add("simulated_seconds_5_nodes", "s/s", passed.as_secs_f64() / took_s);
-        let (passed, took_s) = timed(|| chaos(number * CHAOS_RUNS))?;
+        let (passed, took_s) = timed(|| chaos(run, number * CHAOS_RUNS))?;
         figures.add("simulated_seconds_5_nodes_chaos", "s/s", passed.as_secs_f64() / took_s);
+        // The figure above pays for the small worlds and drills of each seed, but does not count their virtual time.
+        let (passed, took_s) = timed(|| chaos(run_cluster, number * CHAOS_RUNS))?;
+        figures.add("simulated_seconds_5_nodes_chaos_only_cluster", "s/s", passed.as_secs_f64() / took_s);
         let ((), took_s) = timed(|| (0..STARTS).for_each(start))?;
         figures.add("simulated_start_5_nodes", "ms", took_s * 1000.0 / STARTS as f64);
     }
@@ -72,7 +75,7 @@ fn timed<T>(work: impl FnOnce() -> T) -> Result<(T, f64)> {
 
 /// Runs a complete simulation for each of `CHAOS_RUNS` seeds, with load, faults and all checkers. Returns the virtual
 /// time that passed.
-fn chaos(first_seed: u64) -> Duration {
+fn chaos(run: fn(RunOptions) -> Report, first_seed: u64) -> Duration {
     let seeds = first_seed..first_seed + CHAOS_RUNS;
     let options = |seed: u64| {
         let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
