@@ -17,7 +17,7 @@
 //! back until the writes that they depend on are durable. [`lease`] manages leader leases. [`offers`] and
 //! [`installation`] are the two ends of a snapshot transfer. [`hibernation`] stops the heartbeats of idle
 //! shards. [`full_followers`] keeps entries away from full disks. [`removal`] detects the end of membership.
-//! [`message`] and [`record`] are the encodings.
+//! [`voting`] applies promises to elections. [`message`] and [`record`] are the encodings.
 //!
 //! The caller must read the clock for `now` *after* the event that it reports: a follower's promise to a leader
 //! begins when the leader's message arrives, not earlier.
@@ -52,6 +52,7 @@ mod status;
 mod stored;
 mod tombstone;
 mod transfer;
+mod voting;
 
 use gritmesh_runtime::{Instant, NodeId, ShardId};
 

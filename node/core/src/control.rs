@@ -34,7 +34,7 @@ pub(crate) use event::{Destination, Effect, Effects, Event, Persist, Persisting,
 use format_levels::FormatLevels;
 use translation::{
     Hosts, InnerEffect, broadcast_version, candidate, failed_dial, for_placement, is_cut_off,
-    notify_if_older, send,
+    notify_if_older, send, wake_followers,
 };
 
 use crate::engine::{Report, Routes};
@@ -162,6 +162,8 @@ impl Control {
                 // leaves continue, because it answers them before it closes its connections.
                 if let ClusterEvent::NodeDown(info) = &event {
                     out.push(Effect::Gone(info.node_id));
+                } else if let ClusterEvent::NodeUnreachable(info) = &event {
+                    wake_followers(self.placement.table(), self.me, info.node_id, out);
                 }
                 out.push(Effect::Notify(event));
             }

@@ -231,13 +231,14 @@ impl Shard {
         self.expire_transfer(context);
         let status = self.replica.status();
         if status.leader == Some(peer) || self.config.members.iter().any(|member| member.node == peer) {
-            self.wake(context);
+            self.replica.handle_peer_down(context.now, peer);
+            context.shared.agenda.advance(self.id);
         }
     }
 
-    /// Ends hibernation. A leader then contacts its followers, and learns whether another node was elected.
+    /// Ends hibernation. A leader then contacts its followers, and a follower its leader.
     pub(crate) fn wake(&mut self, context: &mut Context<'_>) {
-        self.replica.wake(context.now);
+        self.replica.check_leadership(context.now);
         context.shared.agenda.advance(self.id);
     }
 

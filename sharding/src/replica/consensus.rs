@@ -4,6 +4,7 @@
 //! all calls go through [`Consensus::call`], which then sets the timeout to a value that follows from the
 //! seed.
 
+mod election;
 mod reduced_quorum;
 
 use gritmesh_runtime::NodeId;
@@ -17,6 +18,7 @@ use super::message::{Body, Message, MessageError};
 use super::options::ReplicaSetup;
 use super::progress::{AppliedRecord, Committed, Progress, Role, SnapshotMeta};
 use super::record::{self, Field, Stored};
+use election::Election;
 use reduced_quorum::Granted;
 
 /// The `raft` library's state of one replica, and the shard's configuration.
@@ -25,8 +27,7 @@ pub(super) struct Consensus {
     id: ReplicaId,
     raw: RawNode<Log>,
     members: Members,
-    /// The election timeout in ticks, and the term and role for which it was drawn.
-    timeout: (u64, StateRole, usize),
+    election: Election,
     /// Index and term of the last applied entry.
     applied: (u64, u64),
     /// Index and term of a committed entry at or after the last configuration change. The entry proves to a
@@ -64,34 +65,22 @@ impl Consensus {
             id: stored.replica,
             raw,
             members: Members::new(stored.config, setup.limits.learned),
-            timeout: (u64::MAX, StateRole::Follower, 0),
+            election: Election::default(),
             applied: stored.applied,
             config_entry: stored.applied,
             granted: Granted::default(),
             min_matched: 0,
             setup,
         };
-        consensus.set_timeout();
+        consensus.election.set_timeout(&mut consensus.raw.raft, &consensus.setup);
         consensus
     }
 
     /// Calls the `raft` library, and then sets the election timeout again.
     pub(super) fn call<R>(&mut self, call: impl FnOnce(&mut RawNode<Log>) -> R) -> R {
         let result = call(&mut self.raw);
-        self.set_timeout();
+        self.election.set_timeout(&mut self.raw.raft, &self.setup);
         result
-    }
-
-    fn set_timeout(&mut self) {
-        let raft = &mut self.raw.raft;
-        let (term, role, _) = self.timeout;
-        if (term, role) != (raft.term, raft.state) {
-            let label = format!("{} {:?} {} {:?}", self.setup.shard, self.id, raft.term, raft.state);
-            let span = u64::from(self.setup.options.election_ticks);
-            let drawn = self.setup.seed.child(&label).rng().below(span) + span;
-            self.timeout = (raft.term, raft.state, drawn as usize);
-        }
-        raft.set_randomized_election_timeout(self.timeout.2);
     }
 
     pub(super) fn setup(&self) -> &ReplicaSetup {
@@ -254,6 +243,7 @@ impl Consensus {
 
     /// Passes a message to the `raft` library.
     pub(super) fn step(&mut self, message: Message, by_transfer: bool) {
+        self.election.break_tie(&mut self.raw.raft, &message);
         // An error only means that the `raft` library ignores the message, such as an answer from a former
         // member.
         let _ignored = self.call(|raw| raw.step(message.into_raft(by_transfer)));

@@ -9,10 +9,11 @@ use gritmesh_runtime::{Instant, NodeId};
 use raft::prelude::{Message as RaftMessage, MessageType};
 
 use super::hibernation::{Hibernation, tick_after};
-use super::message::{Body, HeartbeatRound, Message, MessageError, Outgoing};
+use super::message::{Body, Message, MessageError, Outgoing};
 use super::outbox::commit_with_change;
 use super::reconfigure::possible_transferees;
 use super::removal::answer_former_member;
+use super::voting::{handle_vote_request, skip_fixed_timeout};
 use super::{Progress, Replica, ReplicaId, Role, SnapshotMeta, TransferError};
 
 impl Replica {
@@ -52,7 +53,9 @@ impl Replica {
             }
             // The leader will replace the quarantined replica. The message also wakes a hibernating leader.
             Body::Quarantined => self.dirty |= self.consensus.members_mut().note_quarantined(sender),
-            Body::Vote { transfer, .. } => self.handle_vote_request(message, transfer),
+            Body::Vote { transfer, .. } => {
+                handle_vote_request(self.now, message, transfer, &self.lease, &mut self.consensus);
+            }
             Body::TimeoutNow { round } => self.handle_timeout_now((message, round)),
             Body::HeartbeatAnswer { round, hibernating, .. } => {
                 self.handle_heartbeat_answer(message, round, hibernating)
@@ -104,20 +107,6 @@ impl Replica {
         };
         if hibernate.is_some_and(is_whole_log) {
             self.hibernation.hibernate();
-        }
-    }
-
-    fn handle_vote_request(&mut self, message: Message, transfer: Option<HeartbeatRound>) {
-        if self.consensus.log().base().0 == 0 {
-            // Every voter had the whole log when it was promoted. So a replica without a log is not a voter,
-            // or has lost its records, and must not vote.
-            return;
-        }
-        if self.consensus.setup().options.sabotage.promises_nothing() {
-            return self.consensus.step(message, true);
-        }
-        if self.lease.may_vote(self.now, transfer) {
-            self.consensus.step(message, self.lease.accepts(transfer));
         }
     }
 
@@ -310,8 +299,7 @@ impl Replica {
     }
 
     /// Ends the replica's hibernation. A leader then sends heartbeats immediately, and a follower's election
-    /// timeout runs again. The caller does this if the leader's node is unreachable, or if a request waits
-    /// for the shard.
+    /// timeout runs again.
     pub fn wake(&mut self, now: Instant) {
         self.observe_time(now);
         self.hibernation.restart_idle_time(self.now);
@@ -329,6 +317,21 @@ impl Replica {
                 raw.raft.election_elapsed = 0;
                 raw.ping();
             });
+        }
+    }
+
+    /// Wakes the replica and its leader, because the caller doubts that the leader still leads.
+    pub fn check_leadership(&mut self, now: Instant) {
+        self.hibernation.wake_leader(&self.consensus, &mut self.outbox);
+        self.wake(now);
+    }
+
+    /// Wakes the replica, because the node of another member is down. A hibernating follower counts no ticks, but its
+    /// promise ends all the same. So it does not wait once more for the lease of a dead leader.
+    pub fn handle_peer_down(&mut self, now: Instant, peer: NodeId) {
+        self.wake(now);
+        if self.consensus.leader() == Some(peer) && self.lease.may_vote(self.now, None) {
+            self.consensus.call(|raw| skip_fixed_timeout(&mut raw.raft));
         }
     }
 

@@ -2,15 +2,20 @@
 //!
 //! When all followers have the whole log and all of it is committed, the leader announces hibernation in its
 //! heartbeats. A follower then hibernates and says so in its answer. Once all followers hibernate, the leader
-//! does too. Proposals and most messages wake a replica. The node also wakes it when the leader's node fails.
+//! does too. Proposals and most messages wake a replica. The node also wakes it when it suspects the leader's node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gritmesh_runtime::Instant;
 
+use super::consensus::Consensus;
 use super::member::ReplicaId;
 use super::message::Body;
+use super::outbox::Outbox;
+
+/// A follower's report that it is awake. No heartbeat has the round 0, so the report renews no lease.
+const AWAKE: Body = Body::HeartbeatAnswer { commit: 0, round: 0, hibernating: false };
 
 /// The progress of a replica towards hibernation.
 #[derive(Debug)]
@@ -55,13 +60,22 @@ impl Hibernation {
     /// Whether a message wakes the replica. Messages that are part of hibernation do not, nor do messages
     /// about removal.
     pub(super) fn wakes(body: &Body) -> bool {
-        !matches!(
-            body,
-            Body::Heartbeat { hibernate: true, .. }
-                | Body::HeartbeatAnswer { .. }
-                | Body::RemovalQuery
-                | Body::Removed { .. }
-        )
+        *body == AWAKE
+            || !matches!(
+                body,
+                Body::Heartbeat { hibernate: true, .. }
+                    | Body::HeartbeatAnswer { .. }
+                    | Body::RemovalQuery
+                    | Body::Removed { .. }
+            )
+    }
+
+    /// Wakes the leader of a hibernating follower. Otherwise a healthy leader would stay silent, and be replaced.
+    pub(super) fn wake_leader(&self, consensus: &Consensus, outbox: &mut Outbox) {
+        if let Some(node) = consensus.leader().filter(|_| self.is_hibernating() && !consensus.leads()) {
+            let raft = consensus.raft();
+            outbox.send(node, consensus.message(ReplicaId(raft.leader_id), raft.term, AWAKE).encode());
+        }
     }
 
     /// Whether the replica has been idle for this long.

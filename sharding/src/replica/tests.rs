@@ -1,6 +1,7 @@
 //! Tests of replicas in a simulation with faults.
 
 mod bytes;
+mod election;
 mod exchange;
 mod hibernation;
 mod quarantine;

@@ -8,6 +8,7 @@ mod conflicts;
 mod copies;
 mod deployments;
 mod durable_later;
+mod failovers;
 mod farewells;
 mod handler_keys;
 mod history_cuts;

@@ -123,8 +123,8 @@ pub(crate) enum Effect {
         voters: Vec<NodeId>,
         leader: NodeId,
     },
-    /// Other nodes report another leader for a shard that this node leads. The replica must ask its followers
-    /// whether it still leads.
+    /// Other nodes report another leader for a shard that this node leads, or the node of a shard's leader is suspected.
+    /// The local replica must find out whether its leader still leads.
     CheckLeadership(ShardId),
     /// A member is dead, so its pending answers will not arrive.
     Gone(NodeId),

@@ -148,6 +148,19 @@ pub(super) fn is_cut_off(view: &membership::View, shard: &sharding::Shard) -> bo
     !shard.replicas.is_empty() && alive <= shard.replicas.len() / 2
 }
 
+/// Wakes this node's followers of a suspected node. If they hibernated until that node counts as down, their elections
+/// would only begin when a failover should be over.
+pub(super) fn wake_followers(
+    table: Option<&sharding::ShardTable>,
+    me: NodeId,
+    suspect: NodeId,
+    out: &mut Effects,
+) {
+    let shards = table.into_iter().flat_map(sharding::ShardTable::shards);
+    let followed = shards.filter(|shard| shard.leader == Some(suspect) && shard.replicas.contains(&me));
+    out.extend(followed.map(|shard| Effect::CheckLeadership(shard.id)));
+}
+
 #[cfg(test)]
 mod tests {
     use gritmesh_runtime::{Epoch, ShardId};

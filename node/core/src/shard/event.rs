@@ -27,7 +27,7 @@ pub(crate) enum ShardEvent {
     HandOver { to: NodeId },
     /// An eviction ([`Run::Evict`]) has ended: the actors that were in memory at its start have been removed.
     Evicted,
-    /// Other nodes report another leader. The replica must check whether it still leads.
+    /// Other nodes report another leader, or suspect this one. The replica must check whether its leader still leads.
     CheckLeadership,
     /// A peer requests a snapshot of the shard, and has room for `up_to` chunks.
     SnapshotRequested { from: NodeId, stream_id: StreamId, up_to: u32, request: TransferRequest },

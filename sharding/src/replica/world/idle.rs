@@ -33,7 +33,7 @@ pub(in crate::replica) fn simulate_idle(seed: u64) -> World {
         world.flush();
         let Some(leader) = world.leader().filter(|_| world.timeline.violations.is_empty()) else { break };
         let (voter, voters) = (pick(&mut rng, &world.target), world.target.len());
-        match rng.below(8) {
+        match rng.below(9) {
             0 | 1 if voters > 1 => world.target.retain(|at| *at != voter),
             2 => world.commit_some(),
             3 => {
@@ -46,6 +46,7 @@ pub(in crate::replica) fn simulate_idle(seed: u64) -> World {
                 world.restart(voter);
             }
             6 if voters > 2 => world.lose_hibernating_leader(leader),
+            7 => world.suspect_healthy_leader(leader),
             _ => world.target = world.some_nodes(1),
         }
         world.wait_for_hibernation();
@@ -83,12 +84,21 @@ impl World {
         self.timeline.violations.push(format!("node {voter} does not get the leadership of an idle shard"));
     }
 
+    fn suspect_healthy_leader(&mut self, leader: usize) {
+        let terms = self.seen.leaders.len();
+        for at in self.target.clone().into_iter().filter(|at| *at != leader) {
+            self.with_replica(at, Replica::check_leadership);
+        }
+        self.advance(3 * self.plan.options.election_timeout());
+        self.timeline.demand(self.seen.leaders.len() == terms, || "a suspicion deposes a leader".into());
+    }
+
     /// Crashes the leader, and wakes the other voters, as their nodes do when they learn of the crash.
     fn lose_hibernating_leader(&mut self, leader: usize) {
         self.crash(leader);
         for at in self.target.clone() {
             if self.replica(at).is_some() {
-                self.with_replica(at, Replica::wake);
+                self.with_replica(at, |replica, now| replica.handle_peer_down(now, node(leader)));
             }
         }
         self.wait_until("woken followers elect no leader", Self::is_led);

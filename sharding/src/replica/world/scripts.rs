@@ -4,6 +4,7 @@
 //! share one batch. A whole shard under random faults almost never gets there. Here a script plays all other replicas,
 //! so it can create each such situation directly, with random numbers, and demand the exact outcome.
 
+mod electing;
 mod following;
 mod leading;
 mod leaving;
@@ -15,7 +16,7 @@ mod subject;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 24] = [
+const SCRIPTS: [fn(Rng); 27] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -40,6 +41,9 @@ const SCRIPTS: [fn(Rng); 24] = [
     refusing::follower,
     refusing::leader,
     leaving::end_of_move,
+    electing::tie,
+    electing::outdated_rival,
+    electing::death_during_hibernation,
 ];
 
 /// Plays each script once.
