@@ -193,14 +193,7 @@ enum Part {
         binary: Option<PathBuf>,
     },
     /// Founding and failover of three node processes with many shards.
-    Shards {
-        /// The number of shards.
-        #[arg(long, default_value_t = 1024)]
-        shards: u32,
-        /// The `gritmesh` binary; by default the one next to this program.
-        #[arg(long)]
-        binary: Option<PathBuf>,
-    },
+    Shards(shards::Options),
     /// HTTP calls over persistent connections.
     Http,
     /// Sandboxed actors next to native ones, and deployments to three processes, also under load.
@@ -277,7 +270,7 @@ fn main() -> Result<ExitCode> {
         Part::Memory => print(memory::measure(runs)),
         Part::Remote => print(remote::measure(runs)),
         Part::Cluster { binary } => print(cluster::measure(runs, binary)),
-        Part::Shards { shards, binary } => print(shards::measure(runs, shards, binary)),
+        Part::Shards(options) => print(shards::measure(runs, options)),
         Part::Http => print(http::measure(runs)),
         Part::Guests { workerd } => {
             let of_peer = if workerd.is_some() { &guests::WORKERD_MINIMA[..] } else { &[] };

@@ -32,7 +32,7 @@ const LINES: &[Line] = &[
     ("durable steps of one actor, 64 callers", &["durable_hot_64"], &[]),
     ("bytes written per step of 100 bytes, all three replicas", &["durable_bytes_per_step"], &[]),
     (
-        "the same in a mixed load, one replica, 1 / 64 callers",
+        "the same in a short mixed load on empty disks, one replica, 1 / 64 callers",
         &["mixed_1_bytes_per_step", "mixed_64_bytes_per_step"],
         &[("one row of the same database", &["floor_written_per_row"])],
     ),

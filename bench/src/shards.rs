@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
 
 use crate::cluster::{self, Cluster};
 use crate::figures::Figures;
@@ -15,8 +16,26 @@ const NODES: usize = 3;
 const VICTIM: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
+/// Longer than an idle shard takes to hibernate.
+const IDLE: Duration = Duration::from_secs(7);
 
-pub(crate) fn measure(runs: usize, shards: u32, binary: Option<PathBuf>) -> Result<Figures> {
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Options {
+    /// The number of shards.
+    #[arg(long, default_value_t = 1024)]
+    shards: u32,
+    /// Lets the shards hibernate before a node fails.
+    #[arg(long)]
+    idle: bool,
+    /// Suspends the node instead of killing it, so that its connections stay open.
+    #[arg(long)]
+    silent: bool,
+    /// The `gritmesh` binary; by default the one next to this program.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+}
+
+pub(crate) fn measure(runs: usize, Options { shards, idle, silent, binary }: Options) -> Result<Figures> {
     let binary = cluster::stock_binary(binary)?;
     let mut figures = Figures::default();
     for _ in 0..runs {
@@ -28,7 +47,11 @@ pub(crate) fn measure(runs: usize, shards: u32, binary: Option<PathBuf>) -> Resu
         add("ready_cpu", "s", processes.iter().copied().map(cpu_seconds).sum::<Result<f64>>()?);
         add("founder_peak", "MiB", peak_mib(processes[0])?);
         processes.into_iter().try_for_each(quiet)?;
-        add("failover", "s", fail_over(&cluster, shards)?.as_secs_f64());
+        if idle {
+            std::thread::sleep(IDLE);
+        }
+        let signal = if silent { "-STOP" } else { "-KILL" };
+        add("failover", "s", fail_over(&cluster, shards, signal)?.as_secs_f64());
     }
     Ok(figures)
 }
@@ -39,10 +62,10 @@ fn up(binary: &Path, shards: u32) -> Command {
     up
 }
 
-/// Kills a node. Returns the time until a survivor knows that the survivors lead all shards.
-fn fail_over(cluster: &Cluster, shards: u32) -> Result<Duration> {
+/// Sends a signal to a node. Returns the time until a survivor knows that the survivors lead all shards.
+fn fail_over(cluster: &Cluster, shards: u32, signal: &str) -> Result<Duration> {
     let (started, victim) = (Instant::now(), format!("n{VICTIM}"));
-    cluster.signal(VICTIM, "-KILL")?;
+    cluster.signal(VICTIM, signal)?;
     loop {
         let status = cluster.get(0, "/v1/cluster").unwrap_or_default();
         let survivors = status["members"].as_array().into_iter().flatten().filter(|it| it["name"] != victim);
