@@ -70,7 +70,10 @@ pub enum DeploymentError {
         found: Option<String>,
     },
     /// An actor type belongs to another bundle, or to the nodes themselves.
-    #[error("actor type `{actor_type}` belongs to {owner}: rename it, or deploy with `--take-over`")]
+    #[error(
+        "actor type `{actor_type}` belongs to {owner}: rename it, or deploy with `--take-over`; a rollback needs \
+         `--force`"
+    )]
     TypeTaken {
         /// The actor type that already has another owner.
         actor_type: String,

@@ -51,7 +51,8 @@ pub enum DeploymentRequest {
     Rollback {
         /// The name of the bundle.
         name: String,
-        /// Whether to return even if the older build cannot read the states of some actors.
+        /// Whether to return even if the older build cannot read the states of some actors, or takes a type from
+        /// another bundle.
         force: bool,
     },
     /// Delete a build that nothing needs.

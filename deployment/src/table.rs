@@ -233,10 +233,13 @@ impl BuildTable {
         let started = &self.builds[at];
         let percent = started.build.ramp_percent;
         let replaces_code = started.take_over || self.current(&started.build.name).is_some();
+        // Another bundle may have taken a type during the load. The table does not record whether a rollback was
+        // forced, so a rollback is not checked again.
+        let consent = if started.returning { Ok(()) } else { self.check_consent(started, percent) };
         if self.is_overtaken(started) {
             self.set(at, BuildState::Inactive, "a build that was requested later already runs".to_owned());
         } else if let Err(error) =
-            self.check_current(started).and_then(|()| self.check_share(&started.build, percent))
+            self.check_current(started).and_then(|()| self.check_share(&started.build, percent)).and(consent)
         {
             self.set(at, BuildState::Inactive, error.to_string());
         } else {

@@ -238,48 +238,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_key_can_be_repeated() {
-        let [first, second] = [1, 2].map(|repeats| repeated_key(&[7; KEY_BYTES_MAX], repeats));
-        assert!(first != second && first.len() <= KEY_BYTES_MAX);
-        assert_eq!(&*repeated_key(b"key", 1), b"key\0\x01\0\0\0", "stored answers have such keys");
-    }
-
-    #[test]
-    fn calls_of_handlers_are_the_same_if_their_methods_share_a_name() {
-        let (first, renamed) = (handler_request("withdraw", None), handler_request("take", Some("withdraw")));
-        let (other, client) = (handler_request("deposit", None), request_hash(None, "withdraw", &[0x90]));
-        let pairs = [
-            (first, first, true),
-            (first, renamed, true),
-            (renamed, handler_request("debit", Some("take")), true),
-            (renamed, handler_request("debit", Some("withdraw")), true),
-            (renamed, handler_request("take", None), true),
-            (first, ANY_METHOD, true),
-            (client, client, true),
-            (first, other, false),
-            (renamed, other, false),
-            (first, client, false),
-            (ANY_METHOD, client, false),
-            (client, request_hash(None, "deposit", &[0x90]), false),
-        ];
-        for (number, (a, b, is_same)) in pairs.iter().enumerate() {
-            assert_eq!([is_same_request(a, b), is_same_request(b, a)], [*is_same; 2], "pair {number}");
-        }
-    }
-
-    #[test]
-    fn only_derived_keys_of_handlers_stay_unbound() {
-        let is_bound = |key: &[u8]| {
-            let mut source = InvocationSource::of_key(Some(key.into()));
-            source.bind_to_method("withdraw", || None);
-            !source.has_unbound_key()
-        };
-        let derived = [&[7_u8; 32][..], &0_u32.to_le_bytes()].concat();
-        assert!(!is_bound(&derived) && !is_bound(&repeated_key(&derived, 1)));
-        assert!(is_bound(&[b'a'; 36]) && is_bound(&17_u64.to_be_bytes()));
-    }
-
-    #[test]
     fn only_retries_have_the_same_identifier() {
         let [a, b] = ["a", "b"].map(|id| ActorAddress::new("ledger", id).unwrap());
         let message = |refusals| InvocationSource::Message {

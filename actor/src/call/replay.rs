@@ -36,30 +36,3 @@ pub fn take_replay_mark(answer: &mut Result<Vec<u8>, Failure>) -> bool {
     }
     is_marked
 }
-
-#[cfg(test)]
-mod tests {
-    use gritmesh_runtime::FailureCode;
-
-    use super::*;
-
-    #[test]
-    fn recorded_answers_and_refusals_are_marked() {
-        let refusal = |code, data: &[u8]| Err(Failure { data: data.to_vec(), ..Failure::new(code, "no") });
-        let recorded = [
-            Ok(vec![0x05]),
-            Ok(vec![]),
-            refusal(FailureCode::ActorError, &[0x90]),
-            refusal(FailureCode::TooLarge, &[]),
-        ];
-        for answer in recorded {
-            let mut marked = mark_replay(answer.clone());
-            assert_ne!(marked, answer);
-            assert!(take_replay_mark(&mut marked));
-            assert_eq!(marked, answer);
-            assert!(!take_replay_mark(&mut marked), "there is one mark");
-        }
-        let other_call = refusal(FailureCode::KeyReused, &[]);
-        assert_eq!(mark_replay(other_call.clone()), other_call, "this call got no recorded answer");
-    }
-}

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::activation::host::collection::{Collection, Entries, Flushed};
 use crate::call::codec::unknown_fields::Structs;
 use crate::call::codec::{self, Shape};
+use crate::durable::first_failure::FirstFailure;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs};
 use crate::durable::migration_budget::{CHANGED_COLLECTION_BYTES, MigrationBudget};
 use crate::durable::state_error::StateError;
@@ -77,13 +78,14 @@ pub(crate) struct StoredCollection {
     pub(crate) stored: Box<dyn Collection>,
     pub(crate) values: ValueCodec,
     pub(crate) blobs: BlobWatch,
+    pub(super) failure: FirstFailure,
 }
 
 #[derive(Default)]
 struct Inner {
     backing: Backing,
     /// The first failure of the store. The turn in which it occurred is rolled back.
-    failure: Option<Failure>,
+    failure: FirstFailure,
     /// The large blobs in the stored entries that have changed.
     blobs: BlobWatch,
 }
@@ -210,7 +212,7 @@ impl Contents {
             Backing::Stored(stored) => {
                 inner.blobs.clear();
                 if let Err(failure) = empty(stored.as_mut()) {
-                    inner.failure.get_or_insert_with(|| failure.clone());
+                    inner.failure.record(&failure);
                     return Err(failure.into());
                 }
             }
@@ -223,13 +225,13 @@ impl Contents {
         in_memory: impl FnOnce(&BTreeMap<Vec<u8>, Vec<u8>>) -> Result<T, Failure>,
         in_store: impl FnOnce(&dyn Collection) -> Result<T, Failure>,
     ) -> Result<T, StateError> {
-        let mut inner = self.entries.lock();
+        let inner = self.entries.lock();
         let result = match &inner.backing {
             Backing::Memory(entries) => in_memory(entries),
             Backing::Stored(stored) => in_store(stored.as_ref()),
         };
         result.map_err(|failure| {
-            inner.failure.get_or_insert_with(|| failure.clone());
+            inner.failure.record(&failure);
             failure.into()
         })
     }
@@ -243,8 +245,8 @@ impl Contents {
         {
             collection.fill(entries);
         }
-        let StoredCollection { name, stored, values, blobs } = collection;
-        (inner.backing, inner.blobs) = (Backing::Stored(stored), blobs);
+        let StoredCollection { name, stored, values, blobs, failure } = collection;
+        *inner = Inner { backing: Backing::Stored(stored), failure, blobs };
         (self.name, self.values) = (name, values);
     }
 
@@ -264,8 +266,8 @@ impl Contents {
             collection.blobs.clear();
             empty(collection.stored.as_mut())?;
             collection.fill(std::mem::take(entries));
-            let StoredCollection { name, stored, values, blobs } = collection;
-            (inner.backing, inner.blobs) = (Backing::Stored(stored), blobs);
+            let StoredCollection { name, stored, values, blobs, failure } = collection;
+            *inner = Inner { backing: Backing::Stored(stored), failure, blobs };
             (self.name, self.values) = (name, values);
         } else if !names.contains(&self.name) {
             is_moved = true;

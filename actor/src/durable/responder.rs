@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{Failure, FailureCode, Instant};
 
+use crate::activation::host::DeadLetter;
 use crate::activation::host::persistence::OnCommit;
 use crate::activation::host::step::{Draft, Outgoing};
 use crate::activation::info::{ActivationInfo, TurnOwner};
@@ -156,12 +157,19 @@ impl Responder {
 
     /// Reports a message as a dead letter if its handler refused it or its step was not committed.
     fn with_dead_letter(&self, reply: OnCommit, refused: Option<Failure>) -> OnCommit {
-        let (activation, method) = (Arc::downgrade(&self.activation), self.method.name);
+        // A failed commit ends the activation before this callback runs. The host is weak, because it holds the callback.
+        let host = Arc::downgrade(&self.info().host);
+        let (address, method) = (self.info().address.clone(), self.method.name);
         Box::new(move |committed| {
             let failure = committed.as_ref().err().cloned().or(refused);
             reply(committed);
-            if let (Some(failure), Some(activation)) = (failure, activation.upgrade()) {
-                activation.details().dead_letter(method, None, &failure);
+            if let (Some(failure), Some(host)) = (failure, host.upgrade()) {
+                host.dead_letter(DeadLetter {
+                    address: &address,
+                    method,
+                    arguments: None,
+                    failure: &failure,
+                });
             }
         })
     }

@@ -15,6 +15,7 @@ use crate::activation::reminder_info::ReminderInfo;
 use crate::call::codec::{RenamedCollections, header};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::StoredCollection;
+use crate::durable::first_failure::FirstFailure;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched, allow_stored_without_key};
 use crate::durable::recent_refusals::RecentRefusals;
 use crate::durable::state_codec::{CollectionInfo, StateCodec, mismatch};
@@ -51,6 +52,7 @@ impl<A> StateCell<A> {
             next_value: (0, Vec::new()),
             saves: 0,
             refusals: RecentRefusals::default(),
+            failure: FirstFailure::shared(),
         };
         let mut state = durable.restore(codec)?;
         match durable.persistence.load() {
@@ -133,6 +135,8 @@ pub(crate) struct DurableState {
     /// How often this activation has saved its state.
     saves: u64,
     pub(super) refusals: RecentRefusals,
+    /// The first store failure during the handler, even if the handler ignored the error.
+    pub(super) failure: FirstFailure,
 }
 
 /// The changes of a turn that have to be written.
@@ -199,6 +203,7 @@ impl DurableState {
             next_value: (0, Vec::new()),
             saves: 0,
             refusals: RecentRefusals::default(),
+            failure: FirstFailure::shared(),
         })
     }
 
@@ -267,7 +272,13 @@ impl DurableState {
             true if self.persistence.read(ATTACHMENTS)?.is_empty() => Watched::Additions,
             true => Watched::Everything,
         };
-        Ok(StoredCollection { name, stored, values, blobs: BlobWatch::new(watched) })
+        Ok(StoredCollection {
+            name,
+            stored,
+            values,
+            blobs: BlobWatch::new(watched),
+            failure: self.failure.clone(),
+        })
     }
 
     /// Encodes the plain fields, together with the stored ones that this build does not know.
@@ -369,9 +380,4 @@ fn encode_fields<A>(codec: &StateCodec<A>, state: &mut A, oldest_value: u32) -> 
     let encoded = codec.encode(state, oldest_value);
     mark(state, false);
     Ok(renamed.with_former_names(encoded?))
-}
-
-/// The first store failure during the handler, even if the handler ignored the error.
-pub(crate) fn failure_of_store<A>(codec: &StateCodec<A>, state: &mut A) -> Option<Failure> {
-    codec.visit(state, &mut |_, contents| contents.take_failure().map_or(Ok(()), Err)).err()
 }

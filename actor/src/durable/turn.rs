@@ -18,7 +18,7 @@ use crate::call::method_info::MethodInfo;
 use crate::durable::invocation::{HandlerReply, Invocation};
 use crate::durable::pending_reply::EarlyReply;
 use crate::durable::responder::Responder;
-use crate::durable::state::{DurableState, SaveError, StateCell, StateChanges, failure_of_store};
+use crate::durable::state::{DurableState, SaveError, StateCell, StateChanges};
 use crate::durable::state_codec::StateCodec;
 use crate::durable::turn_context::{TurnContext, TurnEffects};
 use crate::durable::turn_outcome::TurnOutcome;
@@ -109,7 +109,7 @@ impl<A: Send + 'static> DurableTurn<A> {
         };
         let (origin, method) = (&context.origin, self.responder.method);
         let (failure, exceeded) = (effects.failure.take(), effects.exceeded.take());
-        let outcome = match (failure_of_store(&self.codec, &mut cell.state).or(failure), exceeded) {
+        let outcome = match (effects.state.failure.take().or(failure), exceeded) {
             (Some(failure), _) => TurnOutcome::Fail(failure),
             (None, Some(exceeded)) => TurnOutcome::Refuse(Some(exceeded)),
             (None, None) if call.is_refused() => {

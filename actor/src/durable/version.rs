@@ -180,12 +180,4 @@ mod tests {
             old.take_readable(&stored[..cut]);
         }
     }
-
-    #[test]
-    fn readable_from_lets_older_versions_read_a_state() {
-        let of = |number| Version::new(number, 0);
-        assert!(of(3).check(VERSION).is_ok() && of(4).check(VERSION).is_ok() && of(2).check(VERSION).is_ok());
-        assert_eq!(of(1).check(VERSION).unwrap_err().code, FailureCode::NewerState);
-        assert_eq!(of(0).check(of(1)).unwrap_err().code, FailureCode::NewerState);
-    }
 }

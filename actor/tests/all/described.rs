@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gritmesh_actor::schema::{MethodSchema, Parameter, Schema, Shape, TypeSchema};
+use gritmesh_actor::schema::{MethodSchema, Parameter, Shape, TypeSchema};
 use gritmesh_actor::testing::UntypedTestActor;
 use gritmesh_actor::{
-    ActorOptions, ActorType, DescriptionError, GuestAccess, GuestCall, GuestMessage, GuestOperation,
-    GuestProgram, GuestProgress, GuestRefusal, GuestReply, Registry, TypeDescription, actor, codec, handlers,
+    ActorOptions, ActorType, GuestAccess, GuestCall, GuestProgram, GuestProgress, GuestRefusal, GuestReply,
+    Registry, TypeDescription, actor, codec, handlers,
 };
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode};
 use serde::{Deserialize, Serialize};
@@ -165,83 +165,4 @@ fn a_removed_collection_is_dropped_unless_the_type_still_has_it() {
     assert_eq!(entries_after_step(next.clone().into_type(Arc::new(Idler)).unwrap()), 1);
     next.schema.state.remove("log");
     assert_eq!(entries_after_step(next.into_type(Arc::new(Idler)).unwrap()), 0);
-}
-
-#[test]
-fn bad_descriptions_are_refused() {
-    let refusal = |change: fn(&mut TypeDescription)| {
-        let mut description = description(true);
-        change(&mut description);
-        description.into_type(Arc::new(Adder)).err()
-    };
-    let name = || "adder".to_owned();
-    assert_eq!(refusal(|_| ()), None);
-    let built_in = refusal(|of| of.name = "gritmesh.catalog".into());
-    assert_eq!(built_in, Some(DescriptionError::TypeName { name: "gritmesh.catalog".into() }));
-    let field = refusal(|of| drop(of.schema.state.insert("$attachments".into(), Shape::Blob)));
-    assert_eq!(field, Some(DescriptionError::FieldName { name: name(), field: "$attachments".into() }));
-    let repeated = refusal(|of| of.schema.methods.get_mut("add").unwrap().aliases.push("get".into()));
-    assert_eq!(repeated, Some(DescriptionError::RepeatedMethod { name: name(), method: "get".into() }));
-    assert_eq!(
-        refusal(|of| of.schema.migrates = true),
-        Some(DescriptionError::WithoutVersion { name: name() })
-    );
-}
-
-#[test]
-fn a_description_is_the_schema_of_its_type() {
-    let mut types = Registry::new();
-    types.add(described(false)).unwrap();
-    let expected = Schema { types: BTreeMap::from([("adder".into(), description(false).schema)]) };
-    assert_eq!(types.schema(), expected);
-}
-
-/// A guest program that makes a call and sends a message to the entry of `TARGETS` that its argument selects.
-/// It answers with the failure codes of both attempts.
-struct Intruder(Option<&'static str>);
-
-const TARGETS: [(&str, &str); 4] =
-    [("adder", "$delete"), ("adder", ""), ("gritmesh.catalog", "add"), ("adder", "add")];
-
-impl GuestProgram for Intruder {
-    fn start(&self, call: GuestCall, mut access: GuestAccess) -> BoxFuture<GuestProgress> {
-        let (actor_type, method) = TARGETS[codec::decode::<(usize,)>(&call.arguments).unwrap().0];
-        let key = self.0.map(|key| key.as_bytes().to_vec());
-        let message = || GuestMessage {
-            actor_type: actor_type.to_owned(),
-            id: "2".to_owned(),
-            method: method.to_owned(),
-            arguments: codec::encode_no_arguments(),
-            is_durable: true,
-        };
-        let call = GuestOperation::Call { message: message(), is_query: false, timeout: None, key };
-        let codes =
-            [access.start(call).err(), access.send(message()).err()].map(|it| it.map(|failure| failure.code));
-        let answer = Ok(codec::encode(&codes).unwrap());
-        let reply = GuestReply { answer, fields: None, no_retry: false, deletes: false };
-        Box::pin(std::future::ready(GuestProgress::Ended(Ok(reply), access)))
-    }
-}
-
-/// An intruder that makes its calls with this idempotency key.
-fn intruder(key: Option<&'static str>) -> UntypedTestActor {
-    UntypedTestActor::new(description(true).into_type(Arc::new(Intruder(key))).unwrap(), "1")
-}
-
-#[test]
-fn a_guest_reaches_neither_commands_of_operators_nor_built_in_types() {
-    let mut intruder = intruder(None);
-    let (method, of_type) = (Some(FailureCode::UnknownMethod), Some(FailureCode::UnknownType));
-    for (index, code) in [method, method, of_type, None].into_iter().enumerate() {
-        assert_eq!(intruder.call("add", &(index,)), Ok([code, code]), "{:?}", TARGETS[index]);
-    }
-}
-
-#[test]
-fn a_guest_cannot_use_the_keys_of_nodes() {
-    let bad = Some(FailureCode::BadArguments);
-    let replay = "\0replay\x000000000000000001000k";
-    for (key, code) in [(replay, bad), ("\0letter\0k", bad), ("\0send\0k", bad), ("\0\0k", None)] {
-        assert_eq!(intruder(Some(key)).call("add", &(3,)), Ok([code, None]), "{key:?}");
-    }
 }

@@ -64,6 +64,7 @@ impl BuildTable {
             DeploymentRequest::Promote { build } => {
                 let at = self.loaded(&build)?;
                 if self.builds[at].build.state != BuildState::Current {
+                    self.check_consent(&self.builds[at], 100)?;
                     self.renew(at);
                     self.promote(at);
                 }
@@ -153,14 +154,15 @@ impl BuildTable {
         check_percent(percent)?;
         let at = self.loaded(build)?;
         self.check_share(&self.builds[at].build, percent)?;
-        let Build { build_id, name, state, ramp_percent, .. } = &mut self.builds[at].build;
+        let Build { build_id, name, state, ramp_percent, .. } = &self.builds[at].build;
         let runs = state.is_running();
         if runs && percent < *ramp_percent {
             let (build_id, name) = (build_id.clone(), name.clone());
             return Err(DeploymentError::LowerShare { build_id, name, percent: *ramp_percent });
         }
         if !runs || percent != *ramp_percent {
-            *ramp_percent = percent;
+            self.check_consent(&self.builds[at], percent)?;
+            self.builds[at].build.ramp_percent = percent;
             self.builds[at].expected = None;
             self.renew(at);
             self.start(at);
@@ -168,13 +170,18 @@ impl BuildTable {
         Ok(at)
     }
 
-    /// Refuses a rollback if the earlier build cannot read some states, or if the nodes have examined other builds.
+    /// Refuses a rollback if the earlier build cannot read some states or would get actors of another bundle, or if the
+    /// nodes have examined other builds.
     fn check_rollback(&self, name: &str, survey: &DeploymentSurvey) -> Result<(), DeploymentError> {
-        let Some((earlier, _)) = self.rolled_back(name)? else { return Ok(()) };
+        let Some((earlier, newer)) = self.rolled_back(name)? else { return Ok(()) };
         let id = |build: &DeployedBuild| build.build.build_id.clone();
         let moving = self.rolled_back_ids(name)?;
         if survey.counted_for.as_ref().is_some_and(|counted_for| *counted_for != moving) {
             return Err(DeploymentError::NotCurrent { found: self.current(name).map(id) });
+        }
+        // The survey does not cover the states that another bundle has written. The end of a ramp promotes no build.
+        if let Some(earlier) = earlier.filter(|_| newer.build.state == BuildState::Current) {
+            self.check_owners(&earlier.build, 100)?;
         }
         match survey.unreadable {
             0 => Ok(()),
@@ -300,6 +307,25 @@ impl BuildTable {
     /// or from the nodes.
     fn taking_over(&self, name: &str) -> impl Iterator<Item = &DeployedBuild> {
         self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
+    }
+
+    /// Refuses to give a loaded build actors of another bundle, unless it was activated with `take_over`.
+    pub(super) fn check_consent(&self, build: &DeployedBuild, percent: u8) -> Result<(), DeploymentError> {
+        if build.take_over || percent == 0 { Ok(()) } else { self.check_owners(&build.build, percent) }
+    }
+
+    /// Refuses a share with which `build` would get actors that another bundle runs now.
+    fn check_owners(&self, build: &Build, percent: u8) -> Result<(), DeploymentError> {
+        for actor_type in &build.types {
+            let (current, ramping) = self.of_type(actor_type);
+            // A ramp keeps its actors when one current build replaces another.
+            let ramping = ramping.filter(|_| percent < 100 || current.is_none());
+            if let Some(other) = current.into_iter().chain(ramping).find(|it| it.build.name != build.name) {
+                let owner = other.build.build_id.clone();
+                return Err(DeploymentError::TypeTaken { actor_type: actor_type.clone(), owner });
+            }
+        }
+        Ok(())
     }
 
     /// Refuses the new build if one of its actor types belongs to another bundle or is compiled into the nodes. There

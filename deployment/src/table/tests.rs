@@ -341,6 +341,32 @@ fn take_over_as(name: &str) -> DeploymentRequest {
 }
 
 #[test]
+fn a_replaced_build_takes_a_type_back_only_by_force() {
+    let mut deployer = Deployer::default();
+    let (one, _) = (deployer.deploy("1"), deployer.deploy("2"));
+    let shop = deployer.request(take_over_as("shop")).unwrap();
+    deployer.load(&shop);
+    let taken = Err(DeploymentError::TypeTaken { actor_type: "cart".into(), owner: shop.build_id });
+    let ramp = DeploymentRequest::Ramp { build: one.build_id.clone(), percent: 50 };
+    for request in [roll_back(), ramp, DeploymentRequest::Promote { build: one.build_id.clone() }] {
+        assert_eq!(deployer.request(request), taken);
+    }
+    deployer.request(DeploymentRequest::Rollback { name: "cart".into(), force: true }).unwrap();
+    assert_eq!(deployer.table.choose("cart", "ann").unwrap().build.build_id, one.build_id);
+}
+
+#[test]
+fn a_slow_push_leaves_a_type_that_another_bundle_has_taken_meanwhile() {
+    let mut deployer = Deployer::default();
+    deployer.deploy("1");
+    let slow = deployer.request(activate("cart", "2")).unwrap();
+    let shop = deployer.request(take_over_as("shop")).unwrap();
+    deployer.load(&shop);
+    assert_eq!(deployer.load(&slow), BuildState::Inactive);
+    assert_eq!(deployer.table.choose("cart", "ann").unwrap().build.build_id, shop.build_id);
+}
+
+#[test]
 fn a_full_table_gets_room_from_a_current_build_that_has_lost_its_types() {
     let mut deployer = Deployer::default();
     let mut builds = Vec::new();

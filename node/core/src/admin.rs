@@ -164,7 +164,7 @@ pub(crate) fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Failure> {
     read.map_err(|error| Failure::new(FailureCode::BadAnswer, error.to_string()))
 }
 
-/// The failure of an administrative request about a volatile actor. Such an actor stores nothing.
+/// The failure of an administrative request about a volatile actor.
 pub(crate) fn volatile(address: &ActorAddress) -> Failure {
     let detail = format!(
         "`{}` is volatile: {address} has no history and no outbox, and cannot be paused",

@@ -281,32 +281,3 @@ pub enum NodeOptionsError {
     #[error(transparent)]
     Membership(#[from] membership::OptionsError),
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn kept(steps: Option<u64>, seconds: Option<u64>) -> KeptHistory {
-        KeptHistory { steps, age: seconds.map(Duration::from_secs) }
-    }
-
-    fn options() -> NodeOptions {
-        let tenants = [("few", kept(Some(5), None)), ("many", kept(Some(500), Some(60)))];
-        let tenant_histories = tenants.map(|(tenant, kept)| (tenant.to_owned(), kept)).into();
-        NodeOptions { history: kept(Some(100), None), tenant_histories, ..NodeOptions::default() }
-    }
-
-    #[test]
-    fn the_limits_of_a_tenant_only_shorten_its_own_histories() {
-        let found = ["few", "many", "other"].map(|tenant| options().kept_history(tenant, None));
-        assert_eq!(found, [kept(Some(5), None), kept(Some(100), Some(60)), kept(Some(100), None)]);
-    }
-
-    #[test]
-    fn a_type_keeps_what_it_declares_in_every_tenant() {
-        for of_type in [KeptHistory::FOREVER, kept(Some(50), None), kept(Some(1), Some(1))] {
-            let found = ["few", "many", "other"].map(|tenant| options().kept_history(tenant, Some(of_type)));
-            assert_eq!(found, [of_type; 3]);
-        }
-    }
-}

@@ -14,6 +14,8 @@
 mod condition;
 mod members;
 mod record;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -264,6 +266,3 @@ impl LeaderChanges {
         are_many.then_some(shards)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -83,19 +83,4 @@ mod tests {
         assert!(notes[0].starts_with("no connection with seed:7946, 2 s ago: no wire version"), "{notes:?}");
         assert_eq!(notes[1], wrong);
     }
-
-    #[test]
-    fn an_old_refusal_is_no_longer_listed() {
-        let mut refusals = Refusals::default();
-        refusals.add(at(1), "seed:7946", &Refusal::DuplicateIdentity);
-        assert_eq!(refusals.notes(at(1) + NOTED_TIME).len(), 1);
-        assert_eq!(refusals.notes(at(2) + NOTED_TIME), [""; 0]);
-    }
-
-    #[test]
-    fn a_long_reason_is_truncated() {
-        let mut refusals = Refusals::default();
-        refusals.add(at(1), "seed:7946", &Refusal::Malformed { detail: "é".repeat(5000) });
-        assert!(refusals.notes(at(1))[0].chars().count() < NOTED_LETTERS_MAX + 60);
-    }
 }

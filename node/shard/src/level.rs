@@ -69,21 +69,7 @@ fn key(shard: ShardId) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use gritmesh_testkit::MemoryDisk;
-
     use super::*;
-
-    #[test]
-    fn a_shard_has_the_first_level_until_another_one_is_stored() {
-        let tables = MemoryDisk::default();
-        tables.apply(&[put_level(ShardId(3), 2)]);
-        let levels = || [2, 3, 4].map(|shard| stored_level(&tables, ShardId(shard)).unwrap());
-        assert_eq!(levels(), [FIRST_LEVEL, 2, FIRST_LEVEL]);
-        tables.apply(&[delete_level(ShardId(2)), delete_level(ShardId(4))]);
-        assert_eq!(levels()[1], 2, "the rows of other shards stay");
-        tables.apply(&[delete_level(ShardId(3))]);
-        assert_eq!(levels()[1], FIRST_LEVEL);
-    }
 
     #[test]
     fn only_a_higher_level_is_refused() {

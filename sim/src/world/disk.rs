@@ -14,6 +14,7 @@
 mod contents;
 mod restorable;
 mod rot;
+mod space;
 pub(super) mod state;
 mod tables;
 
@@ -23,7 +24,7 @@ use std::time::Duration;
 
 use gritmesh_core::disk_tables;
 use gritmesh_runtime::{
-    Batch, Change, Disk, DiskError, Instant, KeyValue, OnPersisted, Reads, Snapshot, Table,
+    Batch, Change, Disk, DiskError, DiskSpace, Instant, KeyValue, OnPersisted, Reads, Snapshot, Table,
 };
 
 use self::state::{Outcome, Write, io_error};
@@ -92,7 +93,7 @@ impl State {
         let faults = disk.faults;
         if disk.writes.len() >= BATCHES_WAITING_MAX {
             Outcome::Refused
-        } else if faults.full && batch.changes.iter().any(|change| matches!(change, Change::Put { .. })) {
+        } else if !disk.fits(batch) {
             Outcome::Full
         } else if faults.write_error > 0.0 && self.disk_rng.chance(faults.write_error) {
             if self.disk_rng.chance(0.5) { Outcome::FailsButDone } else { Outcome::Fails }
@@ -232,7 +233,12 @@ impl Disk for Handle {
 
     fn has_room(&self) -> bool {
         let state = self.lock();
-        !state.is_current(self.process) || !state.host(self.process.node).disk.faults.full
+        !state.is_current(self.process) || state.host(self.process.node).disk.has_room()
+    }
+
+    fn space(&self) -> Option<DiskSpace> {
+        let state = self.lock();
+        state.host(self.process.node).disk.space.filter(|_| state.is_current(self.process))
     }
 
     fn range_bytes(&self, table: Table, range: Range<&[u8]>) -> Result<u64, DiskError> {

@@ -200,5 +200,11 @@ impl World {
         );
         let cleared = map.edit(self.model.keys().map(|key| (key.clone(), None)).collect());
         assert!(cleared.is_err(), "an edit passes a damaged node");
+        let bytes = self.stock.objects.get(&victim).expect("the node exists").bytes();
+        let padded = [&bytes[..1], &[0][..], &bytes[1..]].concat();
+        assert!(
+            Object::check(self.kind.object_kind(), padded.into()).is_err(),
+            "a node has a second encoding"
+        );
     }
 }

@@ -1,12 +1,16 @@
-//! Steps and messages with random fields. A valid one survives its encoding, and one that breaks a rule is refused.
+//! Records and ids with random fields. A valid one survives its encoding, and one that breaks a rule is refused.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use gritmesh_runtime::{ActorAddress, NAME_BYTES_MAX, Rng, UnixTime};
 
-use super::stock::{below, one_of};
+use super::stock::{Stock, below, one_of};
+use crate::blob::{Blob, BlobBody, LEAF_BYTES};
+use crate::check::check_object;
+use crate::chunks::{BlobReader, BlobWriter};
 use crate::error::ObjectError;
+use crate::exchange::UploadId;
 use crate::headers::HEADERS_BYTES_MAX;
 use crate::id::{ObjectId, ObjectKind};
 use crate::message::{CONTENT_BYTES_MAX, Content, Message};
@@ -18,6 +22,47 @@ pub(super) fn check_records(rng: &mut Rng) {
         check_step(rng);
         check_message(rng);
     }
+    check_blob(rng);
+    check_ids(rng);
+}
+
+fn check_blob(rng: &mut Rng) {
+    let data = vec![7; one_of(rng, &[0, 9, 9, LEAF_BYTES, LEAF_BYTES + 1])];
+    let header = rng.chance(0.5).then(|| (name(rng), "text".to_owned()));
+    let has_valid_headers = header.as_ref().is_none_or(|(name, _)| is_name(name));
+    let blob = Blob { headers: Vec::from_iter(header), body: BlobBody::Data(data.clone()) };
+    check(
+        rng,
+        ObjectKind::Blob,
+        (&blob, has_valid_headers && data.len() <= LEAF_BYTES),
+        Blob::encode,
+        Blob::decode,
+    );
+    let (writer, mut stock) = (BlobWriter::new(blob.headers.clone()), Stock::default());
+    assert_eq!(writer.is_ok(), has_valid_headers, "whether a writer accepts its headers");
+    let Ok(mut writer) = writer else { return };
+    stock.objects.extend(writer.push(&data).expect("the blob is not too large"));
+    let (id, rest) = writer.finish();
+    stock.objects.extend(rest);
+    let reader = BlobReader::open(&stock.objects, id).expect("the blob can be opened");
+    assert!(reader.headers() == Ok(blob.headers) && reader.read_all() == Ok(data), "a blob has changed");
+}
+
+/// An id is the hash that `docs/format.md` describes, for objects of any length. Ids survive as texts.
+fn check_ids(rng: &mut Rng) {
+    let mut bytes = vec![0; one_of(rng, &[1, 4_095, 16_383, 20_000]) + below(rng, 4)];
+    rng.fill(&mut bytes);
+    let kind = one_of(rng, &ObjectKind::ALL);
+    bytes[0] = kind as u8;
+    let id = ObjectId::of(kind, &bytes[1..]);
+    assert_eq!(id.as_bytes(), blake3::hash(&bytes).as_bytes(), "the hash of {} bytes", bytes.len());
+    assert_eq!(id.to_string().parse::<ObjectId>(), Ok(id), "the text of an id");
+    let time = rng.below(1 << 42);
+    let [upload, later] = [time, time + 1].map(|time| UploadId::new(UnixTime(time), rng.next_u64()));
+    assert!(upload.begun().0 == time && upload.to_bytes() < later.to_bytes(), "the time of an upload");
+    let text = upload.to_string();
+    let read = [text.as_str(), &text[1..], &format!("+{}", &text[1..])].map(|it| it.parse::<UploadId>().ok());
+    assert_eq!(read, [Some(upload), None, None], "the texts of an upload");
 }
 
 fn check_step(rng: &mut Rng) {
@@ -86,6 +131,11 @@ fn check<T: Debug + PartialEq>(
         }
         let is_canonical = decode(&forged).ok().is_none_or(|read| encode(&read)[..] == forged[..]);
         assert!(is_canonical, "a second encoding of a {kind:?} is accepted");
+        assert_eq!(
+            check_object(kind, &forged).is_ok(),
+            decode(&forged).is_ok(),
+            "the check of a forged {kind:?}"
+        );
     }
 }
 

@@ -10,7 +10,7 @@
 //! at the limit of objects, and all end with a guest whose handlers are stopped.
 //!
 //! The other worlds of this package are modules below: for collections, schemas, described types, migrations, the
-//! parts of calls, methods and `TestActor`.
+//! parts of calls, turns, stored states, methods and `TestActor`.
 //!
 //! **Deliberately absent.** The catalog, which has its own world. Late commits.
 
@@ -20,7 +20,9 @@ mod calls;
 mod collections;
 mod diary;
 mod faults;
+mod guest_effects;
 mod guest_rules;
+mod guest_turns;
 mod guest_uploads;
 mod guests;
 mod methods;
@@ -28,9 +30,16 @@ mod migrations;
 mod model;
 mod node;
 mod object_faults;
+mod planned_host;
+mod puppet;
+mod recording_host;
 mod schemas;
 mod scripted_guest;
 mod shape_change;
+mod stored_states;
+mod turn_model;
+mod turns;
+mod types;
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -51,6 +60,9 @@ use self::model::Model;
 use self::node::LoneNode;
 pub use self::schemas::play_schemas;
 use self::scripted_guest::describe;
+pub use self::stored_states::play_stored_states;
+pub use self::turns::play_turns;
+pub use self::types::play_actor_types;
 use crate::activation::host::objects::ATTACHMENTS;
 use crate::api::described::access::GuestAccess;
 use crate::api::described::program::{GuestCall, GuestProgram, GuestProgress};

@@ -21,7 +21,7 @@ use gritmesh_runtime::{Epoch, Instant, NodeId, NodeInfo, Rng, Seed, ShardId};
 use gritmesh_sharding::{Descriptor, ShardTable, Version};
 use gritmesh_testkit::{Checked, pick, require};
 
-use super::translation::{Hosts, broadcast_version, candidate, notify_if_older};
+use super::translation::{Hosts, broadcast_version, candidate, notify_if_older, wake_followers};
 use super::{Control, Effect, Effects, Event, Start};
 use crate::engine::{Report, Routes};
 use crate::machine::Machine;
@@ -171,6 +171,13 @@ impl Process {
             require(is_routed(self), || format!("the routes lack the report of {case}"))?;
             let found = self.routes.as_ref().is_some_and(|routes| routes.cut_off.contains(&shard));
             require(found == is_cut_off, || format!("{case}: `cut off` is {found}"))?;
+            let (me, suspect) = (pick(rng, &[ME, other]), pick(rng, &[one, other]));
+            let (mut out, table) = (Effects::new(), self.control.placement().table());
+            let known = table.and_then(|table| table.shard(shard));
+            let follows = known.is_some_and(|it| it.leader == Some(suspect) && it.replicas.contains(&me));
+            wake_followers(table, me, suspect, &mut out);
+            let wakes = out.take_others().any(|it| matches!(it, Effect::CheckLeadership(id) if id == shard));
+            require(wakes == follows, || format!("{case}: a suspicion wakes a replica: {wakes}"))?;
         }
         Ok(())
     }

@@ -1,5 +1,8 @@
 //! The state that the shards of an engine share: one disk, one write batch, one view of the cluster.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -55,27 +55,3 @@ impl FullPeers {
         full > 0 && voters - full <= voters / 2
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use gritmesh_runtime::Epoch;
-    use gritmesh_sharding::{MemberRole, ReplicaId};
-
-    use super::*;
-
-    #[test]
-    fn a_joint_configuration_needs_room_in_both_majorities() {
-        use MemberRole::{Entering, Leaving, Voter};
-        let roles = [(1, Voter), (2, Leaving), (3, Leaving), (4, Entering), (5, Entering)];
-        let member = |(id, role)| ShardMember { node: NodeId([id; 32]), replica: ReplicaId(id.into()), role };
-        let config = Config { epoch: Epoch(2), members: roles.map(member).into(), joint: true };
-        let lacks = |full: &[u8]| {
-            let mut peers = FullPeers::new(Duration::from_secs(5));
-            full.iter().for_each(|id| peers.update(Instant::ZERO, NodeId([*id; 32]), true));
-            peers.lack_majority(Instant::ZERO, &config)
-        };
-        assert!(lacks(&[2, 3]), "the old voters");
-        assert!(lacks(&[4, 5]), "the new voters");
-        assert!(!lacks(&[2, 4]), "two of three have room in both sets");
-    }
-}

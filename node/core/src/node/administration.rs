@@ -50,11 +50,13 @@ pub(super) async fn send(
 /// Answers a query about an actor, or executes a command.
 pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
     let Envelope { header, payload } = envelope;
+    let request = payload.encode().and_then(|arguments| ActorRequest::read(&header.method, arguments));
     let known = node.hosting.type_of(&header.address);
-    if known.is_some_and(|actor_type| !actor_type.info().durable) {
+    if known.is_some_and(|actor_type| !actor_type.info().durable)
+        && !request.as_ref().is_ok_and(clears_stored_work)
+    {
         return payload.answer(Err(admin::volatile(&header.address)));
     }
-    let request = payload.encode().and_then(|arguments| ActorRequest::read(&header.method, arguments));
     let is_message = matches!(request, Ok(ActorRequest::Command(ActorCommand::Send { .. })));
     // `Resume` counts as freeing space, because a paused actor must be resumed before it can be deleted.
     let frees_space =
@@ -78,6 +80,18 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
         Ok(None) if is_message => payload.answer(Ok(admin::done_before())),
         Ok(None) => payload.answer(Ok(admin::done())),
         Err(failure) => payload.answer(Err(failure)),
+    }
+}
+
+/// Whether a request serves to remove messages or tombstones. A durable build may have left them, so the request is
+/// also accepted for a volatile type.
+const fn clears_stored_work(request: &ActorRequest) -> bool {
+    match request {
+        ActorRequest::Query(query) => matches!(query, ActorQuery::Letters | ActorQuery::Waits { .. }),
+        ActorRequest::Command(command) => {
+            matches!(command, ActorCommand::Skip { .. } | ActorCommand::DropLetter { .. })
+        }
+        ActorRequest::Released(_) => true,
     }
 }
 

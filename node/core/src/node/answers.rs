@@ -67,7 +67,7 @@ pub(super) async fn answer(
             Ok(NodeAnswer::Found(search::page(node, &query, &expression, limit as usize).await))
         }
         NodeRequest::Reminders { query, limit } => {
-            Ok(NodeAnswer::Reminders(reminders::page(node, &query, limit as usize).await))
+            Ok(NodeAnswer::Reminders(reminders::page(node, &query, limit as usize).await?))
         }
         NodeRequest::InMemory { actor } => {
             let address = ActorAddress::from_key(&actor);

@@ -1,6 +1,9 @@
 //! The node's view of its cluster: the members, and the location of each shard. Control publishes both. Readers
 //! need not lock a machine.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

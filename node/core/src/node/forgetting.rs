@@ -10,6 +10,9 @@
 //! These rounds read the same heads as the rounds of the cuts, but have their own position. They wait while an actor's
 //! senders answer, and the cuts must not wait for that.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -229,25 +232,4 @@ async fn make_step(node: &Node, address: &ActorAddress, released: ReleasedPeers)
     }
     node.metrics.storage.forgotten_peers.inc_by(count);
     Some(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn attempts_become_rarer_up_to_the_limit_and_a_success_resets_them() {
-        let actor = ActorKey::of(&ActorAddress::new("office", "o").unwrap());
-        let (mut postponed, mut attempts) = (PostponedActors::default(), Vec::new());
-        for round in 1..=20 {
-            postponed.begin_round();
-            if postponed.is_due(&actor) {
-                attempts.push(round);
-                if round != 16 {
-                    postponed.postpone(&actor, 4);
-                }
-            }
-        }
-        assert_eq!(attempts, [1, 2, 4, 8, 12, 16, 17, 18, 20]);
-    }
 }

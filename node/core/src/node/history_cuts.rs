@@ -20,6 +20,9 @@
 //! The same task finds the deleted actors that can be [purged](super::purges), and starts the
 //! [forgetting](super::forgetting) of peers.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -367,29 +370,5 @@ mod tests {
             round.next_pause(removed, &CutLimits::default()).as_millis()
         });
         assert_eq!(pauses_ms, [50, 1_000, 1_000, 50]);
-    }
-
-    #[test]
-    fn a_dry_run_does_not_log_every_round() {
-        let mut round = Round::default();
-        for steps in [0, 5, 5, 5] {
-            round.excess = (1, steps, 100);
-            round.end_if_complete(Instant::ZERO);
-        }
-        let omitted = round.excess_lines.next_line(Instant::ZERO + Duration::from_secs(60));
-        assert_eq!(omitted, Some(2));
-    }
-
-    #[test]
-    fn ages_are_read_once_in_each_period() {
-        let rounds_that_read = |age: Duration| {
-            let round = |second: u64| Round {
-                begun_unix_ms: (second * 1_000, second * 1_000 + 1_000),
-                ..Round::default()
-            };
-            (0..640).filter(|second| round(*second).reads_age(age, Duration::from_secs(1))).count()
-        };
-        let ages = [0, 60, 640, u64::MAX].map(Duration::from_secs);
-        assert_eq!(ages.map(rounds_that_read), [640, 640, 64, 10]);
     }
 }

@@ -1,5 +1,8 @@
 //! The stages of a node's life: it receives its shards, may drain, leaves the cluster, and stops.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -51,8 +54,8 @@ impl Lifecycle {
     /// `is_settled` returns whether it holds them now.
     pub(super) fn has_settled(&self, is_settled: impl FnOnce() -> bool) -> bool {
         let settled = self.settled.load(Ordering::Relaxed) || is_settled();
-        self.settled.store(settled, Ordering::Relaxed);
-        settled
+        // Another thread may have set the flag meanwhile.
+        self.settled.fetch_or(settled, Ordering::Relaxed) || settled
     }
 
     /// Starts a drain, or forces the current one. Returns a latch that is set when the drain ends or is cancelled.

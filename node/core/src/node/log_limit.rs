@@ -26,21 +26,3 @@ impl LogLimit {
         Some(std::mem::take(&mut self.suppressed))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn some_lines_are_logged_and_the_rest_is_counted() {
-        let mut failed_lines = LogLimit::default();
-        let start = Instant::ZERO;
-        assert_eq!(failed_lines.next_line(start), Some(0));
-        assert_eq!(
-            (failed_lines.next_line(start), failed_lines.next_line(start + LOG_PERIOD / 2)),
-            (None, None)
-        );
-        assert_eq!(failed_lines.next_line(start + LOG_PERIOD), Some(2));
-        assert_eq!(failed_lines.next_line(start + LOG_PERIOD * 3), Some(0));
-    }
-}

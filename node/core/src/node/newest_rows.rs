@@ -10,6 +10,9 @@
 //! **Deliberately absent.** The states of actors are not read this way, because an actor is loaded only after its last
 //! step is on the disk.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -30,6 +33,27 @@ impl<'a> NewestRows<'a> {
         let changes = node.machines.peek_engines(|engine| engine.unwritten(table)).flatten().collect();
         Self { disk: &*node.environment.disk, table, changes }
     }
+
+    /// Reads the disk around the deleted ranges, because each of them may hide any number of rows.
+    fn scan_around_deleted(&self, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
+        // The empty range ends the last part that is read.
+        let mut deleted = vec![(range.end, range.end)];
+        for change in &self.changes {
+            if let Change::DeleteRange { from, to, .. } = change {
+                deleted.push((from.as_slice(), to.as_slice()));
+            }
+        }
+        deleted.sort_unstable();
+        let (mut rows, mut start) = (Vec::new(), range.start);
+        for (from, to) in deleted {
+            let end = from.min(range.end);
+            if start < end && rows.len() < limit {
+                rows.extend(self.disk.scan(self.table, start..end, limit - rows.len())?);
+            }
+            start = start.max(end).max(to);
+        }
+        Ok(rows)
+    }
 }
 
 impl Reads for NewestRows<'_> {
@@ -44,7 +68,7 @@ impl Reads for NewestRows<'_> {
             return self.disk.scan(table, range, limit);
         }
         // More rows than `limit` are read, because the changes may delete some of them.
-        let read = self.disk.scan(table, range.clone(), limit.saturating_add(self.changes.len()))?;
+        let read = self.scan_around_deleted(range.clone(), limit.saturating_add(self.changes.len()))?;
         let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = read.into_iter().collect();
         for change in &self.changes {
             match change {
@@ -60,59 +84,5 @@ impl Reads for NewestRows<'_> {
             }
         }
         Ok(rows.into_iter().take(limit).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::disk_tables;
-
-    /// A disk with the rows 1, 3, 5 and 7 in every table.
-    struct OddRows;
-
-    impl Reads for OddRows {
-        fn get(&self, _: Table, _: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
-            unreachable!("rows are read by `scan`")
-        }
-
-        fn scan(&self, _: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
-            let rows = [1, 3, 5, 7].map(|key| (vec![key], vec![0])).into_iter();
-            Ok(rows.filter(|(key, _)| range.contains(&key.as_slice())).take(limit).collect())
-        }
-    }
-
-    fn newest(changes: &[Change]) -> NewestRows<'static> {
-        NewestRows { disk: &OddRows, table: disk_tables::PAUSED, changes: changes.to_vec() }
-    }
-
-    fn keys(rows: &NewestRows<'_>, range: Range<u8>, limit: usize) -> Vec<u8> {
-        let found = rows.scan(disk_tables::PAUSED, &[range.start][..]..&[range.end][..], limit).unwrap();
-        found.into_iter().map(|(key, _)| key[0]).collect()
-    }
-
-    #[test]
-    fn later_changes_apply_in_order() {
-        let put = |key: u8| Change::put(disk_tables::PAUSED, [key], [9].as_slice());
-        let delete = |key: u8| Change::delete(disk_tables::PAUSED, [key]);
-        let rows = newest(&[put(2), put(4), delete(4), delete(3), put(3), delete(1), put(9)]);
-        assert_eq!(keys(&rows, 0..9, 10), [2, 3, 5, 7]);
-        assert_eq!(keys(&rows, 0..9, 3), [2, 3, 5], "a deleted row takes no place");
-        assert_eq!(rows.get(disk_tables::PAUSED, &[3]).unwrap(), Some(vec![9]));
-        assert_eq!(rows.get(disk_tables::PAUSED, &[4]).unwrap(), None);
-        assert_eq!(rows.get(disk_tables::PAUSED, &[5]).unwrap(), Some(vec![0]));
-    }
-
-    #[test]
-    fn a_deleted_range_hides_earlier_rows_and_no_later_ones() {
-        let range = Change::DeleteRange { table: disk_tables::PAUSED, from: vec![3], to: vec![7] };
-        let put = |key: u8| Change::put(disk_tables::PAUSED, [key], [9].as_slice());
-        assert_eq!(keys(&newest(&[put(4), range, put(5)]), 0..9, 10), [1, 5, 7]);
-    }
-
-    #[test]
-    fn other_tables_are_read_from_the_disk() {
-        let rows = newest(&[Change::delete(disk_tables::PAUSED, [1])]);
-        assert_eq!(rows.scan(disk_tables::HEAD, &[0][..]..&[9][..], 1).unwrap(), [(vec![1], vec![0])]);
     }
 }

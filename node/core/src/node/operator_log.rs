@@ -82,7 +82,9 @@ impl OperatorLog {
         let now = self.clock.now();
         let mut warned = self.detours_warned.lock();
         warned.retain(|_, at| now - *at < WARN_PAUSE);
-        warned.insert(peer, now).is_none()
+        let is_due = !warned.contains_key(&peer);
+        warned.entry(peer).or_insert(now);
+        is_due
     }
 
     /// Records that a connection attempt of this node was refused.

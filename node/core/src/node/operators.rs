@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 
 use super::cluster_view::shards;
 use super::{
-    DynamicCall, Node, administration, all_nodes, any_node, disk_usage, gauges, leaving, readiness, report,
-    requests, search, stored, stuck,
+    DynamicCall, Node, administration, all_nodes, any_node, disk_usage, gauges, leaving, readiness,
+    reminders, report, requests, search, stored, stuck,
 };
 use crate::admin::{self, ActorCommand, ActorQuery};
 use crate::engine::ReplicaReport;
@@ -176,7 +176,7 @@ impl Node {
     /// `limit` entries, and fewer if they would be too large for one answer.
     ///
     /// # Errors
-    /// If the node cannot be reached, does not answer in time, or refuses the request.
+    /// If the node cannot be reached, does not answer in time, refuses the request, or cannot read a reminder.
     pub async fn reminders_of(
         &self,
         node: NodeId,
@@ -187,7 +187,7 @@ impl Node {
         requests::refuse_older(self, node, "this request")?;
         let request = NodeRequest::Reminders { query: query.clone(), limit: bounded(limit) };
         let page = |answer| if let NodeAnswer::Reminders(page) = answer { Some(page) } else { None };
-        any_node::ask_for(self, node, request, timeout, page).await
+        any_node::ask_for(self, node, request, timeout, page).await.map_err(reminders::translated)
     }
 
     /// Stuck work in the shards that `node` leads, oldest first. `node` may be this node. The page has at most `limit`

@@ -16,6 +16,9 @@
 //! actors. An order for commands that different nodes run at the same time: a shard has no conditional write of a pause,
 //! so one such command may undo the other.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -279,77 +282,5 @@ impl Persistence for RestrictedActor {
 
     fn commit(&mut self, step: Option<Draft>, on_commit: OnCommit) {
         self.stored.commit(step, on_commit);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use gritmesh_runtime::{Epoch, ShardId, Token};
-
-    use super::*;
-
-    fn shards(count: u32) -> Vec<Shard> {
-        let size = u64::MAX / u64::from(count);
-        let start = |number: u32| Token(u64::from(number) * size);
-        let shard = |number: u32| Shard {
-            id: ShardId(number),
-            start: start(number),
-            end: if number + 1 == count { Token(u64::MAX) } else { Token(start(number + 1).0 - 1) },
-            term: 0,
-            epoch: Epoch(0),
-            leader: None,
-            replicas: Vec::new(),
-        };
-        (0..count).map(shard).collect()
-    }
-
-    fn named(name: &str) -> Option<MethodNames<'_>> {
-        Some(MethodNames { name, aliases: &[] })
-    }
-
-    #[test]
-    fn a_method_is_paused_and_resumed_under_any_of_its_names() {
-        let aliases = ["charge".to_owned()];
-        let names = [named("charge"), Some(MethodNames { name: "collect", aliases: &aliases })];
-        for (paused, resumed) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
-            let mut pauses = TypePauses::default();
-            pauses.set(names[paused], Some("first"));
-            assert!(names.iter().all(|method| pauses.has(*method)) && !pauses.has(named("refund")));
-            pauses.set(names[resumed], Some("again"));
-            assert_eq!(pauses.clone().into_list().map(|(_, reason)| reason).collect::<Vec<_>>(), ["again"]);
-            pauses.set(names[resumed], None);
-            assert!(pauses.is_empty(), "{pauses:?}");
-        }
-    }
-
-    #[test]
-    fn each_shard_has_a_marker_of_its_own() {
-        for count in [1, 3, 64] {
-            let (shards, paused) = (shards(count), PausedTypes::default());
-            let markers = markers("order", &shards);
-            assert_eq!(markers.len(), shards.len());
-            for (shard, marker) in shards.iter().zip(&markers) {
-                assert!((shard.start..=shard.end).contains(&marker.token()) && is_marker(marker));
-                assert_eq!(paused.marker_for(marker, &shards).as_ref(), Some(marker));
-            }
-        }
-    }
-
-    #[test]
-    fn pauses_are_read_as_they_are_written_and_have_a_limit() {
-        let mut pauses = TypePauses::default();
-        assert!(pauses.is_empty() && TypePauses::read("no pauses").is_empty());
-        pauses.set(named("charge"), Some("it charges \"twice\""));
-        pauses.set(None, Some("an audit"));
-        assert_eq!(TypePauses::read(&pauses.to_text().unwrap()), pauses);
-        let listed: Vec<_> = pauses.clone().into_list().map(|(method, _)| method).collect();
-        assert_eq!(listed, [None, Some("charge".to_owned())]);
-        assert!(pauses.has(None) && pauses.has(named("charge")) && !pauses.has(named("refund")));
-        pauses.set(named("refund"), Some(&"x".repeat(DETAIL_BYTES_MAX)));
-        assert_eq!(pauses.to_text().unwrap_err().code, FailureCode::TooLarge);
-        pauses.set(named("refund"), None);
-        assert!(pauses.to_text().is_ok());
-        pauses.set(None, None);
-        assert!(pauses.is_empty());
     }
 }

@@ -14,7 +14,7 @@ use super::Node;
 use super::newest_rows::NewestRows;
 use crate::admin::yield_once;
 use crate::disk_tables;
-use crate::requests::LISTED_BYTES_MAX;
+use crate::requests::{LISTED_BYTES_MAX, NodeRefusal, NodeRequestError};
 use crate::status::{ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus};
 
 /// The maximum number of rows that are read for one page, including those that do not match.
@@ -27,8 +27,12 @@ const READ_AT_ONCE: usize = 500;
 const FIXED_BYTES: usize = 64;
 
 /// The reminders that match a query, in the shards that a node leads. The page has at most `limit` entries, and
-/// fewer if they would be too large for one envelope.
-pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> ReminderPage {
+/// fewer if they would be too large for one envelope. Fails if a row cannot be read, because a page cannot report a gap.
+pub(super) async fn page(
+    node: &Node,
+    query: &ReminderQuery,
+    limit: usize,
+) -> Result<ReminderPage, NodeRefusal> {
     let mut page = ReminderPage { reminders: Vec::new(), scanned_to: None };
     let after = query.after.as_ref().and_then(row_key);
     let (newest, limits) = (NewestRows::of(node, disk_tables::REMINDER), &node.options.limits.shard.read);
@@ -39,10 +43,10 @@ pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> Re
         let mut from = after.map(|after| [after, &[0]].concat());
         loop {
             let read = pending_reminders(&newest, tokens, from.as_deref(), READ_AT_ONCE, limits);
-            let (reminders, next) = read.unwrap_or_else(|error| {
+            let (reminders, next) = read.map_err(|error| {
                 tracing::warn!(%error, "the reminders of a shard cannot be read");
-                (Vec::new(), None)
-            });
+                NodeRefusal::Malformed { detail: format!("its reminders cannot be read: {error}") }
+            })?;
             for reminder in reminders {
                 scanned += 1;
                 if fits(query, &reminder) {
@@ -52,7 +56,7 @@ pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> Re
                 }
                 if page.reminders.len() >= limit || scanned >= SCANNED_MAX || bytes >= LISTED_BYTES_MAX {
                     page.scanned_to = Some(position(&reminder));
-                    return page;
+                    return Ok(page);
                 }
             }
             if next.is_none() {
@@ -62,7 +66,18 @@ pub(super) async fn page(node: &Node, query: &ReminderQuery, limit: usize) -> Re
             yield_once().await;
         }
     }
-    page
+    Ok(page)
+}
+
+/// Restores the meaning of a failure of [`page`]. It travels as `Malformed`, because earlier releases can decode no
+/// better refusal, but the request is not at fault.
+pub(super) fn translated(error: NodeRequestError) -> NodeRequestError {
+    match error {
+        NodeRequestError::Refused { name, refusal: NodeRefusal::Malformed { detail } } => {
+            NodeRequestError::NoAnswer { name, detail }
+        }
+        other => other,
+    }
 }
 
 /// The tokens of the shards that a node leads and that may have matching reminders, in order.

@@ -40,10 +40,14 @@ pub(super) fn extract<T>(
     })
 }
 
-/// Fails if the asked node runs an older release, which could not decode the request and would never answer.
+/// Fails if the asked node is unknown, or runs an older release, which could not decode the request and would never
+/// answer.
 pub(super) fn refuse_older(node: &Node, asked: NodeId, what: &str) -> Result<(), NodeRequestError> {
     if asked == node.info.node_id || node.cluster.announces_build(asked) {
         return Ok(());
+    }
+    if !node.cluster.members().members.contains_key(&asked) {
+        return Err(NodeRequestError::Unknown { node: asked });
     }
     let detail = format!("its version of Gritmesh does not know {what}");
     let (name, refusal) = (node.cluster.name_of(asked), NodeRefusal::Malformed { detail });

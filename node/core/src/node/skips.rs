@@ -83,27 +83,3 @@ impl Skips {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_stays_until_newer_ones_replace_it() {
-        let [a, b] = ["a", "b"].map(|id| ActorAddress::new("counter", id).unwrap());
-        let skips = Skips::default();
-        assert!(!skips.contains(&a, Some(&b), 7));
-        skips.add(&a, Some(b.clone()), 7);
-        assert!(!skips.contains(&a, Some(&b), 8) && !skips.contains(&b, Some(&a), 7));
-        assert!(!skips.contains(&a, None, 7), "message 7 from outside is another one");
-        for _ in 0..=SKIPPED_MAX {
-            skips.add(&a, Some(b.clone()), 7);
-        }
-        assert!(skips.contains(&a, Some(&b), 7), "a repeated request takes no room");
-        for number in 0..=SKIPPED_MAX as u64 {
-            skips.add(&a, None, number);
-        }
-        assert!(!skips.contains(&a, Some(&b), 7));
-        assert!(!skips.contains(&a, None, 0) && skips.contains(&a, None, 1));
-    }
-}

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, NodeId, Reads, Table, Token};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, NodeId, Reads, Table, Token};
 use gritmesh_shard::{
     ActorKey, PausedRow, RefusedReminder, RowPage, ShardStateError, StoredDeadLetter, WaitingMessage,
     dead_letters_page, paused_page, pending_of_pair,
@@ -160,6 +160,9 @@ impl Oldest<'_> {
     }
 
     fn into_page(self, is_partial: bool) -> StuckPage {
+        // A message whose row cannot be read may need any build.
+        let lacks_method = |it: &StuckStatus| it.kind == StuckKind::Message && it.method.is_none();
+        let is_partial = is_partial || self.found.values().any(lacks_method);
         let mut bytes = 0;
         let fits = |status: &StuckStatus| {
             bytes += status.actor.len() + status.detail.len() + FIXED_BYTES;
@@ -250,16 +253,10 @@ fn since(node: &Node, found: &Found) -> u64 {
     match found {
         Found::Paused(_, row) | Found::PausedType(_, _, row) => row.time_unix_ms,
         Found::Letter(letter) => letter.row.time_unix_ms,
-        Found::Message(message) => unix_ms_of(&*node.environment.clock, message.since),
+        Found::Message(message) => node.ticker.unix_ms_of(message.since),
         Found::Reminder(refused) => refused.reminder.row.due_unix_ms,
         Found::Unreadable(_, unreadable) => unreadable.since_unix_ms,
     }
-}
-
-/// Converts a past instant to wall-clock time. The result is wrong if the wall clock has jumped since.
-fn unix_ms_of(clock: &dyn Clock, past: Instant) -> u64 {
-    let ago = clock.now().saturating_since(past).as_millis();
-    clock.unix_time().0.saturating_sub(u64::try_from(ago).unwrap_or(u64::MAX))
 }
 
 fn status(node: &Node, found: Found) -> StuckStatus {
@@ -325,7 +322,7 @@ fn failure_of(message: &WaitingMessage) -> &Failure {
 }
 
 /// The method that a message calls. It is read from the disk; `None` if the message was acknowledged and is
-/// no longer stored.
+/// no longer stored, or cannot be read.
 fn method_of(node: &Node, message: &WaitingMessage) -> Option<String> {
     let (sender, receiver) = (ActorKey::of(&message.pair.sender), ActorKey::of(&message.pair.receiver));
     let read = |reads: &dyn Reads| {

@@ -48,6 +48,11 @@ impl Ticker {
         *last
     }
 
+    /// See [`SteadyClock::unix_ms_of`].
+    pub(super) fn unix_ms_of(&self, past: Instant) -> u64 {
+        self.steady.unix_ms_of(past)
+    }
+
     /// Updates the clocks.
     pub(super) fn pass(&self, now: Instant) {
         self.coarse_seconds.store(seconds_of(now), Ordering::Relaxed);
@@ -57,34 +62,4 @@ impl Ticker {
 
 fn seconds_of(now: Instant) -> u32 {
     u32::try_from(now.as_nanos() / 1_000_000_000).unwrap_or(u32::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use gritmesh_testkit::ManualClock;
-
-    use super::*;
-
-    #[test]
-    fn arrivals_keep_their_order_unless_the_clock_jumps_back() {
-        let ticker =
-            Ticker::new(Arc::new(SteadyClock::new(Arc::new(ManualClock::default()), Duration::ZERO)));
-        let start = 10 * CORRECTION_NS;
-        let arrivals = [start, start, start - CORRECTION_NS / 2, start + 9_000, start - CORRECTION_NS];
-        let expected = [start, start + 1_000, start + 2_000, start + 9_000, start - CORRECTION_NS];
-        assert_eq!(arrivals.map(|now| ticker.arrive(now)), expected);
-    }
-
-    #[test]
-    fn the_first_second_is_as_long_as_the_others() {
-        let clock = Arc::new(ManualClock::default());
-        clock.advance(Duration::from_secs(500));
-        let ticker = Ticker::new(Arc::new(SteadyClock::new(Arc::clone(&clock) as _, Duration::ZERO)));
-        let first = ticker.elapsed_seconds();
-        clock.advance(Duration::from_secs(1));
-        ticker.pass(clock.now());
-        assert_eq!(ticker.elapsed_seconds(), first + 1);
-    }
 }

@@ -49,39 +49,3 @@ impl UnreadableActors {
         self.0.iter().map(|(actor, unreadable)| (actor.clone(), unreadable.clone())).collect()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use gritmesh_runtime::FailureCode;
-
-    use super::*;
-
-    fn actor(number: u64) -> ActorAddress {
-        ActorAddress::new("order", &number.to_string()).unwrap()
-    }
-
-    fn unfit(detail: &str) -> Failure {
-        Failure::new(FailureCode::UnfitState, detail)
-    }
-
-    #[test]
-    fn an_actor_is_listed_with_its_last_failure_until_it_is_loaded() {
-        let mut actors = UnreadableActors::default();
-        actors.add(5, &actor(1), unfit("a"));
-        actors.add(9, &actor(1), unfit("b"));
-        actors.add(9, &actor(2), unfit("c"));
-        actors.remove(&actor(2));
-        actors.remove(&actor(3));
-        assert_eq!(actors.list(), [(actor(1), Unreadable { since_unix_ms: 5, failure: unfit("b") })]);
-    }
-
-    #[test]
-    fn the_list_is_bounded_and_keeps_the_newest() {
-        let mut actors = UnreadableActors::default();
-        let last = LISTED_MAX as u64 + 1;
-        (0..=last).for_each(|number| actors.add(number, &actor(number), unfit("a")));
-        let mut since: Vec<u64> = actors.list().iter().map(|(_, known)| known.since_unix_ms).collect();
-        since.sort_unstable();
-        assert_eq!((since.len(), since[0], since.last()), (LISTED_MAX, 2, Some(&last)));
-    }
-}

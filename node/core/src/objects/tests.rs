@@ -190,30 +190,6 @@ fn a_claim_does_not_replace_its_piece() {
 }
 
 #[test]
-fn a_stored_piece_counts_while_it_is_written_again() {
-    let mut scenario = Scenario::new(ObjectLimits::PRODUCTION);
-    scenario.store(PEER, 1, &claim(1, 1));
-    scenario.persist();
-    scenario.store(PEER, 2, &claim(1, 2));
-    scenario.store(PEER, 3, &claim(2, 2));
-    assert_eq!(scenario.offer(OTHER, &[&claim(1, 3), &claim(2, 3)]), [Holding::Has, Holding::Expects]);
-    assert!(scenario.disk.rows().contains_key(&(disk_tables::PIECE, claim_key(&claim(1, 3)))));
-}
-
-#[test]
-fn a_piece_that_the_disk_shows_early_is_confirmed_only_after_a_later_write() {
-    let mut scenario = Scenario::new(ObjectLimits::PRODUCTION);
-    scenario.store(PEER, 1, &claim(1, 1));
-    scenario.disk.apply(&scenario.writes[0].batch.changes);
-    scenario.handle(asked(OTHER, 2, Question::Offer { claims: [claim(1, 1)].into() }));
-    assert!(scenario.answers.is_empty());
-    scenario.persist();
-    assert_eq!(scenario.answers, [(PEER, 1, Answer::Stored)]);
-    scenario.persist();
-    assert_eq!(scenario.answers[1], (OTHER, 2, Answer::Offered(vec![Holding::Has])));
-}
-
-#[test]
 fn a_damaged_or_deleted_copy_does_not_count_while_the_piece_is_written_again() {
     let (old, new) = (claim(1, 1), claim(1, 2));
     for is_damaged in [true, false] {

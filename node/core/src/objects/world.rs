@@ -54,6 +54,8 @@ struct Question {
     claims: Vec<Claim>,
     /// The claims that were released since the request. The answer promises nothing about them.
     released: BTreeSet<Claim>,
+    /// Whether the holder has an intact copy of a piece, as far as that is certain at the time of the request.
+    intact: BTreeMap<Piece, bool>,
 }
 
 struct World {
@@ -73,11 +75,13 @@ struct World {
 
 struct SlowDisk {
     tables: MemoryDisk,
-    /// Whether writes fail in this run.
+    /// The rows that survive a power failure. Reads may show a write before it has ended.
+    synced: MemoryDisk,
+    /// Whether writes and reads of pieces fail in this run.
     fails: bool,
     waiting: VecDeque<Persist>,
     /// The results of writes that the holder does not know yet.
-    ended: VecDeque<(u64, Result<(), DiskError>)>,
+    ended: VecDeque<(Persist, Result<(), DiskError>)>,
 }
 
 impl SlowDisk {
@@ -86,12 +90,12 @@ impl SlowDisk {
     }
 
     fn write(&mut self, rng: &mut Rng) {
-        let Some(Persist { number, batch }) = self.waiting.pop_front() else { return };
+        let Some(write) = self.waiting.pop_front() else { return };
         if self.fails && rng.chance(0.2) {
-            return self.ended.push_back((number, Err(DiskError::Overloaded)));
+            return self.ended.push_back((write, Err(DiskError::Overloaded)));
         }
-        self.tables.apply(&batch.changes);
-        self.ended.push_back((number, Ok(())));
+        self.tables.apply(&write.batch.changes);
+        self.ended.push_back((write, Ok(())));
     }
 }
 
@@ -108,7 +112,13 @@ impl World {
             now: Instant::ZERO,
             limits,
             holder: Holder::new(Arc::new(tables.clone()), limits),
-            disk: SlowDisk { tables, fails, waiting: VecDeque::new(), ended: VecDeque::new() },
+            disk: SlowDisk {
+                tables,
+                synced: MemoryDisk::read_only(),
+                fails,
+                waiting: VecDeque::new(),
+                ended: VecDeque::new(),
+            },
             claims: claims(),
             last_question: 0,
             questions: BTreeMap::new(),
@@ -135,15 +145,18 @@ impl World {
         Ok(())
     }
 
-    fn ask(&mut self, from: NodeId, claims: Vec<Claim>) -> u64 {
+    fn ask(&mut self, from: NodeId, claims: Vec<Claim>, unreadable: &BTreeSet<Piece>) -> u64 {
+        let mut intact: BTreeMap<_, _> = self.promised.iter().map(|it| (it.piece.clone(), true)).collect();
+        intact.extend(unreadable.iter().map(|piece| (piece.clone(), false)));
         self.last_question += 1;
-        self.questions.insert(self.last_question, Question { from, claims, released: BTreeSet::new() });
+        self.questions
+            .insert(self.last_question, Question { from, claims, released: BTreeSet::new(), intact });
         self.last_question
     }
 
     /// Returns the answer if the holder gives it at once.
     fn store(&mut self, from: NodeId, claim: Claim) -> Result<Option<Answer>, String> {
-        let number = self.ask(from, vec![claim.clone()]);
+        let number = self.ask(from, vec![claim.clone()], &BTreeSet::new());
         let answer = self.holder.store(from, number, claim, vec![7; PIECE_BYTES].into());
         let is_right = self.disk.tables.has_room() != (answer == Some(Answer::Full));
         require(is_right, || format!("only a full disk refuses a piece as full, and always: {answer:?}"))?;
@@ -152,8 +165,10 @@ impl World {
 
     /// Returns the answer if the holder gives it at once.
     fn offer(&mut self, from: NodeId, claims: Vec<Claim>) -> Result<Option<Answer>, String> {
-        let number = self.ask(from, claims.clone());
-        let answer = self.holder.offer(self.now, from, number, (&claims, &BTreeSet::new()));
+        let damaged = claims.iter().filter(|_| self.disk.fails && self.rng.chance(0.2));
+        let unreadable: BTreeSet<Piece> = damaged.map(|claim| claim.piece.clone()).collect();
+        let number = self.ask(from, claims.clone(), &unreadable);
+        let answer = self.holder.offer(self.now, from, number, (&claims, &unreadable));
         answer.iter().try_for_each(|answer| self.check_answer(from, number, answer)).map(|()| answer)
     }
 
@@ -178,7 +193,10 @@ impl World {
     }
 
     fn end_write(&mut self) -> Checked {
-        let Some((number, result)) = self.disk.ended.pop_front() else { return Ok(()) };
+        let Some((Persist { number, batch }, result)) = self.disk.ended.pop_front() else { return Ok(()) };
+        if result.is_ok() {
+            self.disk.synced.apply(&batch.changes);
+        }
         for done in self.holder.handle_persisted(number, &result) {
             match done {
                 Done::Answered { to, number, answer } => self.check_answer(to, number, &answer)?,
@@ -190,12 +208,23 @@ impl World {
 
     fn check_answer(&mut self, to: NodeId, number: u64, answer: &Answer) -> Checked {
         let question = self.questions.remove(&number).filter(|question| question.from == to);
-        let Question { claims, released, .. } = question.ok_or("an answer has no question")?;
+        let Question { claims, released, intact, .. } = question.ok_or("an answer has no question")?;
         let confirmed = |at: usize| match answer {
             Answer::Stored => true,
             Answer::Offered(holdings) => holdings.get(at) == Some(&Holding::Has),
             _ => false,
         };
+        for (at, claim) in claims.iter().enumerate() {
+            let has = intact.get(&claim.piece).filter(|_| matches!(answer, Answer::Offered(_)));
+            require(has.is_none_or(|has| *has == confirmed(at)), || {
+                format!("piece {at} of an offer is intact: {has:?}, but the answer is {answer:?}")
+            })?;
+            let is_synced =
+                matches!(self.disk.synced.get(disk_tables::PIECE, &claim_key(claim)), Ok(Some(_)));
+            require(is_synced || !confirmed(at) || released.contains(claim), || {
+                format!("{claim:?} is confirmed before its write has ended")
+            })?;
+        }
         let promised =
             claims.into_iter().enumerate().filter(|(at, it)| confirmed(*at) && !released.contains(it));
         self.promised.extend(promised.map(|(_, claim)| claim));

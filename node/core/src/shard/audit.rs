@@ -1,6 +1,7 @@
 //! Checks after a batch that the parts of a shard agree, and that no work waits for a wake-up that will not come.
 
 pub(crate) mod commits_world;
+pub(crate) mod leader_world;
 
 use gritmesh_runtime::Instant;
 use gritmesh_testkit::{Audit, Checked, require_all};

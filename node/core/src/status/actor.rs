@@ -118,32 +118,3 @@ impl MessageStatus {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use gritmesh_runtime::{Failure, FailureCode};
-    use gritmesh_shard::DeadLetterRow;
-
-    use super::*;
-
-    #[test]
-    fn only_a_long_list_of_letters_has_shortened_details() {
-        let letter = |sequence| StoredDeadLetter {
-            receiver: "account/alice".parse().unwrap(),
-            sender: None,
-            sequence,
-            row: DeadLetterRow {
-                id: ObjectId::from_bytes([0; 32]),
-                time_unix_ms: 0,
-                method: "pay".to_owned(),
-                failure: Failure::new(FailureCode::ActorError, "ä".repeat(2_048)),
-                arguments: None,
-                reminder: None,
-            },
-        };
-        let letters: Vec<StoredDeadLetter> = (0..1_500).map(letter).collect();
-        assert_eq!(LetterStatus::list(&letters[..100])[0].detail, letters[0].row.failure.detail);
-        let bytes: usize = LetterStatus::list(&letters).iter().map(|letter| letter.detail.len()).sum();
-        assert!((FRAME_BYTES_MAX / 8..=FRAME_BYTES_MAX / 4).contains(&bytes), "{bytes}");
-    }
-}

@@ -91,19 +91,3 @@ impl FromStr for ReminderPosition {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_position_is_read_from_its_text() {
-        for (actor, name) in [("order/7", "renew"), ("acme:order/a-b c", "5-x"), ("order/é", "")] {
-            let position = ReminderPosition { actor: actor.to_owned(), name: name.to_owned() };
-            assert_eq!(position.to_string().parse(), Ok(position));
-        }
-        for bad in ["", "order/7", "99-order/7", "5-order/7", "7-order/é"] {
-            assert!(bad.parse::<ReminderPosition>().is_err(), "{bad}");
-        }
-    }
-}

@@ -1,13 +1,28 @@
-//! A simulated world for three small parts of a node: latches, leases, and the records about the node itself.
+//! A simulated world for small parts of a node. Each is compared with a model, in states that a cluster seldom reaches.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
-use gritmesh_runtime::{Change, ClusterId, Epoch, Incarnation, Instant, NodeId, Rng, Seed, ShardId};
+use gritmesh_actor::KeptHistory;
+use gritmesh_runtime::{Change, Clock, ClusterId, Epoch, Incarnation, Instant, NodeId, Rng, Seed, ShardId};
 use gritmesh_sharding::{SHARDS_MAX, ShardTable};
-use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
+use gritmesh_testkit::{Checked, ManualClock, MemoryDisk, pick, require};
 
+use super::reports;
+use crate::engine::context::world::{check_peers, check_writer};
 use crate::latch::Latch;
 use crate::leases::Leases;
+use crate::node::cluster_view::world::check_cluster_view;
+use crate::node::forgetting::world::check_postponements;
+use crate::node::history_cuts::world::check_pace_of_rounds;
+use crate::node::lifecycle::world::check_lifecycle;
+use crate::node::newest_rows::world::check_newest_rows;
+use crate::options::NodeOptions;
+use crate::outages::world::check_outages;
 use crate::records;
+use crate::shard::audit::leader_world::{check_kept_snapshots, check_moves, check_sent_chunks};
+use crate::steady::SteadyClock;
 
 /// Runs the world of one seed.
 ///
@@ -17,6 +32,20 @@ pub fn play(seed: u64) -> Result<(), String> {
     let rng = &mut Seed::from_number(seed).rng();
     check_latch(rng)?;
     check_leases(rng)?;
+    check_cluster_view(rng)?;
+    check_postponements(rng)?;
+    check_pace_of_rounds(rng)?;
+    check_lifecycle(rng)?;
+    check_newest_rows(rng)?;
+    check_clock(rng);
+    check_kept_history(rng);
+    check_peers(rng);
+    check_writer(rng);
+    check_moves(rng);
+    check_kept_snapshots(rng);
+    check_sent_chunks(rng);
+    check_outages(rng);
+    reports::check(rng);
     check_records(rng)
 }
 
@@ -88,4 +117,56 @@ fn check_records(rng: &mut Rng) -> Checked {
         })?;
     }
     Ok(())
+}
+
+/// The node's time follows small corrections at once, and a jump only after it has lasted without another one.
+fn check_clock(rng: &mut Rng) {
+    let (clock, patience) = (Arc::new(ManualClock::default()), 2 + rng.below(4));
+    let (mut shown, mut accepted) = (1_i64 << 40, 1_i64 << 40);
+    clock.advance(Duration::from_millis(rng.below(9_000)));
+    clock.jump_ms(shown);
+    let steady = SteadyClock::new(Arc::<ManualClock>::clone(&clock), Duration::from_secs(patience));
+    let mut last_jump = 0_i64;
+    for _ in 0..20 {
+        let by_ms = pick(rng, &[1_001_i64, -1_001, 1 << 30, -(1 << 30)]);
+        let correction = pick(rng, &[0_i64, 1_000, -1_000]);
+        let next = pick(rng, &[accepted + correction, accepted + last_jump, shown + by_ms]);
+        let is_jump = (next - accepted).abs() > 1_000;
+        if is_jump && (next - shown).abs() <= 1_000 {
+            continue;
+        }
+        last_jump = if is_jump { next - accepted } else { last_jump };
+        clock.jump_ms(next - shown);
+        shown = next;
+        for second in 0..=rng.below(2 * patience) {
+            clock.advance(Duration::from_secs(1));
+            steady.check();
+            accepted = if !is_jump || second >= patience { shown } else { accepted };
+            let off_ms = steady.unix_time().0 as i64 - clock.unix_time().0 as i64;
+            assert_eq!(
+                off_ms,
+                accepted - shown,
+                "the node's time {second} s after a change of the wall clock"
+            );
+        }
+    }
+}
+
+/// A type keeps what it declares. For other types, a tenant's limits only shorten the histories of that tenant.
+fn check_kept_history(rng: &mut Rng) {
+    // The number 3 stands for no limit.
+    let kept = |(steps, age): (u64, u64)| KeptHistory {
+        steps: (steps < 3).then_some(steps),
+        age: (age < 3).then_some(Duration::from_secs(age)),
+    };
+    let [node, tenant, own] = [(); 3].map(|()| (1 + rng.below(3), 1 + rng.below(3)));
+    let tenant_histories = [("acme".to_owned(), kept(tenant))].into();
+    let options = NodeOptions { history: kept(node), tenant_histories, ..NodeOptions::default() };
+    let found = [("acme", Some(kept(own))), ("other", None), ("acme", None)]
+        .map(|it| options.kept_history(it.0, it.1));
+    assert_eq!(
+        found,
+        [own, node, (node.0.min(tenant.0), node.1.min(tenant.1))].map(kept),
+        "the kept histories"
+    );
 }

@@ -46,8 +46,8 @@ const NO_REASON: &str = "paused by an operator";
 #[derive(Clone, Debug)]
 pub(super) struct Subject(pub(super) ActorAddress);
 
-/// Like [`Subject`], but for requests about messages. It also accepts a type that no node hosts, because messages can
-/// wait until some node hosts it.
+/// Like [`Subject`], but for requests about messages. It also accepts a type that no node hosts, or a volatile one,
+/// because messages can wait until some node hosts it as a durable type.
 #[derive(Clone, Debug)]
 pub(super) struct Receiver(pub(super) ActorAddress);
 
@@ -56,6 +56,7 @@ impl FromRequestParts<SharedState> for Subject {
 
     async fn from_request_parts(parts: &mut Parts, state: &SharedState) -> Result<Self, Problem> {
         let Receiver(address) = Receiver::from_request_parts(parts, state).await?;
+        refuse_volatile(state, address.actor_type())?;
         refuse_unknown_type(&state.core, address.actor_type())?;
         Ok(Self(address))
     }
@@ -69,14 +70,18 @@ impl FromRequestParts<SharedState> for Receiver {
             Path::from_request_parts(parts, state).await;
         let Path((actor_type, id)) = path.map_err(bad_path)?;
         check_tenant(parts, state)?;
-        let address = address(&parts.headers, &actor_type, &id)?;
-        if state.core.is_volatile(&actor_type) {
-            let detail =
-                format!("`{actor_type}` is volatile: it has no history, and cannot be paused or deleted");
-            return Err(Problem::new(HttpCode::NotSupported, detail));
-        }
-        Ok(Self(address))
+        Ok(Self(address(&parts.headers, &actor_type, &id)?))
     }
+}
+
+/// Fails if the type is volatile on this node.
+pub(super) fn refuse_volatile(state: &SharedState, actor_type: &str) -> Result<(), Problem> {
+    if state.core.is_volatile(actor_type) {
+        let detail =
+            format!("`{actor_type}` is volatile: it has no history, and cannot be paused or deleted");
+        return Err(Problem::new(HttpCode::NotSupported, detail));
+    }
+    Ok(())
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -322,7 +322,8 @@ pub(super) async fn promote(
 pub(super) struct RollbackOrder {
     /// The name that all versions share
     name: String,
-    /// Whether to roll back even if the earlier build cannot read the state of some actors, which then wait
+    /// Whether to roll back even if the earlier build cannot read the state of some actors, which then wait, or takes a
+    /// type from another bundle
     #[serde(default)]
     force: bool,
 }

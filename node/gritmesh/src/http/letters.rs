@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
-use super::actor::Receiver;
+use super::actor::{Receiver, refuse_volatile};
 use super::api::{ActorPath, Refusal, TenantHeader};
 use super::authorization::Operator;
 use super::problem::{Problem, bad_request};
@@ -73,6 +73,7 @@ pub(super) async fn replay(
     Operator(peer): Operator,
     request: Request,
 ) -> Result<Json<Value>, Problem> {
+    refuse_volatile(&state, actor.actor_type())?;
     let body = read_body(request.into_body()).await?;
     let ReplayOrder { sender, sequence, attempt, with } = parse_command(&body)?;
     // In `with`, an integer of more than 64 bits is a float by now. So check the text.

@@ -222,10 +222,12 @@ impl Command {
 impl StepCommand {
     pub(crate) fn size_hint(&self) -> usize {
         let actor = self.actor.as_bytes().len();
-        let outbox: usize = self.outbox.iter().map(|sent| 14 + actor + sent.row.len()).sum();
+        let outbox: usize =
+            self.outbox.iter().map(|sent| 14 + sent.receiver.as_bytes().len() + sent.row.len()).sum();
         let reminders = self.reminders.iter().map(|one| 7 + one.name.len() + row_len(&one.row));
         let answer = self.answer.as_ref().map_or(0, |(key, row)| 6 + key.len() + row.len());
-        let letter = self.dead_letter.as_ref().map_or(0, |letter| 14 + actor + row_len(&letter.row));
+        let letter = self.dead_letter.as_ref();
+        let letter = letter.map_or(0, |letter| 14 + letter.sender.as_bytes().len() + row_len(&letter.row));
         let rows = outbox + reminders.sum::<usize>() + answer + letter;
         128 + actor + 32 * self.located.len() + rows + self.pack.len()
     }

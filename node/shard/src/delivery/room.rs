@@ -307,16 +307,6 @@ mod tests {
     }
 
     #[test]
-    fn only_the_new_messages_to_a_receiver_count_against_its_limit() {
-        let mut actors = Actors::new();
-        actors.step(1, &[2; 9], None).unwrap();
-        let [sender, slow, other] = [1, 2, 3].map(|number| address("t", number));
-        let is_full = |to: &[&ActorAddress]| actors.delivery.why_full(&sender, to, &LIMITS).is_some();
-        assert!(!is_full(&[&slow, &other]));
-        assert!(is_full(&[&slow, &slow]));
-    }
-
-    #[test]
     fn of_two_actors_that_answer_each_other_one_always_has_room() {
         for seed in 0..20 {
             let (mut actors, mut rng) = (Actors::new(), Seed::from_number(seed).rng());

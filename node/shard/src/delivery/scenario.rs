@@ -324,7 +324,7 @@ pub(super) fn address(kind: &str, number: u64) -> ActorAddress {
     ActorAddress::new(kind, &number.to_string()).expect("a word and a number are valid names")
 }
 
-pub(super) fn message(pair: &PairName, sequence: u64) -> PendingMessage {
+pub(crate) fn message(pair: &PairName, sequence: u64) -> PendingMessage {
     PendingMessage {
         sender: pair.sender.clone(),
         receiver: pair.receiver.clone(),

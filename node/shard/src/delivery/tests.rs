@@ -295,21 +295,6 @@ fn pairs_try_a_new_route_in_groups() {
 }
 
 #[test]
-fn a_refusal_is_counted_for_all_copies_of_its_attempt() {
-    let mut bench = Bench::new();
-    bench.commit([1, 2]);
-    let counted = |bench: &Bench| {
-        [(1, 0), (1, 1), (2, 0)]
-            .map(|(sequence, refusals)| bench.delivery.has_counted(&bench.pair, sequence, refusals))
-    };
-    assert_eq!(counted(&bench), [false; 3]);
-    bench.refuse(1, FailureCode::ActorError);
-    assert_eq!(counted(&bench), [true, false, false]);
-    bench.acknowledge(1);
-    assert_eq!(counted(&bench), [false; 3]);
-}
-
-#[test]
 fn a_refused_message_waits_as_its_handler_declares() {
     let mut bench = Bench::new();
     bench.commit([1]);

@@ -357,6 +357,8 @@ impl ActorHistory {
             }
         };
         let method = method_name(method).to_owned();
+        // The letter omits the application's data: no operator sees it, and it may not fit into a log entry.
+        let failure = Failure { data: Vec::new(), ..failure };
         let row = DeadLetterRow { id, time_unix_ms, method, failure, arguments, reminder }.encode();
         self.letters.add(step.number, row.len());
         Some(DeadLetterEntry { sender, sequence, row: Some(row.into()) })

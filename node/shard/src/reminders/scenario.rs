@@ -384,7 +384,7 @@ impl SimulatedWorld for World {
     }
 }
 
-pub(super) fn reminder(actor: u64, name: &str, due_unix_ms: u64) -> PendingReminder {
+pub(crate) fn reminder(actor: u64, name: &str, due_unix_ms: u64) -> PendingReminder {
     PendingReminder {
         actor: ActorAddress::new("alarm", &actor.to_string()).expect("a number is a name"),
         name: name.into(),

@@ -259,54 +259,6 @@ fn after_an_outage_failing_reminders_leave_room_for_others() {
     assert_eq!(counters.fired, (3 * LIMITS.firings_per_shard - LIMITS.retries_per_shard) as u64);
 }
 
-/// A reminder that has to catch up with every millisecond since its due time.
-fn catching_up(actor: u64, due_unix_ms: u64) -> PendingReminder {
-    let mut row = reminder(actor, "old", due_unix_ms);
-    (row.row.every_ms, row.row.misfire) = (Some(1), MisfirePolicy::CatchUp);
-    row
-}
-
-/// A shard whose slots are all in use by reminders that catch up, and this reminder of another actor.
-fn crowded(other: &PendingReminder) -> Bench {
-    let rows = (0..LIMITS.firings_per_shard as u64).map(|actor| catching_up(actor, 0));
-    let mut bench = Bench::new(rows.chain([other.clone()]));
-    assert_eq!(bench.fired().len(), LIMITS.firings_per_shard);
-    bench
-}
-
-#[test]
-fn reminders_that_catch_up_delay_others_by_two_seconds() {
-    let other = reminder(1_000, "other", WALL);
-    let mut bench = crowded(&other);
-    bench.advance_ms(1_999);
-    bench.reminders.set(bench.now, catching_up(0, 1), &mut bench.out);
-    assert_eq!(bench.fired(), [fire("old", WALL + 1_998)]);
-    bench.advance_ms(2);
-    bench.reminders.set(bench.now, catching_up(0, 2), &mut bench.out);
-    assert_eq!(bench.fired(), [fire("other", 2_001)]);
-    bench.reminders.handle_cancelled(bench.now, &other.key(), &mut bench.out);
-    assert_eq!(bench.fired(), [fire("old", WALL + 1_999)]);
-}
-
-#[test]
-fn a_new_reminder_for_a_time_long_ago_waits_for_its_turn() {
-    let mut bench = crowded(&reminder(1_000, "other", WALL - 2_001));
-    bench.reminders.set(bench.now, reminder(0, "new", 0), &mut bench.out);
-    bench.reminders.handle_cancelled(bench.now, &catching_up(0, 0).key(), &mut bench.out);
-    assert_eq!(bench.fired(), [fire("other", 2_001)]);
-}
-
-#[test]
-fn a_reminder_that_catches_up_goes_on_if_the_clock_is_set_back() {
-    let other = reminder(1_000, "other", WALL - 2_001);
-    let mut bench = crowded(&other);
-    bench.reminders.set(bench.now, catching_up(0, 1), &mut bench.out);
-    assert_eq!(bench.fired(), [fire("other", 2_001)]);
-    bench.set_wall_clock(WALL - 60_000);
-    bench.reminders.handle_cancelled(bench.now, &other.key(), &mut bench.out);
-    assert_eq!(bench.fired(), [fire("old", WALL - 60_001)]);
-}
-
 #[test]
 fn a_slow_actor_leaves_room_for_others() {
     let message = |number: u64| {

@@ -304,16 +304,6 @@ fn a_step_writes_all_its_outputs() {
 }
 
 #[test]
-fn an_old_epoch_is_refused() {
-    let mut replica = Replica::new();
-    replica.commit(&[step(1, None, 1, 1)]);
-    let Command::Step(mut late) = step(1, Some(id(1)), 2, 2) else { unreachable!("it is a step") };
-    late.epoch = 0;
-    let outcomes = replica.commit(&[Command::Step(late)]);
-    assert!(matches!(&outcomes[..], [Outcome::Refused { current: Some(head), .. }] if head.number == 1));
-}
-
-#[test]
 fn a_head_can_be_read_before_it_is_on_disk() {
     let mut replica = Replica::new();
     let stub = replica.append(&[step(1, None, 1, 1)]);
@@ -332,25 +322,6 @@ fn acknowledge(replica: &mut Replica, of: u8, up_to: u64) -> Vec<Change> {
     let changes = replica.apply(&stub).changes;
     replica.tables.apply(&changes);
     changes
-}
-
-#[test]
-fn pairs_that_have_ended_do_not_take_the_room_of_active_ones() {
-    let mut replica = Replica::new();
-    replica.state.limits.pairs_kept = 3;
-    let mut senders = [0, 1, 2, 3, 4];
-    senders.sort_by_key(|of| actor(*of));
-    // The active pairs have the smallest keys, and are the first in the cache.
-    let [one, other, ended @ ..] = senders;
-    let mut is_known =
-        |of, up_to| matches!(acknowledge(&mut replica, of, up_to)[..], [Change::Delete { .. }]);
-    assert!(!is_known(one, 1) && !is_known(other, 1));
-    for (of, up_to) in ended.into_iter().zip(2..) {
-        assert!(!is_known(of, 1));
-        assert!(is_known(one, up_to) && is_known(other, up_to));
-    }
-    assert!(is_known(ended[2], 2), "a pair that is in the cache evicts no other");
-    assert!(!is_known(ended[1], 2), "the cache is bounded");
 }
 
 #[test]

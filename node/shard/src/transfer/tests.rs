@@ -309,29 +309,6 @@ fn a_message_from_outside_with_the_longest_names_and_arguments_is_transferred() 
 }
 
 #[test]
-fn a_restarted_transfer_reuses_a_cut_history() {
-    let mut shard = Shard::new();
-    (1..=3).for_each(|state| shard.step("account/alice", &[state; 3_000]));
-    shard.cut(1, &CutLimits::PRODUCTION);
-    let (leader, replica) = (&*shard.replica.tables, MemoryDisk::default());
-    let send = |assembly| stream((leader, &replica), assembly, LIMITS.chunk_bytes, usize::MAX).unwrap();
-    let (assembly, first) = send(SnapshotAssembly::new(ALL, LIMITS));
-    assert_eq!((first, send(assembly.restart()).1), (1, 0));
-}
-
-#[test]
-fn a_damaged_index_is_not_blamed_on_the_leader() {
-    let mut shard = Shard::new();
-    (1..6).for_each(|state| shard.step("account/alice", &[state; 3_000]));
-    let before = shard.replica.tables.copy();
-    let index = crate::keys::indexed_step(ActorKey::of(&"account/alice".parse().unwrap()).token(), 2);
-    before.alter(|rows| rows.get_mut(&(disk_tables::OBJECT, index)).unwrap()[1] ^= 1);
-    shard.cut(1, &CutLimits::PRODUCTION);
-    let error = transfer(&shard.replica.tables, &before, LIMITS.chunk_bytes).unwrap_err();
-    assert!(matches!(&error, ShardStateError::Disk(error) if error.is_damage()), "{error}");
-}
-
-#[test]
 fn heads_that_the_leader_lacks_are_deleted() {
     let mut stray = Shard::new();
     stray.step("account/stray", b"x");

@@ -5,21 +5,26 @@
 //!
 //! **Design.** Each episode has a fresh shard that commits at once, and one topic: the room for dead letters, steps
 //! that are refused, purges, the forgetting of peers, the queries of operators, the outbox, encodings, transfers of
-//! small or damaged shards, or reads that fail.
+//! small or damaged shards, reads that fail, the times of retries, the order of firings, stray packs, or caches.
 
 mod backlog;
+mod caches;
 mod copies;
 mod copy_edges;
 mod encodings;
 mod failed_reads;
+mod firing_order;
 mod inspection;
+mod lists;
 mod outside_room;
 mod peers;
 mod purging;
 mod refused;
+mod retries;
 mod room;
 mod stock;
 mod stored_objects;
+mod stray_packs;
 
 use gritmesh_runtime::{Rng, Seed};
 
@@ -27,7 +32,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 20] = [
+const EPISODES: [(&str, Episode); 31] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -48,6 +53,17 @@ const EPISODES: [(&str, Episode); 20] = [
     ("objects in memory", stored_objects::play_memory),
     ("a damaged state", stored_objects::play_damaged_state),
     ("lost location rows", stored_objects::play_lost_locations),
+    ("retries of a message", retries::play),
+    ("removals from the outbox", retries::play_prunes),
+    ("order of firings", firing_order::play),
+    ("stray packs", stray_packs::play),
+    ("caches", caches::play),
+    ("lists", lists::play),
+    ("work behind a step", refused::play_dependent),
+    ("refusals of a deleted actor", purging::play_refusals),
+    ("lost packs of the log", purging::play_lost_packs),
+    ("copy to a replica with steps", copy_edges::play_known_steps),
+    ("late firings", room::play_late),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

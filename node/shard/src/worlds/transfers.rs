@@ -1,6 +1,6 @@
 //! A snapshot transfer to a follower, which may be restarted or abandoned after any chunk.
 
-use gritmesh_runtime::{Reads, Rng, Token};
+use gritmesh_runtime::{Change, Reads, Rng, Token};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::draws::small_limits;
@@ -93,8 +93,25 @@ impl RunningTransfer {
         let chunk = next_chunk(&self.snapshot.disk, &request, &cursor, rng.chance(0.1), &self.limits)?;
         self.stream = chunk.next.clone().map(|next| (request, next));
         disk.apply(&self.assembly.take(Chunk::decode(chunk.encode().into())?, disk)?);
+        if let Some((request, next)) = &self.stream {
+            same(
+                "whether the leader goes on without a request",
+                request.covers(next),
+                !self.assembly.needs_request(),
+            )?;
+            same("the later place of a transfer", next.place().max(cursor.place()), next.place())?;
+        }
         if rng.chance(0.5) {
-            disk.apply(&self.assembly.take_rows());
+            let (bytes, rows) = (self.assembly.row_bytes(), self.assembly.take_rows());
+            let size = |row: &Change| {
+                if let Change::Put { key, value, .. } = row { key.len() + value.len() } else { 0 }
+            };
+            same(
+                "the size of the held rows",
+                (bytes, self.assembly.row_bytes()),
+                (rows.iter().map(size).sum(), 0),
+            )?;
+            disk.apply(&rows);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 //! draws the nodes, the actors, the order and the delays. A drill takes much longer than a small world, so only some
 //! seeds run it. The modules `*_cluster` start and drive the clusters of related drills.
 
+mod absent_types;
 mod actor_queries;
 mod bounds;
 mod build_actors;
@@ -21,12 +22,15 @@ mod build_pruning;
 mod build_ramps;
 mod build_rolling;
 mod build_searches;
+mod build_surveys;
 mod call_rules;
+mod cluster_commands;
 mod copy_rates;
 mod departures;
 mod deployed_types;
 mod disk_usage;
 mod failing_actors;
+mod full_disks;
 mod kept_letters;
 mod large_catalog;
 mod letter_cluster;
@@ -34,6 +38,7 @@ mod letter_times;
 mod listing_gaps;
 mod listings;
 mod lost_calls;
+mod node_metrics;
 mod node_requests;
 mod object_attachments;
 mod object_cluster;
@@ -55,6 +60,7 @@ mod retention;
 mod scrub_restarts;
 mod scrubs;
 mod skips;
+mod stuck_work;
 mod turn_rules;
 mod worker;
 mod worker_cluster;
@@ -66,6 +72,7 @@ const RUNS_PER_HUNDRED: u32 = 10;
 
 /// All drills.
 pub(super) const DRILLS: &[SmallWorld] = &[
+    drill("absent-types", absent_types::play),
     drill("actor-queries", actor_queries::play),
     drill("build-following", build_following::play),
     drill("build-gaps", build_gaps::play),
@@ -75,18 +82,22 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("build-ramps", build_ramps::play),
     drill("build-rolling", build_rolling::play),
     drill("build-searches", build_searches::play),
+    drill("build-surveys", build_surveys::play),
     drill("call-rules", call_rules::play),
+    drill("cluster-commands", cluster_commands::play),
     drill("copy-rates", copy_rates::play),
     drill("departures", departures::play),
     drill("deployed-types", deployed_types::play),
     drill("disk-usage", disk_usage::play),
     drill("failing-actors", failing_actors::play),
+    drill("full-disks", full_disks::play),
     drill("kept-letters", kept_letters::play),
     drill("large-catalog", large_catalog::play),
     drill("letter-times", letter_times::play),
     drill("listing-gaps", listing_gaps::play),
     drill("listings", listings::play),
     drill("lost-calls", lost_calls::play),
+    drill("node-metrics", node_metrics::play),
     drill("node-requests", node_requests::play),
     drill("object-attachments", object_attachments::play),
     drill("object-downloads", object_downloads::play),
@@ -106,6 +117,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("scrub-restarts", scrub_restarts::play),
     drill("scrubs", scrubs::play),
     drill("skips", skips::play),
+    drill("stuck-work", stuck_work::play),
     drill("turn-rules", turn_rules::play),
 ];
 

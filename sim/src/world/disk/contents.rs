@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use gritmesh_runtime::{Change, Reads, Snapshot, Table};
+use gritmesh_runtime::{Change, DiskSpace, Reads, Snapshot, Table};
 
 use super::tables::Records;
 use crate::world::state::State;
@@ -19,6 +19,12 @@ impl World {
     /// Callers can detect that, because the node then has another [id](Self::node_id).
     pub(crate) fn table_version(&self, node: NodeIndex, table: Table) -> u64 {
         self.shared.lock().host(node).disk.tables.version(table)
+    }
+
+    /// Sets the free space of a node's disk. It stays so across restarts, and when the faults end.
+    pub fn set_disk_space(&mut self, node: NodeIndex, space: DiskSpace) {
+        self.shared.lock().host_mut(node).disk.space = Some(space);
+        self.note(Some(node), &format!("{space:?}"));
     }
 
     /// Damages a record on a node's disk, so that each read of it fails until it is written again.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use gritmesh_runtime::{Batch, DiskError, Instant, OnPersisted};
+use gritmesh_runtime::{Batch, DiskError, DiskSpace, Instant, OnPersisted};
 
 use super::tables::{Flip, Tables};
 use crate::options::DiskFaults;
@@ -61,6 +61,7 @@ pub(crate) struct HostDisk {
     pub(super) writes: VecDeque<Write>,
     pub(super) last_due: Instant,
     pub(crate) faults: DiskFaults,
+    pub(super) space: Option<DiskSpace>,
 }
 
 impl HostDisk {

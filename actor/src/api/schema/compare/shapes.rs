@@ -137,27 +137,12 @@ pub(super) fn rounded_integer(was: &Shape, is: &Shape) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn optional(shape: Shape) -> Shape {
-        Shape::Optional(Box::new(shape))
-    }
-
     fn fields<const N: usize>(fields: [(&str, Shape); N]) -> Shape {
         Shape::Struct(fields.map(|(name, shape)| (name.to_owned(), shape)).into())
     }
 
     fn variants<const N: usize>(variants: [(&str, Shape); N]) -> Shape {
         Shape::Enum(variants.map(|(name, shape)| (name.to_owned(), shape)).into())
-    }
-
-    #[test]
-    fn numbers_may_grow_and_values_may_become_optional() {
-        assert_eq!(incompatibility(&Shape::U32, &Shape::I64), None);
-        assert_eq!(incompatibility(&Shape::U32, &optional(Shape::U64)), None);
-        assert!(incompatibility(&optional(Shape::U32), &Shape::U32).is_some());
-        assert!(
-            incompatibility(&Shape::I8, &Shape::U64).is_some()
-                && incompatibility(&Shape::U64, &Shape::I64).is_some()
-        );
     }
 
     #[test]
@@ -181,37 +166,5 @@ mod tests {
         assert_eq!(incompatibility(&old, &new(Shape::Text)).as_deref(), Some(reason));
         let reason = "variant `Bill` no longer exists";
         assert_eq!(incompatibility(&new(Shape::U64), &old).as_deref(), Some(reason));
-    }
-
-    #[test]
-    fn the_keys_of_a_collection_keep_their_encoding_and_its_values_may_grow() {
-        let entries = |keys, values| Shape::Entries(Box::new(keys), Box::new(values));
-        let old = entries(Shape::U32, Shape::U32);
-        assert_eq!(incompatibility(&old, &entries(Shape::U32, Shape::U64)), None);
-        assert!(incompatibility(&old, &entries(Shape::U64, Shape::U32)).is_some());
-        assert!(incompatibility(&old, &Shape::Blob).is_some());
-        assert_eq!(incompatibility(&Shape::Collection, &old), None, "an earlier release did not say more");
-        let kinds = |kinds: &[&str]| {
-            let kinds = kinds.iter().map(|name| ((*name).to_owned(), Shape::Unit)).collect();
-            entries(Shape::Tuple(vec![Shape::Enum(kinds), Shape::Text]), Shape::Unit)
-        };
-        assert_eq!(incompatibility(&kinds(&["Card"]), &kinds(&["Card", "Cash"])), None);
-        assert!(incompatibility(&kinds(&["Card", "Cash"]), &kinds(&["Card"])).is_some());
-    }
-
-    #[test]
-    fn fields_that_the_other_build_does_not_know_are_found_at_any_depth() {
-        let line = |more: &[&str]| {
-            let known = [&["item"][..], more].concat().into_iter().map(|name| (name.to_owned(), Shape::Text));
-            Shape::Struct(known.collect())
-        };
-        let (old, new) = (line(&[]), line(&["gift"]));
-        let list = |shape: &Shape| Shape::List(Box::new(shape.clone()));
-        assert_eq!(lost_field(&list(&new), &list(&old)).as_deref(), Some("gift"));
-        assert_eq!(lost_field(&list(&old), &list(&new)), None);
-        let sold = |shape: &Shape| variants([("Sold", optional(shape.clone()))]);
-        assert_eq!(lost_field(&sold(&new), &sold(&old)).as_deref(), Some("gift"));
-        let renamed = fields([("item", Shape::Text), ("gift", Shape::Aliased(Box::new(Shape::Text)))]);
-        assert_eq!(lost_field(&renamed, &old), None);
     }
 }

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Rng, Seed};
 
+use super::turn_model::{header, pick};
 use crate::call::caller::{Caller, Principal};
 use crate::call::chain::{CHAIN_LINKS_MAX, Chain};
 use crate::call::codec;
 use crate::call::error::{CallError, NoError};
-use crate::call::invocation_source::{InvocationSource, request_hash};
+use crate::call::invocation_source::{
+    InvocationSource, KEY_BYTES_MAX, is_same_request, repeated_key, request_hash,
+};
+use crate::call::replay::{mark_replay, take_replay_mark};
 use crate::call::retried_firing::RetriedFiring;
 use crate::call::retry_policy::{Backoff, RetryPolicy};
 
@@ -24,6 +28,8 @@ pub fn play_call_parts(seed: u64) {
     check_chain(rng);
     check_identifiers(rng);
     check_principals();
+    check_bound_keys(rng);
+    check_replay_marks(rng);
 }
 
 /// A failure keeps its meaning when a typed caller gets it, and when that caller passes it on.
@@ -129,6 +135,63 @@ fn check_principals() {
     let arguments = codec::encode_no_arguments();
     let requests = BTreeSet::from(names.map(|name| request_hash(Some(&principal(name)), "pay", &arguments)));
     assert_eq!(requests.len(), names.len(), "the hashes of clients with similar names");
+}
+
+/// A client's key is bound to the client, the method and the arguments. A handler's own key is bound only to the names
+/// of the method, and a derived key to nothing.
+fn check_bound_keys(rng: &mut Rng) {
+    let own = pick(rng, &[vec![b'a'; 36], vec![0; 8], vec![1; KEY_BYTES_MAX - 4]]);
+    let bound =
+        |chain: &Chain, key: &[u8], method: &'static str, alias: Option<&'static str>, argument: u8| {
+            let origin = InvocationSource::of_key(Some(key.into()));
+            let mut header = header(method).with_chain(chain.clone()).with_origin(origin);
+            header.bind_key(method, || alias, || Some([0x91, argument]));
+            if let InvocationSource::Keyed { request, .. } = header.origin { request } else { None }
+        };
+    let chains =
+        [Chain::EMPTY.then(address(0)), Chain::sent_by(Caller::Principal(principal("ann"))), Chain::EMPTY];
+    let names = [("pay", None), ("take", Some("pay")), ("debit", Some("pay")), ("take", None)];
+    let requests = [(); 8].map(|()| {
+        let (caller, (method, alias)) = (pick(rng, &[0_usize, 0, 1, 2]), pick(rng, &names));
+        let argument = rng.below(2) as u8;
+        let hash = bound(&chains[caller], &own, method, alias, argument).expect("a chosen key is bound");
+        ((caller, method, argument), [method, alias.unwrap_or(method)], hash)
+    });
+    for (first, names, hash) in requests {
+        for (second, others, other) in requests {
+            let share_name = first.0 == 0 && second.0 == 0 && names.iter().any(|name| others.contains(name));
+            assert_eq!(
+                is_same_request(&hash, &other),
+                share_name || first == second,
+                "{first:?}, {second:?}"
+            );
+        }
+        let old = b"call of an actor";
+        assert_eq!(
+            [is_same_request(&hash, old), is_same_request(old, &hash)],
+            [first.0 == 0; 2],
+            "{first:?}"
+        );
+    }
+    let derived = [&[7_u8; 32][..], &[0; 4]].concat();
+    for key in [&derived[..], &repeated_key(&derived, 1)[..]] {
+        assert_eq!(bound(&chains[0], key, "pay", None, 0), None, "a derived key is bound");
+    }
+    let [first, second] = [1, 2].map(|repeats| repeated_key(&own, repeats));
+    assert!(first != second && first.len() <= KEY_BYTES_MAX, "the repeated keys of {} bytes", own.len());
+    assert_eq!(&*repeated_key(b"key", 1), b"key\0\x01\0\0\0", "stored answers have such keys");
+}
+
+/// Only the answer of a call that may have run is marked, and the mark leaves no trace.
+fn check_replay_marks(rng: &mut Rng) {
+    let data = vec![0x90_u8; rng.below(3) as usize];
+    let failures =
+        FailureCode::ALL.map(|code| Err(Failure { data: data.clone(), ..Failure::new(code, "no") }));
+    for answer in failures.into_iter().chain([Ok(data)]) {
+        let mut marked = mark_replay(answer.clone());
+        let has_run = !answer.as_ref().is_err_and(|failure| failure.code.is_not_executed());
+        assert_eq!((take_replay_mark(&mut marked), marked), (has_run, answer));
+    }
 }
 
 fn address(number: usize) -> ActorAddress {

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures::channel::oneshot;
 use gritmesh_runtime::sync::Mutex;
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode, Instant, Rng, Spawn};
 
 use crate::activation::host::Host;
 use crate::activation::host::collection::{Collection, Entries, Flushed};
+use crate::activation::host::persistence::OnCommit;
 
 /// The text of every failure that a world causes on purpose.
 pub(super) const FAULT: &str = "a planned fault";
@@ -25,6 +27,10 @@ pub(super) struct Probe {
     pub(super) written: Vec<(String, usize)>,
     /// How many parts of large objects are stored before one fails. `None` again after that failure.
     pub(super) spared_parts: Option<u64>,
+    /// Receives the callback of the next commit, whose step is then not stored.
+    pub(super) undecided: Option<oneshot::Sender<OnCommit>>,
+    /// The failures of the messages that are reported as dead letters.
+    pub(super) letters: Vec<Failure>,
 }
 
 /// The failure of one operation of the store.
@@ -37,6 +43,10 @@ pub(super) struct Fault {
 }
 
 impl Fault {
+    pub(super) const fn of_next_read(code: FailureCode) -> Self {
+        Self { code, hits_commit: false, spared: 0 }
+    }
+
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let codes = [FailureCode::DiskFull, FailureCode::Overloaded, FailureCode::NotDelivered];
         let hits_commit = rng.chance(0.3);

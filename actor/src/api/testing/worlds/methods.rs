@@ -1,13 +1,15 @@
 //! Checks the methods of a Rust type: a new build renames one and adds a parameter, and a reminder gets arguments that
-//! cannot be stored.
+//! cannot be stored. The store fails for a collection that a method has taken, and for a one-way message.
 
 use std::time::Duration;
 
 use gritmesh_actor_macros::{actor, handlers};
-use gritmesh_runtime::{FailureCode, Rng, Seed};
+use gritmesh_runtime::{Failure, FailureCode, Rng, Seed};
 use serde::{Deserialize, Serialize};
 
+use super::faults::{FAULT, Fault};
 use super::node::LoneNode;
+use crate::api::collections::{List, StateError};
 use crate::api::context::Context;
 use crate::api::registry::Registry;
 use crate::api::reminder_error::ReminderError;
@@ -63,7 +65,27 @@ impl Till {
     }
 }
 
-/// Checks aliases, default arguments and the arguments of reminders.
+#[actor(name = "album", crate = crate)]
+#[derive(Default, Serialize, Deserialize)]
+struct Drawer {
+    coins: List<u64>,
+}
+
+#[handlers(crate = crate)]
+impl Drawer {
+    fn pay_in(&mut self, coin: u64) -> Result<u64, StateError> {
+        self.coins.push(&coin)?;
+        Ok(self.coins.len())
+    }
+
+    /// Ignores an error of the store unless `ignores` is zero.
+    fn pay_out(&mut self, ignores: u64) -> Result<Vec<u64>, StateError> {
+        let coins = std::mem::take(&mut self.coins).page(0, 10);
+        if ignores == 0 { coins } else { Ok(coins.unwrap_or_default()) }
+    }
+}
+
+/// Checks aliases, default arguments, the arguments of reminders, and failures of the store.
 ///
 /// # Panics
 /// At the first broken promise.
@@ -71,6 +93,32 @@ pub fn play_methods(seed: u64) {
     let rng = &mut Seed::from_number(seed).rng();
     check_old_client(rng);
     check_reminders(rng);
+    check_taken_collection(rng);
+    check_lost_message();
+}
+
+/// A failed read undoes the turn, even if its collection is no longer in the state.
+fn check_taken_collection(rng: &mut Rng) {
+    let (mut node, coin, code) = (LoneNode::new(), rng.below(100), FailureCode::DiskFull);
+    node.deploy(Registry::new().with::<Drawer>());
+    for ignores in [0, 1] {
+        assert_eq!(node.request::<u64>("pay_in", &[coin], None), Ok(1));
+        node.probe().fault = Some(Fault::of_next_read(code));
+        for expected in [Err(code), Ok(vec![coin])] {
+            let answer = node.request::<Vec<u64>>("pay_out", &[ignores], Some(ignores));
+            assert_eq!(answer, expected, "a call whose first attempt cannot read a taken collection");
+        }
+    }
+}
+
+/// A one-way message whose commit fails is reported, although its activation is gone.
+fn check_lost_message() {
+    let (mut node, failure) = (LoneNode::new(), Failure::new(FailureCode::DiskFull, FAULT));
+    node.deploy(Registry::new().with::<OldTill>());
+    let on_commit = node.post("charge", &[1]);
+    node.unload();
+    on_commit(Err(failure.clone()));
+    assert_eq!(node.probe().letters, [failure], "the reports of a lost message");
 }
 
 /// The client of an older build continues to work, and its keys keep their answers.

@@ -17,11 +17,11 @@ use super::object_faults::ProbedObjects;
 use crate::activation::directory::Directory;
 use crate::activation::encoded_payload::EncodedPayload;
 use crate::activation::erased::{ActivationPhase, AnyActivation};
-use crate::activation::host::Host;
 use crate::activation::host::collection::Collection;
 use crate::activation::host::objects::ObjectAccess;
 use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing};
+use crate::activation::host::{DeadLetter, Host};
 use crate::activation::reminder_info::ReminderInfo;
 use crate::api::actor::Actor;
 use crate::api::registry::Registry;
@@ -180,21 +180,33 @@ impl LoneNode {
     ) -> Answer {
         self.probe().written.clear();
         self.probe().has_confirmed = false;
-        let address = address();
-        let header = Header::new(address.clone(), method.into(), Instant::MAX).with_origin(origin);
-        let host = Arc::clone(&self.host) as Arc<dyn Host>;
+        let header = Header::new(address(), method.into(), Instant::MAX).with_origin(origin);
         let (sender, mut answer) = oneshot::channel();
-        let payload = Box::new(EncodedPayload::new(arguments, ReplyTo::Local(sender), Arc::clone(&host)));
+        self.deliver(header, arguments, ReplyTo::Local(sender));
+        self.host.inner.run(|cx| answer.poll_unpin(cx)).expect("an activation answers every call")
+    }
+
+    /// Delivers a one-way message. Returns the callback that decides its commit.
+    pub(super) fn post(&mut self, method: &'static str, arguments: &[u64]) -> OnCommit {
+        let (sender, mut on_commit) = oneshot::channel();
+        self.probe().undecided = Some(sender);
+        let header = Header::new(address(), method.into(), Instant::MAX).one_way(true);
+        self.deliver(header, codec::encode(arguments).expect("numbers can be encoded"), ReplyTo::None);
+        self.host.inner.run(|cx| on_commit.poll_unpin(cx)).expect("the turn reaches the store")
+    }
+
+    fn deliver(&mut self, header: Header, arguments: Vec<u8>, reply_to: ReplyTo) {
+        let host = Arc::clone(&self.host) as Arc<dyn Host>;
+        let payload = Box::new(EncodedPayload::new(arguments, reply_to, Arc::clone(&host)));
         let open = self.activation.take().filter(|known| known.status().phase != ActivationPhase::Closing);
         let is_new = open.is_none();
         let actor_type = self.registry.get(<Album as Actor>::TYPE).expect("the type is registered");
-        let activation = open.unwrap_or_else(|| actor_type.create(address, host));
+        let activation = open.unwrap_or_else(|| actor_type.create(address(), host));
         payload.deliver(header, Arc::<dyn AnyActivation>::clone(&activation));
         if is_new {
             Arc::clone(&activation).start(true);
         }
         self.activation = Some(activation);
-        self.host.inner.run(|cx| answer.poll_unpin(cx)).expect("an activation answers every call")
     }
 }
 
@@ -261,6 +273,10 @@ impl Host for ReleasingHost {
         vec![Outgoing { from: actor.clone(), to: actor.clone(), method, arguments, durable: true }]
     }
 
+    fn dead_letter(&self, letter: DeadLetter<'_>) {
+        self.probe.lock().letters.push(letter.failure.clone());
+    }
+
     fn deactivated(&self, _: &ActorAddress) {}
 
     fn panicked(&self, _: &ActorAddress, _: &str) {}
@@ -307,6 +323,10 @@ impl Persistence for History {
     }
 
     fn commit(&mut self, step: Option<Draft>, on_commit: OnCommit) {
+        let undecided = self.probe.lock().undecided.take();
+        if let Some(undecided) = undecided {
+            return drop(undecided.send(on_commit));
+        }
         self.broken = self.broken.take().or_else(|| self.probe.lock().operate(true).err());
         if let Some(failure) = self.broken.clone() {
             return on_commit(Err(failure));

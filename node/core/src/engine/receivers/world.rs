@@ -13,20 +13,20 @@
 //! **Deliberately absent.** The leader, the content of chunks, and rows other than objects.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, DiskError, Incarnation, Instant, NodeId, Rng, Seed, ShardId, Token};
-use gritmesh_shard::{FORMAT_LEVEL, SnapshotAssembly};
-use gritmesh_sharding::{Config, ReplicaOptions, SnapshotMeta};
-use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
+use gritmesh_runtime::{Change, DiskError, Instant, NodeId, Rng, Seed, ShardId, Token};
+use gritmesh_shard::{Cursor, SnapshotAssembly, TransferRequest};
+use gritmesh_sharding::{Config, SnapshotMeta};
+use gritmesh_testkit::{Checked, pick, require};
 
-use super::{Offer, SnapshotReceivers};
+use super::{Offer, SnapshotReceiver, SnapshotReceivers};
 use crate::disk_tables;
+use crate::engine::context::world::shared_with;
 use crate::engine::context::{Context, Shared};
-use crate::engine::{BulkTask, Effect, Effects, Options, Persist, Run};
+use crate::engine::{BulkTask, Effect, Effects, Outbound, Persist, Run, StreamId};
 use crate::limits::NodeLimits;
-use crate::options::Sabotage;
+use crate::wire::Bulk;
 
 /// The number of events in one run.
 const EVENTS: usize = 300;
@@ -36,8 +36,70 @@ const EVENTS: usize = 300;
 /// # Errors
 /// If a rule is broken.
 pub(crate) fn play(seed: u64) -> Checked {
+    check_slow_leader(&mut Seed::from_number(seed).child("slow leader").rng());
     let mut world = World::new(&Seed::from_number(seed).child("refused parts"));
     world.run().map_err(|wrong| format!("transfers at {}: {wrong}", world.now))
+}
+
+/// A follower stays patient with a slow leader, does not blame it for its own delays, and grants a window of chunks.
+/// It begins again only for a later snapshot, for another leader, or if its own snapshot is gone.
+fn check_slow_leader(rng: &mut Rng) {
+    let (limits, shard, tokens) = (NodeLimits::default(), ShardId(0), (Token(0), Token(u64::MAX)));
+    let (mut shared, mut out, from, other) =
+        (shared_with(&limits), Effects::new(), NodeId([2; 32]), NodeId([3; 32]));
+    let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
+    let meta = |index| SnapshotMeta { index, term: 1, config: Config::default() };
+    let assembly = || SnapshotAssembly::new(tokens, limits.shard.transfer);
+    let request = TransferRequest { tokens, cursor: Cursor::first(tokens), heads: Vec::new(), end: None };
+    let offer = Offer { shard, tokens, from, meta: meta(7), applied: 0 };
+    let (mut receiver, mut patience) = (SnapshotReceiver::new(offer, 1, assembly(), context.now), 0_u32);
+    let time_out = |receiver: &mut SnapshotReceiver, context: &mut Context<'_>| {
+        context.now = receiver.deadline();
+        assert!(receiver.handle_tick(context), "a follower gives up a transfer that makes progress");
+    };
+    for stream in 1..4 {
+        let retries = rng.below(u64::from(limits.pulls.asks) + 1) as u32;
+        patience = patience.max(retries);
+        for _ in 0..retries {
+            time_out(&mut receiver, context);
+            receiver.handle_checked(assembly(), Vec::new());
+        }
+        receiver.ask(stream, &request, context);
+        for number in 0..=rng.below(u64::from(limits.pulls.parts) + 1) as u32 {
+            let is_taken =
+                receiver.accept_chunk(from, StreamId { shard, index: 7, stream }, number, Vec::new());
+            assert_eq!(is_taken, number < limits.pulls.parts, "whether chunk {number} is accepted");
+        }
+        receiver.check_next(context);
+        time_out(&mut receiver, context);
+        receiver.handle_checked(assembly(), vec![Change::put(disk_tables::OBJECT, vec![0_u8], vec![0_u8])]);
+        receiver.take_objects();
+        time_out(&mut receiver, context);
+        receiver.handle_loaded();
+        receiver.ask_more(context);
+        let Some(Effect::Send(Outbound::Bulk { bulk: Bulk::More { up_to, .. }, .. })) =
+            context.out.take_others().last()
+        else {
+            panic!("a follower with room requests no chunk")
+        };
+        let expected = (limits.pulls.parts + 1, 0, context.now + limits.pulls.again * 2_u32.pow(patience));
+        assert_eq!(
+            (up_to, receiver.here().asked, receiver.deadline()),
+            expected,
+            "the request after a chunk"
+        );
+    }
+    let [gone, offered] = [(); 2].map(|()| (pick(rng, &[from, from, other]), pick(rng, &[6_u64, 7, 7, 8])));
+    receiver.handle_gone(gone.0, gone.1, context);
+    receiver.handle_offer(offered.0, meta(offered.1), context);
+    let restarts = gone == (from, 7) || offered.0 != from || offered.1 > 7;
+    let has_task = context.out.take_others().any(|effect| matches!(effect, Effect::Run(Run::Bulk(_))));
+    let found = (has_task, (receiver.from(), receiver.here().index), receiver.waits_for_newer(context));
+    assert_eq!(
+        found,
+        (restarts, if restarts { offered } else { (from, 7) }, false),
+        "an offer after {gone:?} is gone"
+    );
 }
 
 struct World {
@@ -64,25 +126,10 @@ impl World {
         limits.pulls.load_bytes = 1;
         limits.pulls.again = Duration::from_millis(200);
         limits.pulls.load_again = Duration::from_millis(pick(&mut rng, &[10, 150, 500]));
-        let options = Options {
-            me: NodeId([1; 32]),
-            incarnation: Incarnation(1),
-            index: 0,
-            engines: 1,
-            disk: Arc::new(MemoryDisk::read_only()),
-            seed: seed.child("engine"),
-            replicas: ReplicaOptions::default(),
-            limits,
-            format_level: FORMAT_LEVEL,
-            answers_kept: Duration::from_secs(60 * 60),
-            letters_kept: None,
-            tables_pause: Duration::from_millis(100),
-            sabotage: Sabotage::None,
-        };
         Self {
             rng,
             now: Instant::ZERO,
-            shared: Shared::new(options),
+            shared: shared_with(&limits),
             receivers: SnapshotReceivers::default(),
             running: BTreeMap::new(),
             applied: 0,

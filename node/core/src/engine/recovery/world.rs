@@ -3,9 +3,12 @@
 //! Reads block the engine, so a slice must end as soon as it has read its share of rows or of bytes. Later slices must
 //! perform the remaining reads, in order.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Instant, Rng, Seed, ShardId};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Rng, Seed, ShardId};
 use gritmesh_shard::{PairName, PendingMessage};
 use gritmesh_testkit::{pick, require};
 
@@ -48,7 +51,75 @@ pub fn play(seed: u64) -> Result<(), String> {
         }
         require(rows > 0, || format!("the slice after {done} reads is due, but reads nothing"))?;
     }
+    check_turns(rng, &bodies[..1]);
     require(done == READS, || format!("only {done} of {READS} reads are performed"))
+}
+
+/// Requested reads wait exactly while too many messages lack an answer. They take turns with the scans of shards.
+fn check_turns(rng: &mut Rng, bodies: &[Arc<[u8]>]) {
+    let limits = EngineLimits { backlog_window: pick(rng, &[3, 7]), ..EngineLimits::PRODUCTION };
+    let (mut turns, mut now) = (RecoveryTurns::new(limits), Instant::ZERO);
+    let mut unanswered: BTreeMap<PairName, (Range<u64>, Instant)> = BTreeMap::new();
+    let (mut queued, mut scanning) = (VecDeque::<(ShardId, PairName)>::new(), BTreeSet::<ShardId>::new());
+    let (mut last_scanned, mut last_winner) = (ShardId(0), None);
+    for _ in 0..150 {
+        now += Duration::from_millis(pick(rng, &[25, 25, 100]));
+        let (shard, pair, sequence) = (ShardId(rng.below(3) as u32), pair(rng.below(3)), 1 + rng.below(5));
+        match rng.below(14) {
+            0..5 => {
+                queued.push_back((shard, pair.clone()));
+                turns.queue_read(OutboxRead { shard, pair, from_sequence: sequence, limit: 4 });
+            }
+            5 => {
+                turns.begin(shard);
+                scanning.insert(shard);
+            }
+            6 | 7 => {
+                turns.forget(shard);
+                scanning.remove(&shard);
+                queued.retain(|read| read.0 != shard);
+            }
+            8 => turns.handle_answer(&pair, sequence, &Err(Failure::new(FailureCode::OutOfOrder, "early"))),
+            9 => {
+                turns.handle_answer(&pair, sequence, &Err(Failure::new(FailureCode::Unknown, "lost")));
+                unanswered.remove(&pair);
+            }
+            _ => {
+                turns.handle_answer(&pair, sequence, &Ok(()));
+                unanswered.entry(pair).and_modify(|it| it.0.start = it.0.start.max(sequence + 1));
+            }
+        }
+        unanswered.retain(|_, it| it.0.start < it.0.end && now < it.1);
+        let count: u64 = unanswered.values().map(|it| it.0.end - it.0.start).sum();
+        let (may_request, may_scan) =
+            (!queued.is_empty() && count < limits.backlog_window, !scanning.is_empty());
+        assert_eq!(turns.may_read(now), may_request || may_scan, "a read beside {count} unanswered messages");
+        if !may_request && !may_scan {
+            let is_in_time =
+                turns.next_deadline().map(|due| now < due && unanswered.values().all(|it| due <= it.1));
+            assert_eq!(is_in_time, queued.front().map(|_| true), "the deadline of reads that wait");
+            continue;
+        }
+        let read = turns.next_read();
+        let winner = (may_request && may_scan).then_some(read.is_some());
+        assert!(winner.is_none() || winner != last_winner, "requested reads and scans do not take turns");
+        last_winner = winner;
+        let Some(read) = read else {
+            let next = scanning.iter().copied().min_by_key(|shard| *shard <= last_scanned);
+            assert_eq!(turns.next_shard(), next, "the shard that is scanned next");
+            last_scanned = next.expect("a read that is due is performed");
+            continue;
+        };
+        assert_eq!(
+            queued.pop_front().filter(|_| may_request),
+            Some((read.shard, read.pair.clone())),
+            "the next read"
+        );
+        let (messages, from) = (draw_messages(rng, &read, bodies), read.from_sequence);
+        turns.handle_read(now, &read, &messages);
+        let first = unanswered.get(&read.pair).map_or(from, |it| it.0.start.min(from));
+        unanswered.insert(read.pair, (first..from + messages.len() as u64, now + limits.backlog_timeout));
+    }
 }
 
 fn pair(number: u64) -> PairName {

@@ -140,6 +140,12 @@ fn check_searches(rng: &mut Rng) -> Checked {
         require(begun.keys().eq(schemas.difference(&compared)), || {
             format!("of {schemas:?}, the node compares {begun:?} after {compared:?}")
         })?;
+        // Each schema has one volatile type with its own name.
+        for schema in begun.keys() {
+            builds.note_volatile(schema, BTreeSet::from([schema.clone()]));
+        }
+        let is_right = ["a", "b", "c"].into_iter().all(|it| builds.is_volatile(it) == schemas.contains(it));
+        require(is_right, || format!("the known volatile types are not those of {schemas:?}"))?;
         compared = schemas;
         if rng.chance(0.3) {
             builds.repeat_comparison("a");

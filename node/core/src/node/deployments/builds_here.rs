@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gritmesh_actor::{ActorType, Registry};
 use gritmesh_deployment::{BuildState, BuildTable, DeployedBuild};
-use gritmesh_runtime::Instant;
+use gritmesh_runtime::{Instant, OnPersisted};
 use parking_lot::Mutex;
 
 use crate::deployments::{BuildLoader, BuildMark, LoadedBuild};
@@ -17,8 +17,10 @@ pub(in crate::node) struct BuildsHere {
     /// `None` if this node cannot run deployed code.
     pub(super) loader: Option<Arc<dyn BuildLoader>>,
     state: Mutex<State>,
-    /// The number of the last decision that this node knows.
+    /// The number of the last decision that is in effect on this node. The table is newer for a moment.
     known: AtomicU64,
+    /// Whether the table must be written to the disk: it is new, or a write has failed.
+    is_unsaved: Arc<AtomicBool>,
     /// The highest number of a deployment decision that this node has found in the steps of actors.
     met: AtomicU64,
     /// Decision numbers in steps are ignored up to this number, because the deployment actor does not know them.
@@ -63,14 +65,24 @@ impl BuildsHere {
         let [known, met, ignored] = [0; 3].map(AtomicU64::new);
         let [asks, caught_up] = [false; 2].map(AtomicBool::new);
         let (state, seconds_behind) = (Mutex::new(state), AtomicUsize::new(0));
-        Self { loader, state, known, met, ignored, asks, seconds_behind, caught_up }
+        Self {
+            loader,
+            state,
+            known,
+            is_unsaved: Arc::default(),
+            met,
+            ignored,
+            asks,
+            seconds_behind,
+            caught_up,
+        }
     }
 
     pub(super) fn table(&self) -> Arc<BuildTable> {
         Arc::clone(&self.state.lock().table)
     }
 
-    /// The number of the last decision that this node knows.
+    /// The number of the last decision that is in effect on this node.
     pub(crate) fn decision(&self) -> u64 {
         self.known.load(Ordering::Acquire)
     }
@@ -81,9 +93,21 @@ impl BuildsHere {
         if table.decision() <= state.table.decision() {
             return false;
         }
-        self.known.store(table.decision(), Ordering::Release);
+        self.is_unsaved.store(true, Ordering::Release);
         state.table = Arc::new(table);
         true
+    }
+
+    /// Calls `write` if the disk lacks the table. It runs under the lock, so an older table never overwrites a newer one.
+    pub(super) fn save(&self, write: impl FnOnce(&BuildTable, OnPersisted)) {
+        let state = self.state.lock();
+        if self.is_unsaved.swap(false, Ordering::AcqRel) {
+            let is_unsaved = Arc::clone(&self.is_unsaved);
+            let done: OnPersisted = Box::new(move |written| {
+                is_unsaved.fetch_or(written.is_err(), Ordering::AcqRel);
+            });
+            write(&state.table, done);
+        }
     }
 
     /// Records that this node has read a step that names the deployment decision with this number.
@@ -236,9 +260,16 @@ impl BuildsHere {
 
     /// Chooses the code for each actor type. It publishes the choice under the lock, so an older choice never replaces
     /// a newer one. Calls wait for a bundle until `fetches` attempts to fetch it have failed.
-    pub(super) fn select(&self, types: &HostedTypes, fetches: usize) {
+    ///
+    /// The decision counts as known only after `evict` has closed the actors of replaced code. Otherwise another thread
+    /// could run an actor on this code although a newer build has run it.
+    pub(super) fn select(&self, types: &HostedTypes, fetches: usize, evict: impl FnOnce()) {
         let state = self.state.lock();
-        types.set(selection(&state, types.native(), fetches));
+        let decision = state.table.decision();
+        types.set(selection(&state, types.native(), fetches, self.loader.is_some()));
+        drop(state);
+        evict();
+        self.known.fetch_max(decision, Ordering::AcqRel);
     }
 }
 
@@ -257,7 +288,12 @@ fn running_builds(table: &BuildTable) -> impl Iterator<Item = &DeployedBuild> {
     })
 }
 
-fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: usize) -> TypeSelection {
+fn selection(
+    State { table, bundles, .. }: &State,
+    native: &Registry,
+    fetches: usize,
+    can_load: bool,
+) -> TypeSelection {
     let code = |build: &DeployedBuild, name: &str| -> Option<Arc<dyn ActorType>> {
         match bundles.get(&build.build.object) {
             Some(Bundle::Loaded(loaded)) => loaded.find(name).cloned(),
@@ -266,7 +302,8 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
     };
     let waits = |build: &DeployedBuild| {
         let bundle = bundles.get(&build.build.object);
-        matches!(bundle, Some(Bundle::Loading { failures, .. }) if *failures < fetches)
+        let is_about_to_load = bundle.is_none() && can_load && build.build.state != BuildState::Failed;
+        is_about_to_load || matches!(bundle, Some(Bundle::Loading { failures, .. }) if *failures < fetches)
     };
     let mut changes = BTreeMap::new();
     let mut selection = TypeSelection::of(native.clone());
@@ -314,18 +351,8 @@ fn selection(State { table, bundles, .. }: &State, native: &Registry, fetches: u
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use gritmesh_deployment::{DeploymentEvent, DeploymentRequest, DeploymentSurvey};
-    use gritmesh_runtime::{Failure, FailureCode};
 
     use super::*;
-
-    struct Refusing;
-
-    impl BuildLoader for Refusing {
-        fn load(&self, _: &[u8]) -> Result<LoadedBuild, Failure> {
-            Err(Failure::new(FailureCode::BadArguments, "it loads nothing"))
-        }
-    }
 
     #[test]
     fn a_decision_that_is_met_while_the_node_asks_is_not_ignored() {
@@ -344,37 +371,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_awaits_builds_that_run_actors_until_it_gives_them_up() {
-        let builds = BuildsHere::new(Some(Arc::new(Refusing)));
-        let mut table = BuildTable::default();
-        let request = DeploymentRequest::Activate {
-            name: "shop".to_owned(),
-            version: "1".to_owned(),
-            object: "bundle".to_owned(),
-            types: vec!["cart".to_owned()],
-            schema: String::new(),
-            ramp: None,
-            if_current: None,
-            take_over: false,
-        };
-        let event = DeploymentEvent::Requested(request, DeploymentSurvey::default());
-        let build = table.handle(1, event).unwrap();
-        assert!(builds.replace(table.clone()));
-        assert_eq!(builds.unloaded(2), [""; 0], "it runs no actors yet");
-        let build_id = build.build_id.clone();
-        table.handle(2, DeploymentEvent::Loaded { build_id, loaded: 1, nodes: 1 }).unwrap();
-        assert!(builds.replace(table));
-        for _ in 0..2 {
-            assert_eq!(builds.unloaded(2), [build.build_id.as_str()]);
-            assert_eq!(builds.begin_to_load().len(), 1);
-            builds.end_load(&build.object, None);
-        }
-        assert_eq!((builds.unloaded(2).len(), builds.unloaded(3).len()), (0, 1), "two attempts have failed");
-        let given_up = |reason: &str| Some((build.build_id.clone(), reason.to_owned()));
-        assert_eq!(builds.first_given_up(2), given_up("its bundle cannot be fetched"));
-        assert_eq!(builds.first_given_up(3), None);
-        builds.end_load(&build.object, Some(Bundle::Failed("it is invalid".to_owned())));
-        assert_eq!(builds.unloaded(3), [""; 0]);
-        assert_eq!(builds.first_given_up(3), given_up("it is invalid"));
+    fn no_newer_table_can_overtake_a_write() {
+        let (builds, mut is_locked) = (BuildsHere::new(None), false);
+        builds.is_unsaved.store(true, Ordering::Release);
+        builds.save(|_, _| is_locked = builds.state.is_locked());
+        assert!(is_locked);
     }
 }

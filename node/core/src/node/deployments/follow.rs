@@ -31,13 +31,22 @@ pub(super) fn restore(node: &Node) {
 
 /// Applies a table if it is newer than the known one.
 pub(super) fn learn(node: &Node, table: BuildTable) {
-    let record = codec::encode(&table).expect("texts and numbers can be encoded");
-    if node.hosting.builds.replace(table) {
-        let batch = Batch::synced(vec![Change::put(Table::NODE, RECORD, record)]);
-        node.environment.disk.write(batch.into(), Box::new(drop));
+    let (builds, decision) = (&node.hosting.builds, table.decision());
+    // Another thread may still be applying the same table, and callers rely on its effect.
+    if builds.replace(table) || builds.decision() < decision {
+        save(node);
         load_missing(node);
         apply(node);
     }
+}
+
+/// Writes the table to the disk if it is new, or if a write has failed.
+pub(super) fn save(node: &Node) {
+    node.hosting.builds.save(|table, done| {
+        let record = codec::encode(table).expect("texts and numbers can be encoded");
+        let batch = Batch::synced(vec![Change::put(Table::NODE, RECORD, record)]);
+        node.environment.disk.write(batch.into(), done);
+    });
 }
 
 /// Starts to load the bundles that this node lacks. Those that could not be fetched before are tried again.
@@ -116,20 +125,20 @@ async fn fetch(node: &Arc<Node>, object: &str) -> Result<Vec<u8>, Failure> {
 
 /// Chooses the build for each actor type. New invocations use that build, and this node announces its types.
 fn apply(node: &Node) {
-    let types = node.hosting.types();
-    node.hosting.builds.select(types, node.options.limits.deployments.fetches);
-    node.hosting.evict_replaced();
+    let (builds, types) = (&node.hosting.builds, node.hosting.types());
+    builds.select(types, node.options.limits.deployments.fetches, || node.hosting.evict_replaced());
     loop {
+        let decision = builds.decision();
         let selection = Guard::into_inner(types.current());
         let ramping = selection.ramps.values().filter_map(|ramp| ramp.of_type.as_ref());
         node.dead_letters.failed().add_labels(selection.registry.types().chain(ramping));
         node.machines.tell_control(control::Event::SetTypes {
             types: selection.names(),
             build: selection.registry.build(),
-            decision: node.hosting.builds.decision(),
+            decision,
         });
-        // If the selection has changed meanwhile, this announcement may have overwritten a newer one. So repeat it.
-        if Arc::ptr_eq(&selection, &types.current()) {
+        // After a change meanwhile, this announcement may have overwritten a newer one. So repeat it.
+        if Arc::ptr_eq(&selection, &types.current()) && decision == builds.decision() {
             return;
         }
     }

@@ -16,7 +16,7 @@ use gritmesh_shard::head;
 use super::awaited::is_behind;
 use super::builds_here::is_loading;
 use super::bundles;
-use super::follow::{catch_up, follow, learn, load_missing};
+use super::follow::{catch_up, follow, learn, load_missing, save};
 use super::report::{DeploymentReport, ask_all, members, own};
 use super::survey::why_needed;
 use crate::deployments::{DeploymentActor, decider, decider_of, refused};
@@ -36,6 +36,7 @@ pub(in crate::node) fn look(node: &Node) {
         let following = node.machines.node();
         node.environment.spawn.spawn(Box::pin(async move { follow(&following, other).await }));
     }
+    save(node);
     load_missing(node);
     begin(node);
 }
@@ -43,7 +44,7 @@ pub(in crate::node) fn look(node: &Node) {
 /// Chooses the member to ask for its table. `ahead` has the members with newer decisions, each with its decision.
 /// The newest decision comes first. Each further attempt asks the next member, because this node may be unable to
 /// reach a member that is alive.
-fn member_to_follow(mut ahead: Vec<(u64, NodeId)>, attempt: usize) -> Option<NodeId> {
+pub(super) fn member_to_follow(mut ahead: Vec<(u64, NodeId)>, attempt: usize) -> Option<NodeId> {
     ahead.sort_unstable();
     let place = attempt.checked_rem(ahead.len())?;
     ahead.into_iter().nth_back(place).map(|(_, member)| member)
@@ -144,7 +145,11 @@ async fn complete(node: &Arc<Node>) {
 
 /// Derives the next event for a loading build from the reports of the nodes, if there is one. `silent` is the number of
 /// live nodes that have not answered.
-fn progress(build: &DeployedBuild, reports: &[DeploymentReport], silent: usize) -> Option<DeploymentEvent> {
+pub(super) fn progress(
+    build: &DeployedBuild,
+    reports: &[DeploymentReport],
+    silent: usize,
+) -> Option<DeploymentEvent> {
     let Build { build_id, object, state, .. } = &build.build;
     let able = reports.iter().filter(|report| report.can_load);
     let nodes = able.clone().count() + silent;
@@ -162,7 +167,11 @@ fn progress(build: &DeployedBuild, reports: &[DeploymentReport], silent: usize) 
 }
 
 /// Whether the event would activate the build although some nodes are still loading it.
-fn has_stragglers(build: &DeployedBuild, event: &DeploymentEvent, reports: &[DeploymentReport]) -> bool {
+pub(super) fn has_stragglers(
+    build: &DeployedBuild,
+    event: &DeploymentEvent,
+    reports: &[DeploymentReport],
+) -> bool {
     let object = &build.build.object;
     let still_loads = |report: &DeploymentReport| {
         report.can_load && !report.loaded.contains(object) && !report.failed.contains_key(object)
@@ -224,14 +233,5 @@ mod tests {
             table.handle(0, DeploymentEvent::Loaded { build_id, loaded: 1, nodes: 1 }).unwrap();
         }
         assert_eq!(to_survey(&table), [table.find("2").unwrap()]);
-    }
-
-    #[test]
-    fn a_node_that_stays_behind_asks_each_member_in_turn() {
-        let [one, two, three] = [1, 2, 3].map(|number| NodeId([number; 32]));
-        let ahead = [(5, one), (4, two), (5, three)];
-        let asked = [0, 1, 2, 3].map(|attempt| member_to_follow(ahead.to_vec(), attempt));
-        assert_eq!(asked, [three, one, two, three].map(Some));
-        assert_eq!(member_to_follow(Vec::new(), 0), None);
     }
 }

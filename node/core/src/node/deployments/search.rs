@@ -8,8 +8,7 @@
 //! shard at most once in a term. So if both answers are equal, the node has led these shards during the whole search.
 //! The search is complete if this holds for all nodes, and if they name every shard.
 //!
-//! **Deliberately absent.** Work that appears while the search runs. A check for reminders that the disk cannot read:
-//! their pages do not report it.
+//! **Deliberately absent.** Work that appears while the search runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -70,7 +70,7 @@ fn is_made_volatile(old: &dyn ActorType, newer: Option<&dyn ActorType>) -> bool 
 }
 
 /// The state versions that the old code can read but the newer code cannot.
-fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeInclusive<u32>> {
+pub(super) fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeInclusive<u32>> {
     let Some(newer) = newer.filter(|newer| newer.durable) else { return Some(0..=old.version) };
     if newer.version == old.version {
         return None;
@@ -87,32 +87,4 @@ fn lost_versions(old: &TypeSchema, newer: Option<&TypeSchema>) -> Option<RangeIn
     };
     let findings = of_state(old).compare(&of_state(newer));
     findings.iter().any(|finding| finding.impact == Impact::Breaks).then_some(0..=old.version)
-}
-
-#[cfg(test)]
-mod tests {
-    use gritmesh_actor::schema::Shape;
-
-    use super::*;
-
-    fn schema(version: u32, total: Shape) -> TypeSchema {
-        TypeSchema {
-            durable: true,
-            version,
-            state: [("total".to_owned(), total)].into(),
-            ..TypeSchema::default()
-        }
-    }
-
-    #[test]
-    fn the_schemas_tell_which_states_need_the_old_code() {
-        let (one, three) = (schema(1, Shape::U32), schema(3, Shape::Text));
-        assert_eq!(lost_versions(&one, Some(&schema(2, Shape::U32))), None);
-        assert_eq!(lost_versions(&one, Some(&three)), Some(0..=1), "nothing converts the number");
-        assert_eq!(lost_versions(&one, Some(&TypeSchema { migrates: true, ..three.clone() })), None);
-        assert_eq!(lost_versions(&three, Some(&one)), Some(2..=3), "after a rollback");
-        assert_eq!(lost_versions(&TypeSchema { readable_from: 1, ..three }, Some(&one)), None);
-        assert_eq!(lost_versions(&one, None), Some(0..=1));
-        assert_eq!(lost_versions(&one, Some(&TypeSchema::default())), Some(0..=1), "the type is volatile");
-    }
 }

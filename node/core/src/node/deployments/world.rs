@@ -8,13 +8,16 @@
 //!
 //! **Deliberately absent.** The tasks that ask other nodes. Drills test them.
 
+mod rules;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::FutureExt;
 use gritmesh_actor::{Actor, ActorType, Registry};
 use gritmesh_deployment::{BuildState, BuildTable, DeploymentEvent, DeploymentRequest, DeploymentSurvey};
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Rng, Seed};
+use gritmesh_runtime::{ActorAddress, DiskError, Failure, FailureCode, Rng, Seed};
+use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_testkit::{Checked, pick, require};
 
 use super::builds_here::{BuildsHere, Bundle, is_loading};
@@ -52,6 +55,10 @@ struct World {
     tables: Vec<BuildTable>,
     /// The newest table that the node has seen.
     known: BuildTable,
+    /// The decision for which the node has last chosen code.
+    selected: u64,
+    /// The decision of the table on the disk.
+    saved: u64,
     outcomes: BTreeMap<String, Outcome>,
     /// The bundles that the node is loading now.
     loading: BTreeSet<String>,
@@ -74,6 +81,8 @@ pub fn play(seed: u64) -> Result<(), String> {
         types: HostedTypes::new(native),
         tables: vec![BuildTable::default()],
         known: BuildTable::default(),
+        selected: 0,
+        saved: 0,
         outcomes: BTreeMap::new(),
         loading: BTreeSet::new(),
     };
@@ -83,11 +92,17 @@ pub fn play(seed: u64) -> Result<(), String> {
             1 => world.deliver()?,
             _ => world.end_load(),
         }
+        world.save()?;
+        // Another thread can choose the code before the loads of a new table begin.
+        world.select()?;
         world.begin_loads()?;
-        world.builds.select(&world.types, FETCHES);
         world.check_choices()?;
+        world.check_given_up()?;
+        world.check_completion()?;
     }
-    Ok(())
+    world.check_marks()?;
+    world.check_without_loader()?;
+    rules::check(&mut world.rng, &world.known)
 }
 
 /// The node waits for a decision that a step names, until the deployment actor answers a question that came later.
@@ -116,11 +131,11 @@ impl World {
         let mut table = self.tables.last().expect("there is a first table").clone();
         let newest = table.builds().next_back().map(|build| build.build.build_id.clone()).unwrap_or_default();
         let requested = |request| DeploymentEvent::Requested(request, DeploymentSurvey::default());
-        let event = match self.rng.below(10) {
+        let event = match self.rng.below(11) {
             0..=3 => requested(DeploymentRequest::Activate {
                 name: "shop".to_owned(),
                 version: self.tables.len().to_string(),
-                object: format!("bundle {}", self.tables.len()),
+                object: ObjectId::of(ObjectKind::Blob, &self.tables.len().to_be_bytes()).to_string(),
                 types: vec![TYPE.to_owned()],
                 schema: String::new(),
                 ramp: pick(&mut self.rng, &[None, Some(50)]),
@@ -128,6 +143,7 @@ impl World {
                 take_over: self.take_over,
             }),
             4 => requested(DeploymentRequest::Rollback { name: "shop".to_owned(), force: true }),
+            5 => DeploymentEvent::Loaded { build_id: newest, loaded: 1, nodes: 3 },
             _ => DeploymentEvent::Loaded { build_id: newest, loaded: 2, nodes: 3 },
         };
         if table.handle(0, event).is_ok() {
@@ -144,9 +160,35 @@ impl World {
             self.known = table.clone();
         }
         let is_news = self.builds.replace(table);
-        let has_newest = *self.builds.table() == self.known && self.builds.decision() == arrived.max(known);
+        let has_newest = *self.builds.table() == self.known;
         require(has_newest && is_news == (arrived > known), || {
-            format!("table {arrived} after table {known} leaves table {}", self.builds.decision())
+            format!("table {arrived} after table {known} leaves table {}", self.builds.table().decision())
+        })
+    }
+
+    /// The disk has the newest table as soon as it accepts a write.
+    fn save(&mut self) -> Checked {
+        let (is_full, mut saved) = (self.rng.chance(0.3), self.saved);
+        self.builds.save(|table, done| {
+            if is_full {
+                done(Err(DiskError::Full));
+            } else {
+                saved = table.decision();
+                done(Ok(()));
+            }
+        });
+        self.saved = saved;
+        require(is_full || saved == self.known.decision(), || format!("the disk keeps the old table {saved}"))
+    }
+
+    /// A decision counts as known only after the actors of replaced code are closed.
+    fn select(&mut self) -> Checked {
+        let mut during = None;
+        self.builds.select(&self.types, FETCHES, || during = Some(self.builds.decision()));
+        let before = std::mem::replace(&mut self.selected, self.known.decision());
+        let after = self.builds.decision();
+        require(during == Some(before) && after == self.selected, || {
+            format!("decision {before} becomes {during:?} during the eviction, and {after} after it")
         })
     }
 
@@ -185,6 +227,60 @@ impl World {
             require(begun.contains(object) == is_due, || format!("a load of {object} is due: {is_due}"))?;
         }
         Ok(())
+    }
+
+    /// The node names the first build that runs actors elsewhere but not here, and says why.
+    fn check_given_up(&self) -> Checked {
+        let (current, ramping) = self.known.of_type(TYPE);
+        let mut running = self.known.builds().filter(|build| [current, ramping].contains(&Some(*build)));
+        let expected = running.find_map(|build| {
+            let reason = match self.outcomes.get(&build.build.object)? {
+                Outcome::Invalid => "it is invalid",
+                Outcome::Pending(failures) if *failures >= FETCHES => "its bundle cannot be fetched",
+                _ => return None,
+            };
+            Some((build.build.build_id.clone(), reason.to_owned()))
+        });
+        let found = self.builds.first_given_up(FETCHES);
+        require(found == expected, || format!("the node has given up {found:?} instead of {expected:?}"))
+    }
+
+    /// One task at a time completes activations, and only while there are any.
+    fn check_completion(&self) -> Checked {
+        let mut states = self.known.builds().map(|build| build.build.state);
+        let is_due = states.any(|state| matches!(state, BuildState::Fetching | BuildState::Verifying));
+        let begun = [(); 3].map(|()| self.builds.begin_to_complete());
+        self.builds.end_completing();
+        require(begun == [is_due, false, false], || {
+            format!("a build loads: {is_due}; tasks begin: {begun:?}")
+        })
+    }
+
+    /// All loaded code, also replaced code, marks its steps with its own build and with the last move of actors.
+    fn check_marks(&self) -> Checked {
+        for build in self.known.builds() {
+            let Some(Outcome::Code(code)) = self.outcomes.get(&build.build.object) else { continue };
+            let mark = self.types.current().mark(TYPE, code.info()).ok_or("loaded code has no mark")?;
+            let names_build = self.known.builds().all(|other| mark.is_of(other) == (other == build));
+            require(names_build && mark.decision() == self.known.assigned(), || {
+                format!("{build:?} has {mark:?} after decision {}", self.known.assigned())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// A node without a loader knows the deployed types, but leaves their actors to other nodes.
+    fn check_without_loader(&self) -> Checked {
+        let (builds, types) = (BuildsHere::new(None), HostedTypes::new(Registry::new()));
+        builds.replace(self.known.clone());
+        let begun = builds.begin_to_load();
+        builds.select(&types, FETCHES, || {});
+        let waits = !begun.is_empty() || types.current().has(TYPE);
+        require(!waits, || "a node without a loader waits for code".to_owned())?;
+        let known = [TYPE, "other"].map(|name| builds.has_type(name));
+        require(known == [self.known.builds().count() > 0, false], || {
+            format!("the types are known: {known:?}")
+        })
     }
 
     fn check_choices(&self) -> Checked {

@@ -121,7 +121,8 @@ pub(in crate::cli) struct RollbackArguments {
     /// The name that all versions share
     #[arg(value_name = "NAME")]
     pub(in crate::cli) name: String,
-    /// Roll back even if the earlier build cannot read the state of some actors, which then wait
+    /// Roll back even if the earlier build cannot read the state of some actors, which then wait, or takes a
+    /// type from another bundle
     #[arg(long)]
     pub(in crate::cli) force: bool,
     #[command(flatten)]

@@ -283,6 +283,10 @@ async fn a_message_to_a_type_that_no_node_hosts_can_be_skipped() {
     assert_eq!(stuck()["stuck"][0]["code"], json!("unknown_type"));
     let letters = || node.get("/v1/actors/listener/bob/letters");
     assert_eq!(letters().problem(), (404, "unknown_type"), "it has no letters, so the type may be misspelt");
+    let volatile = node.get("/v1/actors/echo/a/letters");
+    assert_eq!((volatile.status, volatile.value), (200, json!([])), "a durable build may have left letters");
+    let replayed = node.post("/v1/actors/echo/a/letters/replay", r#"{"sender": "outside", "sequence": 1}"#);
+    assert_eq!(replayed.problem(), (501, "not_supported"));
     let which = json!({ "sender": "speaker/ann", "sequence": 1 }).to_string();
     let skipped = node.post("/v1/actors/listener/bob/letters/skip", &which);
     assert_eq!(skipped.value, json!({ "skipped": true }));

@@ -133,9 +133,9 @@ impl Leader {
         sequences: RangeInclusive<u64>,
     ) -> Checked {
         let of_sender = self.pairs.iter().filter(|(other, _)| other.sender == pair.sender);
-        let of_sender = of_sender.map(|(_, model)| model.count()).sum();
-        let waiting = (self.pairs.get(pair).map_or(0, PairModel::count), of_sender);
-        self.room.check((rng, now), &mut self.delivery, (pair, sequences), waiting)
+        let waiting: BTreeMap<_, _> =
+            of_sender.map(|(other, model)| (&other.receiver, model.pending.clone())).collect();
+        self.room.check((rng, now), &mut self.delivery, (pair, sequences), &waiting)
     }
 
     pub(super) fn check_idle(&self) -> Checked {
@@ -183,6 +183,9 @@ impl Leader {
             oldest.as_ref().map(|it| now - it.since).unwrap_or_default(),
         )?;
         for waiting in delivery.refused_messages().chain(oldest) {
+            demand(now - waiting.since <= delivery.oldest_age(now), || {
+                "a message is older than the oldest".into()
+            })?;
             let expected = pairs.get(&waiting.pair).map(|model| (model.pending.start, model.count()));
             same("a message that operators see", Some((waiting.sequence, waiting.behind + 1)), expected)?;
         }

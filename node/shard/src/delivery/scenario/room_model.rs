@@ -1,9 +1,10 @@
 //! Checks which steps find room in the outbox.
 
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use gritmesh_runtime::{ActorAddress, Instant, Rng};
+use gritmesh_runtime::{ActorAddress, FailureCode, Instant, Rng};
 use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_testkit::pick;
 
@@ -23,22 +24,42 @@ impl RoomModel {
         Self { limits, exceeds_at: None }
     }
 
-    /// Asks for room for a step with these messages. The last argument counts the pending messages of the pair and of
-    /// its sender.
+    /// Asks for room for a step with these messages, and with a few to other receivers. `waiting` has the pending
+    /// messages of the sender.
     pub(super) fn check(
         &mut self,
         (rng, now): (&mut Rng, Instant),
         delivery: &mut Delivery,
         (pair, sequences): (&PairName, RangeInclusive<u64>),
-        (of_pair, of_sender): (u64, u64),
+        waiting: &BTreeMap<&ActorAddress, Range<u64>>,
     ) -> Checked {
-        let (limits, step) = (self.limits, step(pair, sequences));
-        let exceeds = |waiting, limit| waiting > 0 && waiting + step.outbox.len() as u64 > limit;
-        let is_full = |share, uncommitted| {
-            exceeds(of_pair, share * limits.per_pair)
-                || exceeds(of_sender + uncommitted, share * limits.per_sender)
+        let mut sent: Vec<(&ActorAddress, u64)> = sequences.map(|at| (&pair.receiver, at)).collect();
+        for (to, pending) in waiting.iter().filter(|(to, _)| ***to != pair.receiver) {
+            sent.extend((pending.end..pending.end + pending.end % 3).map(|at| (*to, at)));
+        }
+        sent.sort_by_key(|(_, sequence)| *sequence);
+        let outbox = sent.iter().map(|&(to, sequence)| OutboxEntry {
+            receiver: ActorKey::of(to),
+            sequence,
+            row: Bytes::new(),
+        });
+        let (limits, step) = (self.limits, sending_step(&pair.sender, outbox.collect()));
+        let receivers: Vec<&ActorAddress> = sent.iter().map(|(to, _)| *to).collect();
+        let of_sender: u64 = waiting.values().map(|pending| pending.end - pending.start).sum();
+        let exceeds = |waiting: u64, new: usize, limit: u64| waiting > 0 && waiting + new as u64 > limit;
+        let is_full = |share: u64, uncommitted: u64| {
+            receivers.iter().any(|to| {
+                // Only the messages to the receiver of `pair` can be answers.
+                let share = if **to == pair.receiver { share } else { share.min(2) };
+                let of_pair = waiting.get(to).map_or(0, |pending| pending.end - pending.start);
+                exceeds(
+                    of_pair,
+                    receivers.iter().filter(|other| *other == to).count(),
+                    share * limits.per_pair,
+                ) || exceeds(of_sender + uncommitted, sent.len(), share * limits.per_sender)
+            })
         };
-        let found = delivery.why_full(&pair.sender, &vec![&pair.receiver; step.outbox.len()], &limits);
+        let found = delivery.why_full(&pair.sender, &receivers, &limits);
         same("whether the outbox is full", found.is_some(), is_full(1, 0))?;
         let (third, receiver) = (ActorKey::of(&pair.sender), ActorKey::of(&pair.receiver));
         let (share, caused_by) = pick(rng, &[(1, None), (2, Some(&third)), (3, Some(&receiver))]);
@@ -49,14 +70,9 @@ impl RoomModel {
             is_refused = self.exceeds_at.replace(now + pause).is_none();
         }
         let found = delivery.refusal(now, &step, caused_by, uncommitted, &limits);
-        same("whether a step is refused", found.is_some(), is_refused)
+        let found = found.map(|failure| (failure.code, failure.retry_after_ms > 0));
+        same("the refusal of a step", found, is_refused.then_some((FailureCode::Overloaded, true)))
     }
-}
-
-fn step(pair: &PairName, sequences: RangeInclusive<u64>) -> StepCommand {
-    let entry =
-        |sequence| OutboxEntry { receiver: ActorKey::of(&pair.receiver), sequence, row: Bytes::new() };
-    sending_step(&pair.sender, sequences.map(entry).collect())
 }
 
 /// A step that only sends these messages.

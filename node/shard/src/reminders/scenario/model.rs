@@ -8,7 +8,7 @@ use gritmesh_testkit::Audit;
 
 use crate::backoff::Refusals;
 use crate::limits::ShardLimits;
-use crate::reminders::{PendingReminder, ReminderEffect, ReminderName, Reminders};
+use crate::reminders::{PendingReminder, ReminderCounters, ReminderEffect, ReminderName, Reminders};
 use crate::worlds::violation::{Checked, demand, same};
 
 pub(super) struct Model {
@@ -16,6 +16,8 @@ pub(super) struct Model {
     known: BTreeMap<ReminderName, Known>,
     /// The report of a panic that the machine owes, with the number of such panics.
     report: Option<(ReminderName, u32)>,
+    /// Here, `fired` includes the retries.
+    counters: ReminderCounters,
 }
 
 #[derive(Debug)]
@@ -38,8 +40,8 @@ enum Phase {
 }
 
 impl Model {
-    pub(super) const fn new(limits: ShardLimits) -> Self {
-        Self { limits, known: BTreeMap::new(), report: None }
+    pub(super) fn new(limits: ShardLimits) -> Self {
+        Self { limits, known: BTreeMap::new(), report: None, counters: ReminderCounters::default() }
     }
 
     /// Records the present row of a reminder.
@@ -66,6 +68,11 @@ impl Model {
         due: u64,
         failure: Option<&Failure>,
     ) {
+        match failure.map(|failure| failure.code) {
+            Some(FailureCode::Paused) => self.counters.paused += 1,
+            Some(code) => *self.counters.refused.entry(code).or_default() += 1,
+            None => {}
+        }
         let is_awaited = |known: &&mut Known| known.is_firing() && known.reminder.row.due_unix_ms == due;
         let Some(known) = self.known.get_mut(name).filter(is_awaited) else { return };
         known.back_off(now, failure, &self.limits);
@@ -93,6 +100,7 @@ impl Model {
         for known in self.known.values_mut() {
             if matches!(known.phase, Phase::Firing { until } if until <= now) {
                 known.back_off(now, None, &self.limits);
+                self.counters.unanswered += 1;
             }
             // The machine's clock lags by less than a millisecond.
             known.was_early |= known.failures > 0 && known.reminder.earliest_unix_ms() >= unix_ms;
@@ -100,8 +108,17 @@ impl Model {
         let mut report = None;
         for effect in effects {
             match effect {
-                ReminderEffect::Fire { reminder, refusals, .. } => self.fire(now, reminder, *refusals)?,
-                ReminderEffect::Failing { reminder, attempts, .. } => {
+                ReminderEffect::Fire { reminder, refusals, skip, .. } => {
+                    self.counters.fired += 1;
+                    self.counters.skipped += u64::from(*skip);
+                    self.fire(now, reminder, *refusals)?;
+                }
+                ReminderEffect::Failing { reminder, attempts, method, .. } => {
+                    same(
+                        "the method that panics",
+                        Some(method),
+                        self.known.get(reminder).map(|it| &it.reminder.row.method),
+                    )?;
                     report = Some((reminder.clone(), *attempts))
                 }
             }
@@ -115,6 +132,9 @@ impl Model {
             (self.known.len(), self.count(Known::is_firing), letters),
         )?;
         machine.index.audit()?;
+        let mut counters = machine.counters().clone();
+        counters.fired += std::mem::take(&mut counters.retried);
+        same("the counters", &counters, &self.counters)?;
         if !effects.is_empty() {
             self.check_refused(machine)?;
         }

@@ -145,6 +145,18 @@ fn plan(
         format!("a cut deletes {count} steps, but {excess} may go")
     })?;
     same("the deleted steps", &command.steps, &history.kept()[..count].iter().map(|step| step.id).collect())?;
+    same("the time of a cut", command.time_unix_ms, now)?;
+    let fits = count <= 1 || 32 * count + 65 * command.located.len() <= limits.command_bytes;
+    demand(fits, || format!("a cut of {count} steps is too large"))?;
+    let mut bytes = 0;
+    for id in &command.steps {
+        bytes += reads
+            .get(disk_tables::OBJECT, &keys::object(key.token(), id))?
+            .map_or(0, |pack| pack.len() as u64);
+    }
+    // The size of many packs is an estimate, and deleted loose objects add to it.
+    let is_right = planned.bytes == bytes || count > 16 || (planned.bytes > bytes && history.cut > 0);
+    demand(is_right, || format!("a cut of {bytes} bytes of packs frees {} bytes", planned.bytes))?;
     same("whether more can be cut", planned.has_more, count < excess || command.remainders.1.is_some())?;
     Ok(Some(command))
 }

@@ -1,6 +1,7 @@
 //! A transfer copies exactly the rows of its shard, however few they are. The replica does not trust what it gets.
 
-use gritmesh_runtime::{ActorAddress, Change, Rng, Token};
+use gritmesh_actor::KEY_BYTES_MAX;
+use gritmesh_runtime::{ActorAddress, Change, NAME_BYTES_MAX, Rng, Token};
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{MemoryDisk, TableRows, pick};
 
@@ -10,15 +11,26 @@ use crate::keys::{self, ID_BYTES, TOKEN_BYTES};
 use crate::worlds::transfers::{LeaderSnapshot, RunningTransfer};
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{
-    ActorKey, Chunk, FORMAT_LEVEL, HeadRow, Horizon, PausedRow, SnapshotAssembly, TransferLimits,
-    disk_tables, head, next_chunk, verify_actor,
+    ActorKey, Chunk, FORMAT_LEVEL, HeadRow, Horizon, OutsideMessage, PausedRow, SnapshotAssembly,
+    TransferLimits, disk_tables, head, key_with_principal, next_chunk, verify_actor,
 };
 
 /// More chunks than any transfer of this episode needs.
 const ENDLESS: usize = 1_000;
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
-    let (shard, actors) = filled_shard(rng)?;
+    let (mut shard, actors) = filled_shard(rng)?;
+    if actors.len() == 2 {
+        // This row has about the longest key.
+        let name = "n".repeat(NAME_BYTES_MAX);
+        let (key, actor) = (
+            key_with_principal(name.parse().ok().as_ref(), "k".repeat(KEY_BYTES_MAX)),
+            format!("{name}:{name}/{name}"),
+        );
+        let message =
+            OutsideMessage { arrived_ns: 1, key, delay_ms: 0, method: name, arguments: vec![0x90_u8].into() };
+        shard.replica.commit(&[message.keep(ActorKey::of(&actor.parse::<ActorAddress>()?))]);
+    }
     let (leader, actor) = (&*shard.replica.tables, &actors[0]);
     let token = actor.token();
     let tokens = (pick(rng, &[ALL.0, token]), pick(rng, &[token, ALL.1]));
@@ -74,6 +86,17 @@ fn check_damaged_leader(rng: &mut Rng, intact: &MemoryDisk) -> Checked {
     let (leader, mut replica) = (intact.copy(), Replica::new());
     let is_lost = is_object && is_pack(&key) && rng.chance(0.5);
     leader.apply(&[if is_lost { Change::delete(table, key) } else { Change::put(table, key, row) }]);
+    if is_object && !is_lost {
+        // A leader that verifies finds the damage itself, in either order of packs.
+        let limits = TransferLimits { scanned_steps: 99 * (at as u64 % 2), ..TransferLimits::PRODUCTION };
+        let request = SnapshotAssembly::new(ALL, limits)
+            .request(&*replica.tables)?
+            .ok_or("a new transfer has no request")?;
+        let error = next_chunk(&leader, &request, &request.cursor, true, &limits).err();
+        demand(error.as_ref().is_some_and(|it| it.damage().is_some()), || {
+            format!("a verification ends with {error:?}")
+        })?;
+    }
     let is_refused = transfer(rng, &leader, ALL, &mut replica).is_err();
     demand(is_refused && replica.tables.rows_of(disk_tables::HEAD) == 0, || {
         format!(
@@ -98,6 +121,10 @@ fn check_wrong_chunks(rng: &mut Rng, leader: &MemoryDisk, token: Token) -> Check
     let taken = restarted.take(Chunk::decode(chunk.clone().with_level(level).encode().into())?, &empty);
     let found = taken.map(|_| restarted.level()).map_err(|error| error.needs_newer_release());
     same("the level of a snapshot", found, if level <= supported { Ok(level) } else { Err(true) })?;
+    same("a chunk for the first release", &chunk.clone().with_level(1), &chunk)?;
+    let unknown = [chunk.clone().with_level(level + 1).encode(), vec![u8::MAX]].concat();
+    let error = Chunk::decode(unknown.into()).err().map(|error| error.needs_newer_release());
+    same("whether an unknown item needs a newer release", error, Some(level == FORMAT_LEVEL))?;
     while let Some(cursor) = chunk.next.clone() {
         assembly.take(chunk.clone(), &empty)?;
         if rng.chance(0.2) {

@@ -14,8 +14,8 @@ use crate::worlds::histories::object_rows::check_object_rows;
 use crate::worlds::simple_shard::{SimpleShard, address, call};
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{
-    ActorKey, Chunk, Command, HistoryLimits, SnapshotAssembly, TransferLimits, TransferRequest,
-    WINDOW_HEADS_MAX, disk_tables, head, next_chunk, plan_purge,
+    ActorKey, Chunk, Command, HistoryLimits, PurgeRecord, ShardStateError, SnapshotAssembly, TransferLimits,
+    TransferRequest, WINDOW_HEADS_MAX, disk_tables, head, keys, next_chunk, plan_purge,
 };
 
 /// No single item of these episodes is as large as a chunk.
@@ -70,6 +70,37 @@ pub(super) fn play_large_state(rng: &mut Rng) -> Checked {
     let is_cut = shard.cut(&actor, &KeptHistory { steps: Some(1), age: None })?;
     demand(is_cut, || "the first of two steps is not cut".into())?;
     copy(&shard, &MemoryDisk::default(), &[actor])
+}
+
+/// A replica gets only the steps that it lacks, also after a restart. It does not blame its own damage on the leader.
+pub(super) fn play_known_steps(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    (0..3).try_for_each(|_| step(&mut shard, &actor, new_state(rng)))?;
+    shard.cut(&actor, &KeptHistory { steps: Some(2 + rng.below(2)), age: None })?;
+    if rng.chance(0.5) {
+        shard.replica.tables.apply(&[PurgeRecord::new(ALL).row()]);
+    }
+    let disk = MemoryDisk::default();
+    let mut assembly = fetch(&shard, &disk)?;
+    if rng.chance(0.5) {
+        assembly = assembly.restart();
+    } else {
+        disk.apply(&assembly.finish());
+        assembly = SnapshotAssembly::new(ALL, LIMITS);
+    }
+    (0..rng.below(3)).try_for_each(|_| step(&mut shard, &actor, new_state(rng)))?;
+    let request = assembly.request(&disk)?.ok_or("a new transfer has no request")?;
+    let request = TransferRequest::decode(request.encode().into())?;
+    let written =
+        assembly.take(next_chunk(shard.reads(), &request, &request.cursor, false, &LIMITS)?, &disk)?;
+    let lacking = shard.replica.tables.rows_of(disk_tables::OBJECT) - disk.rows_of(disk_tables::OBJECT);
+    same("the number of received rows", written.len(), lacking)?;
+    disk.flip(disk_tables::OBJECT, &keys::indexed_step(actor.token(), 3));
+    shard.cut(&actor, &KeptHistory { steps: Some(1), age: None })?;
+    let error = fetch(&shard, &disk).err().ok_or("a damaged index is not noticed")?;
+    let is_own =
+        matches!(error.downcast_ref::<ShardStateError>(), Some(ShardStateError::Disk(it)) if it.is_damage());
+    demand(is_own, || format!("a damaged index of the replica is reported as: {error}"))
 }
 
 fn new_state(rng: &mut Rng) -> Draft {

@@ -3,25 +3,27 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use gritmesh_actor::MisfirePolicy;
+use gritmesh_actor::{Draft, MisfirePolicy, Outgoing};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, NAME_BYTES_MAX, Rng};
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{MemoryDisk, pick};
 
-use super::stock::filled_shard;
+use super::stock::{filled_shard, payment};
 use crate::fixtures::ALL;
+use crate::worlds::simple_shard::{SimpleShard, address, message, refusal};
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{
-    ActorKey, Command, Commands, DETAIL_BYTES_MAX, DeadLetterRow, EXPIRED_RECORDS_MAX, FORMAT_LEVEL, Fence,
-    FenceCommand, IdempotencyRow, OutboxRow, PausedRow, PurgeCommand, ReminderRow, ShardStateError,
-    attach_packs, detach_packs,
+    ActorKey, COMMANDS_BYTES_MAX, Command, Commands, DETAIL_BYTES_MAX, DeadLetterRow, EXPIRED_RECORDS_MAX,
+    FORMAT_LEVEL, Fence, FenceCommand, IdempotencyRow, OutboxRow, PausedRow, PurgeCommand, ReminderRow,
+    ShardStateError, attach_packs, detach_packs,
 };
 
 /// The position of the first command's length in an entry: after the version and the tag.
 const LENGTH_AT: usize = 2;
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
-    let (shard, _) = filled_shard(rng)?;
+    let (mut shard, _) = filled_shard(rng)?;
+    make_long_step(&mut shard)?;
     for (index, commands) in (1..).zip(&shard.replica.log) {
         check_packs(commands, index, &shard.replica.tables)?;
         commands.iter().try_for_each(|command| check_command(rng, command))?;
@@ -34,6 +36,16 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
     let read = Commands::decode(&Commands::encode(&[Command::ExpireIdempotencyRecords { keys }]).into());
     same("whether a long list of keys is accepted", read.is_ok(), excess == 0)?;
     check_rows(rng)
+}
+
+/// Makes a step whose peer has a much longer name than its actor, and whose refusal is too long for an entry.
+fn make_long_step(shard: &mut SimpleShard) -> Checked {
+    let (actor, peer) = (address("a"), address(&"p".repeat(NAME_BYTES_MAX)));
+    let mut draft = Draft::new("pay".into(), message(&peer, 1, &[4]));
+    draft.dead_letter = Some(Failure { data: vec![0; COMMANDS_BYTES_MAX], ..refusal() });
+    draft.sends.push(Outgoing { to: peer, ..payment(&actor, vec![6]) });
+    let mut history = shard.open(&actor)?;
+    Ok(shard.step(&mut *history, draft)?)
 }
 
 /// Reads an entry from the leader's disk, and stores it on a follower whose tables are still empty.
@@ -85,7 +97,8 @@ fn check_command(rng: &mut Rng, command: &Command) -> Checked {
         same("the refusal by an old release", refusal.map(|it| it.needs_newer_release()), expected)?;
     }
     // These commands promise an estimate that is not too low. It leaves out the six bytes in front of the body.
-    let is_estimated = matches!(command, Command::CutHistory(_) | Command::Purge(_) | Command::Fence(_));
+    let is_estimated =
+        matches!(command, Command::Step(_) | Command::CutHistory(_) | Command::Purge(_) | Command::Fence(_));
     demand(!is_estimated || entry.len() <= command.size_hint() + 6, || format!("{command:?} is too long"))?;
     let mut longer = [&entry[..], &[u8::MAX]].concat();
     let length = u32::try_from(longer.len() - LENGTH_AT - 4)?;

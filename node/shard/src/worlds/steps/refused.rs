@@ -1,17 +1,20 @@
 //! Steps that must be refused: they exceed a limit, or depend on rows that cannot be read.
 
+use std::sync::atomic::Ordering;
+
 use gritmesh_actor::{
     DedupResult, Draft, InvocationSource, Outgoing, REMINDERS_MAX, ReminderChange, SENDS_PER_STEP_MAX,
 };
-use gritmesh_runtime::{FailureCode, NAME_BYTES_MAX, Rng};
+use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, Rng};
 use gritmesh_store::PACK_BYTES_MAX;
 use gritmesh_testkit::pick;
 
+use crate::fixtures::on_commit;
 use crate::keys::IDEMPOTENCY_KEY_BYTES_MAX;
 use crate::worlds::draws::small_limits;
 use crate::worlds::simple_shard::{SimpleShard, address, call, message, refusal, remind};
 use crate::worlds::violation::{Checked, demand, same};
-use crate::{disk_tables, log, verify_actor};
+use crate::{Outcome, disk_tables, log, verify_actor};
 
 /// Makes a step that is just within one limit, or just beyond it. A refused step must end the activation.
 pub(super) fn play_limits(rng: &mut Rng) -> Checked {
@@ -44,6 +47,16 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
             // A replaced reminder takes no further room, and only the removal of an existing one makes room.
             let cancel = ReminderChange::Cancel { name: ["0", "unknown"][excess].to_owned() };
             draft.reminders = vec![remind("1", "ring", None), remind("new", "ring", None), cancel];
+            if excess == 0 && rng.chance(0.5) {
+                // One step can replace all reminders.
+                let replace = |at: usize| {
+                    [
+                        ReminderChange::Cancel { name: at.to_string() },
+                        remind(&format!("new {at}"), "ring", None),
+                    ]
+                };
+                draft.reminders = (0..REMINDERS_MAX).flat_map(replace).collect();
+            }
         }
         7 => {
             // Equal arguments are in the pack once, but in the outbox for each message. A dead letter does not count.
@@ -103,4 +116,35 @@ pub(super) fn play_unreadable(rng: &mut Rng) -> Checked {
     }
     let is_reported = !shard.node.damages.lock().is_empty();
     demand(is_reported, || "an unreadable inbox is not reported".into())
+}
+
+/// A query needs the lease. Work behind a refused step fails, and keeps only a code that tells callers when to retry.
+pub(super) fn play_dependent(rng: &mut Rng) -> Checked {
+    use FailureCode::{DiskFull, NoQuorum, NotDelivered, Overloaded, TooLarge, Unknown};
+    let (mut shard, has_lease) = (SimpleShard::new(small_limits(rng)), rng.chance(0.5));
+    let (node, mut history) = (shard.node.clone(), shard.open(&address("a"))?);
+    node.elections.store(1, Ordering::Relaxed);
+    shard.step(&mut *history, call())?;
+    node.has_lease.store(has_lease, Ordering::Relaxed);
+    *node.observers.lock() = Some(Vec::new());
+    let mut end_turn = |draft: Option<Draft>| {
+        let (on_commit, result) = on_commit();
+        history.commit(draft, on_commit);
+        move || result.lock().clone().map(|result| result.map_err(|failure| failure.code))
+    };
+    same("the immediate answer to a query", end_turn(None)(), has_lease.then_some(Ok(())))?;
+    node.elections.store(0, Ordering::Relaxed);
+    let (step, query) = (end_turn(Some(call())), end_turn(None));
+    let proposal = node.queue.lock().pop().ok_or("no step is proposed")?;
+    let outcomes = shard.replica.commit(&[proposal.command]);
+    let is_refused =
+        matches!(outcomes[..], [Outcome::Refused { current: Some(head), .. }] if head.number == 1);
+    demand(is_refused, || format!("a step of an earlier epoch has the outcome {outcomes:?}"))?;
+    let code = pick(rng, &[DiskFull, NoQuorum, Overloaded, TooLarge, Unknown]);
+    (proposal.on_commit)(Err(Failure::new(code, "no")));
+    let observers = node.observers.lock().take();
+    observers.into_iter().flatten().for_each(|observer| observer(Ok(())));
+    let later = if matches!(code, TooLarge | Unknown) { NotDelivered } else { code };
+    let found = [step(), query(), end_turn(None)(), end_turn(Some(call()))()];
+    same("the results after a refusal", found, [code, later, later, later].map(|code| Some(Err(code))))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gritmesh_actor::{DedupResult, Draft, ReminderChange, RetriedFiring};
+use gritmesh_actor::{DedupResult, Draft, MisfirePolicy, ReminderChange, ReminderInfo, RetriedFiring};
 use gritmesh_runtime::{FailureCode, Rng};
 use gritmesh_store::CONTENT_BYTES_MAX;
 use gritmesh_testkit::pick;
@@ -141,4 +141,26 @@ pub(super) fn play_firings(rng: &mut Rng) -> Checked {
         same("the arguments of its letter", row.arguments.as_deref(), Some(&b"tick"[..]))?;
     }
     Ok(())
+}
+
+/// A late firing moves its reminder as the policy says. The retry of the firing is never skipped.
+pub(super) fn play_late(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(small_limits(rng)), address("a"));
+    let misfire = pick(rng, &[MisfirePolicy::Skip, MisfirePolicy::Once, MisfirePolicy::CatchUp]);
+    let (name, method, mut history) = ("tick".to_owned(), "ring".to_owned(), shard.open(&actor)?);
+    let set = ReminderInfo { name, due_unix_ms: 5, every_ms: Some(10), misfire, method };
+    let reminders = vec![ReminderChange::Set { reminder: set.clone(), arguments: Vec::new() }];
+    shard.step(&mut *history, Draft { reminders, ..call() })?;
+    let (now, next) = pick(rng, &[(0, 15), (14, 15), (15, 25), (44, 45), (100_005, 100_015)]);
+    shard.pass_ms(now);
+    let origin =
+        pending_reminders(shard.reads(), ALL, None, 1, &ReadLimits::PRODUCTION)?.0[0].origin(false, 0);
+    let name = RetriedFiring { reminder: "tick", due_unix_ms: 5, delay_ms: 3 }.name();
+    let reminders = vec![ReminderChange::RetryFiring { name: name.clone() }];
+    shard.step(&mut *history, Draft { origin, reminders, ..call() })?;
+    let retry = ReminderInfo { name, every_ms: None, misfire: MisfirePolicy::Once, ..set.clone() };
+    let moved =
+        ReminderInfo { due_unix_ms: if misfire == MisfirePolicy::CatchUp { 15 } else { next }, ..set };
+    same("the reminders on disk", shard.open(&actor)?.reminders(), history.reminders())?;
+    same("the reminders after a firing", history.reminders(), vec![moved, retry])
 }

@@ -156,6 +156,7 @@ impl Model {
             DeploymentRequest::Promote { build } => {
                 let at = self.find_loaded(&build)?;
                 if self.records[at].build.state != BuildState::Current {
+                    refuse(self.without_consent(&self.records[at], 100))?;
                     self.records[at].request(now_ms, 100);
                     self.promote(now_ms, at);
                 }
@@ -238,6 +239,7 @@ impl Model {
         reasons.extend(share.filter(|share| percent < *share).map(|_| lower_share(build)));
         refuse(reasons)?;
         if share != Some(percent) {
+            refuse(self.without_consent(&self.records[at], percent))?;
             self.records[at].request(now_ms, percent);
             self.start(now_ms, at);
         }
@@ -292,6 +294,7 @@ impl Model {
         let percent = record.build.ramp_percent;
         let may_run = !self.is_overtaken(record)
             && self.unexpected(record).is_none()
+            && (record.is_rollback || self.without_consent(record, percent).is_empty())
             && self.larger_ramps(&record.build, percent).is_empty();
         if percent == 0 || !may_run {
             self.records[at].build.state = BuildState::Inactive;

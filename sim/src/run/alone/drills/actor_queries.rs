@@ -172,6 +172,13 @@ fn send_from_outside(cluster: &mut WorkerCluster) {
     assert_eq!(send(cluster, Some("key"), 2), Err(FailureCode::KeyReused), "a key with other arguments");
     assert_eq!([send(cluster, None, 3), send(cluster, None, 3)], [Ok(false); 2], "messages without a key");
     cluster.expect_total("each message from outside runs once", "delayed", 3);
+    let (node, secret) =
+        (cluster.any_node(), call_of(&address("delayed"), "add_secretly", encoded(&[0_u8; 0])));
+    cluster.succeed("a message for an internal method", node.send_durably(secret, Duration::ZERO));
+    cluster.until("a message for an internal method is given up and reported", |sim| {
+        let mut letters = sim.running().flat_map(|(_, node)| node.dead_letters(9));
+        letters.any(|it| it.method == "add_secretly" && it.arguments.is_some())
+    });
 }
 
 /// One page lists all actors and reminders of a shard, even if a node needs several reads for them.

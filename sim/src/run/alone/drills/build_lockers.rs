@@ -25,6 +25,9 @@ pub(super) const THIRD: LockerBuild = LockerBuild { number: 14, version: 3, read
 pub(super) const TEXTUAL: LockerBuild =
     LockerBuild { number: 15, version: 4, readable_from: 4, has_text: true, ..EXPIRING };
 
+/// The number of the build whose lockers are volatile.
+pub(super) const VOLATILE: u64 = 16;
+
 /// Declares a build with the durable type `locker` and the volatile type `kiosk`.
 macro_rules! locker {
     ($module:ident, $build:tt, [$($versions:tt)*], $code:ident, $release:ident $(or $alias:tt)?) => {
@@ -114,6 +117,33 @@ locker!(renamed, 13, [version = 2, readable_from = 1,], u64, open or "release");
 locker!(third, 14, [version = 3,], u64, release);
 locker!(textual, 15, [version = 4,], String, expire);
 
+mod volatile {
+    use gritmesh_actor::{Context, actor, handlers};
+
+    #[actor(name = "locker", volatile, crate = gritmesh_actor)]
+    #[derive(Default)]
+    pub(super) struct Locker {
+        releases: u64,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Locker {
+        async fn release(&mut self) -> u64 {
+            self.releases += 1;
+            self.releases
+        }
+
+        /// Sends `release` to the locker `direct`. Returns the caller, the milliseconds until the deadline, a resource
+        /// of the node, and whether two random numbers differ.
+        async fn survey(&mut self, ctx: &mut Context<'_>) -> (String, u64, Option<u64>, bool) {
+            ctx.actor::<Self>("direct").release().send().expect("the mailbox has room");
+            let left_ms = ctx.deadline().map_or(0, |deadline| (deadline - ctx.now()).as_millis() as u64);
+            let (first, resource) = (ctx.random(), ctx.resource::<u64>().map(|number| *number));
+            (format!("{:?}", ctx.caller()), left_ms, resource, first != ctx.random())
+        }
+    }
+}
+
 /// The types of the build of lockers with this number.
 pub(super) fn lockers(build: u64) -> Option<Registry> {
     Some(match build {
@@ -123,6 +153,7 @@ pub(super) fn lockers(build: u64) -> Option<Registry> {
         13 => renamed::types(),
         14 => third::types(),
         15 => textual::types(),
+        VOLATILE => Registry::new().with::<volatile::Locker>().with::<first::Kiosk>(),
         _ => return None,
     })
 }

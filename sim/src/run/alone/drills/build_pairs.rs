@@ -86,7 +86,10 @@ impl Drill {
         if ramps {
             let build = self.deployed[&newer.number].build_id.clone();
             let ramp = DeploymentRequest::Ramp { build, percent: 70 };
-            self.cluster.decide(node, ramp).expect("a loaded build can be ramped up");
+            let ramped = self.cluster.decide(node, ramp).expect("a loaded build can be ramped up");
+            let is_known =
+                self.cluster.sim.running().all(|(_, it)| it.deployments().known().contains(&ramped));
+            assert!(is_known, "a decision is acknowledged before all nodes know it");
             self.cluster.agree();
         } else {
             self.promote(newer);

@@ -78,6 +78,9 @@ fn need_drained_build(seed: u64) -> Result<(), String> {
         );
     }
     assert!(cluster.state(0, &drained).is_some(), "a drained build is pruned although a reminder needs it");
+    cluster.expect_soon("the next round finds that a drained build is needed again", |cluster| {
+        cluster.state(0, &drained) == Some(BuildState::Draining)
+    });
     finish(&cluster.sim)
 }
 

@@ -84,6 +84,11 @@ fn wait_for_ramping_build(seed: u64, first: u64) -> Result<(), String> {
             assert_eq!(build, 2, "the build that runs a cart in a ramp while its leader lacks the bundle");
         }
     }
+    let awaited = cluster.sim.node(leads).expect("all nodes run").readiness().waits_for;
+    assert!(
+        !awaited.iter().any(|it| it.contains("deploy")),
+        "a deployment makes a node unready: {awaited:?}"
+    );
     drop(uploads);
     assert_eq!(cluster.run(other, &cart), 2, "the build that runs a cart in a ramp");
     finish(&cluster.sim)

@@ -35,6 +35,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut drill = Drill { sim, rng, preferred, updated };
     drill.check_refused(call_of("order/a", "collect"), FailureCode::UnknownMethod);
     drill.roll(updated, 1);
+    drill.describe_methods();
     drill.find_new_build();
     if keeps_long {
         drill.keep_shard();
@@ -81,6 +82,43 @@ impl Drill {
         let (node, method) = (self.node(), work.method.clone());
         let answer = call(&mut self.sim, node, work);
         answer.unwrap_or_else(|failure| panic!("`{method}` does not find the new build: {failure}"))
+    }
+
+    /// Each node knows the methods of both builds. If no parameters fit, it prefers those of its own build.
+    fn describe_methods(&mut self) {
+        let node = self.node();
+        let knows_builds = |sim: &Sim| {
+            let view = sim.node(node).expect("all nodes run").view();
+            sim.running().all(|(_, other)| {
+                let id = other.info().node_id;
+                view.members
+                    .get(&id)
+                    .is_some_and(|it| it.info.weight > 0 && it.build == other.view().members[&id].build)
+            })
+        };
+        assert!(self.sim.run_until(SOON, knows_builds), "a node does not learn the builds of the others");
+        let own = if node == self.updated { vec![false, true] } else { vec![false] };
+        ask(&mut self.sim, node, |node| async move {
+            for (actor_type, method, count, expected) in [
+                ("order", "take", 1, Ok(vec![false])),
+                ("order", "take", 2, Ok(vec![false, true])),
+                ("order", "take", 3, Ok(own)),
+                ("parcel", "scan", 1, Ok(Vec::new())),
+                ("parcel", "other", 0, Err(FailureCode::UnknownMethod)),
+            ] {
+                let found = node.parameters(actor_type, method, |all| all.len() == count).await;
+                let found = found.map(|all| all.iter().map(|it| it.is_optional).collect::<Vec<_>>());
+                assert_eq!(found.map_err(|it| it.code), expected, "{count} parameters of `{method}`");
+            }
+            for (call, runs) in [(take(true, 1), true), (take("no flag", 1), false)] {
+                assert_eq!(
+                    node.check_dynamic(&call).await.is_ok(),
+                    runs,
+                    "whether some build accepts a call"
+                );
+            }
+            assert!(!node.is_volatile_elsewhere("parcel"), "a durable type of another build seems volatile");
+        });
     }
 
     /// Work of any kind moves the shard to the only node that can do it.
@@ -135,6 +173,17 @@ impl Drill {
         self.sim.world_mut().stall(NodeIndex(preferred));
         let has_moved = self.sim.run_until(Duration::from_millis(1500), moves);
         assert!(!has_moved, "the new build gives the shard to a silent node");
+        let unknown =
+            ask(
+                &mut self.sim,
+                updated,
+                |node| async move { node.parameters("order", "other", |_| true).await },
+            );
+        assert_eq!(
+            unknown.err().map(|it| it.code),
+            Some(FailureCode::NotDelivered),
+            "a silent node may have a method"
+        );
         self.sim.world_mut().resume(NodeIndex(preferred));
         self.sim.advance(Duration::from_millis(500));
         if self.rng.chance(0.5) {

@@ -262,6 +262,7 @@ fn ask_without_majority(cluster: &mut WorkerCluster) {
     let answer = cluster.wait("a query without a majority", query);
     let took = cluster.sim.now() - begun;
     assert!(took < SECOND, "a query with a timeout of 100 ms ends after {took:?} with {answer:?}");
+    assert_ne!(answer.err().map(|it| it.code), Some(FailureCode::Unknown), "a query changes nothing");
     for other in stalled {
         cluster.sim.world_mut().resume(other);
     }

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use gritmesh_core::{DrainState, Node, NodeOptions, NodeRefusal, NodeRequestError};
 
 use super::bounds::{choices, finish};
+use super::repair_cluster::set_full;
 use super::worker::Worker;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 use crate::cluster::Sim;
@@ -204,4 +205,17 @@ fn lose_node(cluster: &mut WorkerCluster) {
         assert!(!status.complete, "two nodes report that they have three copies");
         cluster.sim.advance(SECOND);
     }
+    let expect_waits = |cluster: &mut WorkerCluster, expected: [bool; 3]| {
+        cluster.eventually("the report of the copies names what is missing", |cluster| {
+            let waits = cluster.wait("a report of the copies", asker.redundancy(SECOND)).waits_for.join("; ");
+            let found =
+                ["new replicas of 4 shards", "a majority of", "free space"].map(|it| waits.contains(it));
+            if found == expected { Ok(()) } else { Err(waits) }
+        });
+    };
+    expect_waits(cluster, [true, false, false]);
+    cluster.sim.crash((dead + 3) % 4);
+    expect_waits(cluster, [true, true, false]);
+    set_full(&mut cluster.sim, (dead + 1) % 4, true);
+    expect_waits(cluster, [true, true, true]);
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::call_of;
+use super::repair_cluster::metric;
 use super::worker_cluster::{SECOND, WorkerCluster, ids};
 use crate::cluster::Sim;
 
@@ -87,7 +88,12 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     types.on_failed_message(move |message| {
         let kept = Arc::clone(&kept);
         async move {
+            let is_retry = message.consequence == Consequence::Retry;
             kept.lock().push(message);
+            // A panic of the application's function does not end the reports.
+            if is_retry {
+                resume_unwind(Box::new("a planned panic"));
+            }
         }
     });
     let builds = [Registry::new().with::<old::Safe>(), Registry::new().with::<new::Safe>()];
@@ -164,5 +170,9 @@ fn keep_panicking(cluster: &mut WorkerCluster, reports: &Mutex<Vec<FailedMessage
         cluster.until(&format!("the application learns of the pause of {clerk}"), |_| {
             reports.lock().iter().any(is_its_pause)
         });
+    }
+    for name in ["handler_panics_total", "pauses_total{actor_type=\"clerk\",method=\"stumble\"}"] {
+        let counted = metric(&cluster.sim, 0, &format!("gritmesh_{name}"));
+        assert!(counted >= clerks.len() as u64, "{name} is {counted} after the pauses of {clerks:?}");
     }
 }

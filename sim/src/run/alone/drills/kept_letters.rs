@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_core::NodeOptions;
+use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::{ActorAddress, Rng};
 
 use super::bounds::{choices, finish};
@@ -25,7 +25,30 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut offices = LetterCluster::start(seed, 1, options);
     flood(&mut offices, &mut rng)?;
     expire(&mut offices, &mut rng, letters_kept)?;
+    send_unconfirmed(&mut offices)?;
     finish(&offices.sim)
+}
+
+/// A message without a confirmation runs for its client, or leaves a letter that describes it.
+fn send_unconfirmed(offices: &mut LetterCluster) -> Result<(), String> {
+    let (node, to, form) = (offices.node(0), office("counter"), encoded(&("form",)));
+    offices.open(&to)?;
+    let sent_ms = node.unix_time().0;
+    for method in ["file", "missing"] {
+        node.send_dynamic(DynamicCall {
+            principal: "ann".parse().ok(),
+            ..call_of(&to, method, form.clone())
+        });
+    }
+    offices.await_reports(&to, 1)?;
+    offices.sim.advance(Duration::from_secs(1));
+    same("the form of a client", &offices.filed(&to)?, &vec![("form".to_owned(), "ann".to_owned())])?;
+    let letter = node.dead_letters(1).remove(0);
+    let found =
+        (&*letter.method, &*letter.code, letter.arguments, letter.time_unix_ms.abs_diff(sent_ms) < 5_000);
+    same("a letter in memory", &found, &("missing", "unknown_method", Some(form), true))?;
+    let labels = "code=\"unknown_method\",actor_type=\"office\",method=\"other\"";
+    same("the letters of unknown methods", &offices.counted(&["gritmesh_dead_letters_total", labels]), &1)
 }
 
 /// Letters of all kinds stay for their retention, whatever that of answers is. Then they disappear and are counted.

@@ -69,6 +69,14 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         &[],
         shards,
     );
+    // A deleted actor is neither listed nor searched.
+    cluster.add("a-deleted");
+    let node = cluster.any_node();
+    cluster.succeed("a deletion", node.delete(&address("a-deleted")));
+    cluster.sim.advance(SECOND);
+    let query = StoredQuery { prefix: Some("a-".into()), ..StoredQuery::default() };
+    list_stored(&mut cluster, &query, &[], shards);
+    search(&mut cluster, &query, &[], shards);
     list_stuck(&mut cluster);
     finish(&cluster.sim)
 }

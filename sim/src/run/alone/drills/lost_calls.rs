@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
-use gritmesh_actor::{CallError, Context, Registry, actor, handlers};
+use gritmesh_actor::{CallError, Caller, Context, Registry, actor, handlers};
 use gritmesh_core::worlds::forged_message;
 use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::frame::Frames;
@@ -63,7 +63,9 @@ struct Refused(u64);
 
 #[handlers(crate = gritmesh_actor)]
 impl Doorman {
-    async fn refuse(&mut self) -> Result<(), Refused> {
+    async fn refuse(&mut self, ctx: &mut Context<'_>) -> Result<(), Refused> {
+        let courier = ActorAddress::new("courier", "c").expect("the id is valid");
+        assert_eq!(ctx.caller(), Caller::Actor(courier), "the sender of a step's message");
         self.visits += 1;
         Err(Refused(self.visits))
     }
@@ -79,6 +81,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     call_after_slow_commit(&mut cluster);
     repeat_high_numbers(&mut cluster);
     miss_answer_of_unhosted_type(&mut cluster);
+    ask_about_unhosted_type(&mut cluster);
     overfill_queue(&mut cluster);
     leave(&mut cluster);
     finish(&cluster.sim)?;
@@ -168,7 +171,27 @@ fn miss_answer_of_unhosted_type(cluster: &mut WorkerCluster) {
         (Some(FailureCode::Unknown), 1),
         "the failure and the runs of a slow call through a node that does not host its type"
     );
+    cluster.until("a node learns that a type of others is volatile", |_| {
+        gateway.is_volatile_elsewhere("porter")
+    });
+    for name in ["doorman", "courier", "nobody"] {
+        assert!(!gateway.is_volatile_elsewhere(name), "`{name}` counts as a volatile type of other nodes");
+    }
     cluster.sim.advance(SECOND);
+}
+
+/// A node learns from the others about a type that it lacks.
+fn ask_about_unhosted_type(cluster: &mut WorkerCluster) {
+    let gateway = cluster.node(GATEWAY);
+    let found =
+        cluster.succeed("the parameters of a method", gateway.parameters("porter", "carry", |_| true));
+    assert!(found.iter().map(|it| it.name.as_str()).eq(["number", "load"]), "the parameters are {found:?}");
+    let paused = cluster.wait("a pause", gateway.pause_type("porter", Some("carry"), "a drill"));
+    assert_eq!(
+        paused.map_err(|it| it.code),
+        Err(FailureCode::UnknownType),
+        "the pause of an unchecked method"
+    );
 }
 
 /// If the queue to a node is full, a call is refused at once, and a message becomes a dead letter.

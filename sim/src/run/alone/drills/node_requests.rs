@@ -86,9 +86,18 @@ fn ask_about_memory(cluster: &mut WorkerCluster, Pair { host, asked, asker, .. }
     for (node, expected) in [(*asked, true), (asker.info().node_id, false)] {
         assert_eq!(cluster.wait("a request", asker.in_memory_of(node, &porter(), SECOND)), Ok(expected));
     }
+    let leader = cluster.node(*host);
+    let epoch = leader.shard_statuses()[0].epoch;
+    for (node, actor, active) in
+        [(&leader, porter(), Some(true)), (&leader, address("idle"), Some(false)), (asker, porter(), None)]
+    {
+        let found = node.locate(&actor).map(|it| (it.node_id, it.epoch, it.token, it.active));
+        assert_eq!(found, Some((asked.to_string(), epoch, actor.token().to_string(), active)), "{actor}");
+    }
     let node = NodeId([7; 32]);
     let unknown = Some(NodeRequestError::Unknown { node });
     assert_eq!(cluster.wait("a request", asker.report_of(node, SECOND)).err(), unknown);
+    assert_eq!(cluster.wait("a request", asker.disk_usage_of(node, SECOND)).err(), unknown);
     assert_eq!(cluster.wait("a command", asker.forget_member(node, SECOND)).err(), unknown);
 }
 
@@ -108,6 +117,9 @@ fn refuse_calls(cluster: &mut WorkerCluster, Pair { asker, .. }: &Pair) {
     let call = call_of(&porter(), "fetch", encoded(&(FRAME_BYTES_MAX - 10,)));
     let failure = cluster.wait("a call with a large answer", asker.call_dynamic(call)).err();
     assert_eq!(failure.map(|it| it.code), Some(FailureCode::TooLarge), "a call with a large answer");
+    let call = call_of(&porter(), "carry", encoded(&(0, "x".repeat(FRAME_BYTES_MAX - 20))));
+    let failure = cluster.wait("a large call", asker.call_dynamic(call)).err();
+    assert_eq!(failure.map(|it| it.code), Some(FailureCode::TooLarge), "a call that fits into no frame");
 }
 
 /// Refused and abandoned requests do not keep the room that later ones need.

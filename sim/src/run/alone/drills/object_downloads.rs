@@ -198,6 +198,10 @@ fn nodes_that_are_down(bench: &mut ObjectCluster, early: &[Content]) {
             refused("an object whose only copy is on a node that is down", completed, FailureCode::NoAnswer);
         }
     }
+    let verified = bench.wait(objects.verify(early[0].id));
+    let may_retry =
+        matches!(verified, Err(LargeObjectError::Unavailable { .. } | LargeObjectError::Catalog(_)));
+    assert!(may_retry, "a verification while the node with the only copy is down: {verified:?}");
     let holder = bench.holders(content.id).pop().expect("the piece has holders");
     (1..NODES).filter(|node| ![reader, holder].contains(node)).for_each(|node| bench.sim.crash(node));
     bench.check_read("an object of which one holder is up", &objects, &content);

@@ -1,14 +1,17 @@
 //! The three limits of a tenant on one node: for its objects, its unfinished uploads, and the pieces that it renews.
+//! The drill also lists objects, pauses a catalog, and retries an upload while the holders are down.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use gritmesh_core::{LargeObjectError, LargeObjects, disk_tables};
-use gritmesh_runtime::FailureCode;
+use gritmesh_core::admin::ActorCommand;
+use gritmesh_core::{CATALOG_ID, ExpectedRef, LargeObjectError, LargeObjects, disk_tables};
+use gritmesh_runtime::{ActorAddress, FailureCode};
 use gritmesh_store::LEAF_BYTES;
 
 use super::bounds::{choices, finish};
 use super::object_cluster::{FULL_INDEX, ObjectCluster, Part, drawn_options, ids, keep_for, refused};
+use super::repair_cluster::{metric, running, seconds, take_down};
 use crate::cluster::Sim;
 use crate::options::DiskFaults;
 use crate::world::NodeIndex;
@@ -36,8 +39,12 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         // All objects expire, and the next piece begins a new period of the counts.
         bench.sim.advance(KEPT + KEPT / 2);
     }
+    pages(&mut bench);
+    paused_catalog(&mut bench);
+    // That catalog stays paused, which must not keep the pieces of another tenant.
     unreadable_claim(&mut bench);
-    finish(&bench.sim)
+    finish(&bench.sim)?;
+    with_other_nodes(seed, bench)
 }
 
 fn limit(bench: &ObjectCluster) -> usize {
@@ -87,7 +94,10 @@ fn exhaust(bench: &mut ObjectCluster, objects: &LargeObjects, unfinished: usize,
         let outcome = bench.send(objects, upload, &probe);
         if outcome.is_err() {
             let error = refused("a piece beyond the limit", outcome, FailureCode::TooLarge);
-            assert!(matches!(error, LargeObjectError::TooManyUnfinished { .. }), "{error:?}");
+            let LargeObjectError::TooManyUnfinished { unfinished_bytes, limit_bytes } = error else {
+                panic!("{after}: a piece is refused with {error:?}")
+            };
+            assert!(limit_bytes == limit(bench) as u64 && unfinished_bytes > allowed as u64, "{error:?}");
             return assert!(
                 sent + SLACK_BYTES > allowed,
                 "{after}: only {sent} of {allowed} unfinished bytes"
@@ -210,7 +220,86 @@ fn unreadable_claim(bench: &mut ObjectCluster) {
         bench.sim.world().disk_contents(NodeIndex(0)).scan(disk_tables::PIECE, &from[..]..&[2_u8][..], 1);
     let (key, _) = rows.expect("the disk is intact").remove(0);
     bench.sim.world_mut().damage_record(NodeIndex(0), disk_tables::PIECE, &key);
+    let deleted = |bench: &ObjectCluster| metric(&bench.sim, 0, "gritmesh_deleted_pieces_total");
+    let before = deleted(bench);
     bench.sim.advance(2 * KEPT);
+    assert_eq!(deleted(bench) - before, parts.len() as u64, "the count of deleted pieces");
     let left = parts.iter().filter(|part| !bench.holders(part.id).is_empty()).count();
     assert_eq!(left, 0, "the pieces that have not expired, next to an unreadable claim");
+}
+
+/// The lists of objects and of refs begin and end where the client says.
+fn pages(bench: &mut ObjectCluster) {
+    let (objects, mut all) = (bench.objects_of(0, "listed"), Vec::new());
+    for _ in 0..4 {
+        let content = bench.leaves(0);
+        bench.put(&objects, &content);
+        let name = || objects.set_ref(content.id.to_string(), Some(content.id), ExpectedRef::Absent);
+        assert_eq!(bench.wait(name()), Ok(()));
+        refused("a second ref with one name", bench.wait(name()), FailureCode::BadArguments);
+        all.push(content.id.to_string());
+    }
+    all.sort();
+    for _ in 0..4 {
+        let (prefix, limit) = (&all[bench.below(4)][..bench.below(2)], 1 + bench.below(3));
+        let after = all.get(bench.below(8));
+        let expected = all.iter().filter(|id| id.starts_with(prefix) && Some(*id) > after).take(limit);
+        let listed = bench.wait(objects.list(prefix.to_owned(), after.cloned(), limit));
+        let named = bench.wait(objects.list_refs(prefix.to_owned(), after.cloned(), limit));
+        let (listed, named) = (listed.expect("the catalog answers"), named.expect("the catalog answers"));
+        assert!(listed.iter().map(|(id, _)| id).eq(expected.clone()), "after {after:?}: {listed:?}");
+        assert!(named.iter().map(|(name, _)| name).eq(expected), "after {after:?}: {named:?}");
+    }
+}
+
+/// No request guesses the answer of a catalog that refuses calls. Each fails with the code of the refusal.
+fn paused_catalog(bench: &mut ObjectCluster) {
+    let (objects, content, node) = (bench.objects_of(0, "paused"), bench.leaves(0), running(&bench.sim, 0));
+    bench.put(&objects, &content);
+    let (id, mut upload) = (content.id, objects.upload().expect("a permit is free"));
+    assert_eq!(bench.wait(upload.push(b"begun")), Ok(()));
+    let catalog =
+        ActorAddress::in_tenant("paused", "gritmesh.catalog", CATALOG_ID).expect("the names are valid");
+    let pause = ActorCommand::Pause { reason: "a drill".to_owned() };
+    bench.wait(node.administer(&catalog, pause)).expect("a catalog can be paused");
+    bench.sim.advance(seconds(1));
+    for (what, outcome) in [
+        ("the end of an upload", bench.wait(upload.finish(None)).map(drop)),
+        ("a completion", bench.wait(objects.complete(objects.new_upload(), id)).map(drop)),
+        ("a check of the room", bench.wait(objects.check_room(1))),
+        ("a verification", bench.wait(objects.verify(id)).map(drop)),
+        ("a pin", bench.wait(objects.pin(id, true)).map(drop)),
+        ("a new ref", bench.wait(objects.set_ref("a".to_owned(), Some(id), ExpectedRef::Any))),
+        ("a read of a ref", bench.wait(objects.find_ref("a".to_owned())).map(drop)),
+        ("the history of a ref", bench.wait(objects.ref_history("a".to_owned())).map(drop)),
+        ("a list of refs", bench.wait(objects.list_refs(String::new(), None, 1)).map(drop)),
+    ] {
+        refused(what, outcome, FailureCode::Paused);
+    }
+}
+
+/// No node serves an expired object from its memory. Retries during an outage do not count as unfinished.
+fn with_other_nodes(seed: u64, ObjectCluster { rng, mut options, .. }: ObjectCluster) -> Result<(), String> {
+    keep_for(&mut options, seconds(6));
+    let sim = Sim::new(seed).nodes(4).large_objects().node_options(options.clone()).start();
+    let mut bench = ObjectCluster::new(sim, rng, options);
+    bench.calm_down();
+    let (content, clients) = (bench.leaves(0), [0, 1, 2, 3].map(|node| bench.objects(node)));
+    bench.put(&clients[0], &content);
+    for objects in &clients {
+        bench.check_read("a new object", objects, &content);
+    }
+    bench.sim.advance(seconds(14));
+    for objects in &clients {
+        refused("an expired object", bench.wait(objects.open(content.id)), FailureCode::NotFound);
+    }
+    bench.sim.crash(1);
+    bench.sim.crash(2);
+    take_down(&mut bench.sim, 3);
+    let leaf = bench.content(LEAF_BYTES).parts;
+    for _ in 0..2 * limit(&bench) / LEAF_BYTES + 2 {
+        let sent = bench.send(&clients[0], clients[0].new_upload(), &leaf);
+        refused("a retry during an outage", sent, FailureCode::NoQuorum);
+    }
+    finish(&bench.sim)
 }

@@ -11,8 +11,8 @@ use gritmesh_store::{LEAF_BYTES, Object, blob_of};
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, claims, copies, damage, erase, eventually, has, objects, roles, seconds, set_full, store,
-    take_down,
+    are_whole, claims, copies, damage, erase, eventually, has, metric, objects, roles, seconds, set_full,
+    store, take_down,
 };
 use crate::cluster::Sim;
 use crate::options::DiskFaults;
@@ -101,9 +101,15 @@ impl Drill {
         if self.rng.chance(0.5) {
             damage(&mut self.sim, &mut self.rng, second, &piece);
         }
+        let names = ["gritmesh_damaged_records_total", "gritmesh_repaired_objects_total"];
+        let before = names.map(|name| (name, metric(&self.sim, reader, name)));
         assert!(self.download(reader), "a download through n{reader} fails, although an intact copy exists");
         let is_repaired = eventually(&mut self.sim, seconds(20), |sim| has(sim, reader, &piece));
         assert!(is_repaired, "n{reader} does not repair a piece that a download has found damaged");
+        for (name, count) in before {
+            let grows = eventually(&mut self.sim, seconds(20), |sim| metric(sim, reader, name) > count);
+            assert!(grows, "{name} does not show the repair on n{reader}");
+        }
         self.read_until_repaired(second, &piece);
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{Node, NodeOptions};
+use gritmesh_core::{Node, NodeOptions, ShardState};
 
 use super::bounds::{choices, finish};
 use super::worker_cluster::{PATIENCE, SECOND};
@@ -63,13 +63,81 @@ fn check(node: &Node) {
     }
 }
 
+/// The reports about the cluster, the node and the shards agree with each other, the members and the replicas.
+fn check_reports(node: &Node) {
+    let (status, report, shards) = (node.cluster_status(), node.report(), node.shard_statuses());
+    let (view, replicas) = (node.view(), node.replicas());
+    let id_of =
+        |name: &String| view.active().find(|(_, it)| it.info.name == *name).map(|(id, _)| id.to_string());
+    for shard in &shards {
+        let down = shard.replicas.iter().filter(|name| id_of(name).is_none());
+        assert!(
+            down.eq(&shard.down) && shard.leader.as_ref().and_then(id_of) == shard.leader_id,
+            "{shard:?}"
+        );
+        let own = replicas.iter().find(|it| it.shard.0 == shard.shard);
+        let serves = own.is_some_and(|it| it.serving == "serves");
+        let is_right = match shard.state {
+            ShardState::Serving => serves,
+            ShardState::Changing => own.is_some() && !serves,
+            ShardState::Remote => shard.leader.is_some() && shard.moving.is_none() && !serves,
+            ShardState::Leaderless => shard.leader.is_none() && !serves,
+            ShardState::Damaged => own.is_none(),
+        };
+        assert!(is_right, "{shard:?} has the replica {own:?}");
+    }
+    let led = shards.iter().filter(|it| it.leader.is_some()).count();
+    assert_eq!(
+        (status.shards, status.shards_led, node.shards_without_leader(), status.members.len()),
+        (shards.len(), led, shards.len() - led, view.members.len()),
+        "{status:?}"
+    );
+    for (shown, (id, member)) in status.members.iter().zip(&view.members) {
+        let (info, is_me) = (&member.info, *id == node.info().node_id);
+        assert_eq!(
+            (
+                &shown.name,
+                shown.state.as_str(),
+                shown.incarnation,
+                shown.weight,
+                shown.this_node,
+                shown.drain
+            ),
+            (
+                &info.name,
+                member.state.as_str(),
+                info.incarnation.0,
+                info.weight,
+                is_me,
+                report.drain().filter(|_| is_me)
+            ),
+        );
+        let leads = shards.iter().filter(|it| it.leader_id.as_ref() == Some(&shown.node_id)).count();
+        assert!(!member.state.is_active() || shown.shards == leads, "{shown:?} leads {leads} shards");
+    }
+    let own = shards.iter().filter(|it| {
+        it.leader_id.as_ref() == Some(&report.node_id)
+            || matches!(it.state, ShardState::Serving | ShardState::Changing)
+    });
+    let others = status.members.iter().filter(|it| !it.this_node && it.state == "alive" && it.weight > 0);
+    let counts = [report.shards_led, report.replicas, report.takeover_candidates].map(|it| it as usize);
+    assert_eq!(counts, [own.count(), replicas.len(), others.count()], "{report:?}");
+    assert_eq!((report.draining, &report.readiness), (node.is_winding_down(), &status.readiness));
+    assert!(!report.drained || (report.draining && counts[..2] == [0, 0]), "{report:?}");
+}
+
 /// Lets time pass until a condition holds, and checks all nodes after each step.
 fn watch(sim: &mut Sim, step: Duration, what: &str, holds: impl Fn(&Sim) -> bool) {
-    let end = sim.now() + PATIENCE;
+    let (end, mut turn) = (sim.now() + PATIENCE, 0_u16);
     while !holds(sim) {
         assert!(sim.now() < end, "this does not happen within {PATIENCE:?}: {what}");
         sim.advance(step);
         sim.running().for_each(|(_, node)| check(node));
+        // The reports are costly, so the nodes take turns.
+        turn = (turn + 1) % 4;
+        if let Some(node) = sim.node(turn) {
+            check_reports(node);
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{NodeOptions, disk_tables};
+use gritmesh_core::{NodeOptions, ShardState, disk_tables};
 use gritmesh_runtime::{KeyValue, Rng};
 use gritmesh_store::Object;
 
@@ -169,7 +169,13 @@ impl Drill {
             assert_eq!(quarantined, 0, "n{victim} quarantines its replica while n{other} is down");
             bring_back(&mut self.sim, other);
         }
-        let is_replaced = eventually(&mut self.sim, DEADLINE, |sim| row(sim, victim, table, &key).is_some());
+        let is_replaced = eventually(&mut self.sim, DEADLINE, |sim| {
+            let node = running(sim, victim);
+            let is_noted = node.readiness().notes.iter().any(|it| it.contains("will be replaced"));
+            let is_shown = node.shard_statuses().iter().any(|it| it.state == ShardState::Damaged);
+            assert_eq!(is_noted, is_shown, "the note and the state of a damaged replica");
+            row(sim, victim, table, &key).is_some()
+        });
         assert!(is_replaced, "a row of {} stays unreadable on n{victim}; n{leader} led", table.as_str());
     }
 

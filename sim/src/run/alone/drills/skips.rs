@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gritmesh_actor::codec;
 use gritmesh_core::admin::{ActorCommand, read_sender};
-use gritmesh_core::{LetterStatus, NodeOptions, StuckKind, StuckQuery};
+use gritmesh_core::{DynamicCall, LetterStatus, NodeOptions, StuckKind, StuckQuery};
 use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
@@ -191,12 +191,13 @@ fn skip_from_outside(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), S
 fn replay_copies_after_refusal(offices: &mut LetterCluster) -> Result<(), String> {
     let to = office("closed");
     pause(offices, &to)?;
-    for count in [1, 2] {
-        offices.send(call_of(&to, "stamp", encoded(&("copy",))), "copy")?;
+    // An equal message of another client is no copy, and runs too.
+    for (count, principal) in [(1, None), (2, None), (3, "ann".parse().ok())] {
+        offices.send(DynamicCall { principal, ..call_of(&to, "stamp", encoded(&("copy",))) }, "copy")?;
         skip_stuck(offices, &to, count)?;
     }
     offices.command(&to, &ActorCommand::Resume)?;
-    let first = offices.letters(&to)?.remove(0);
+    let first = offices.letters(&to)?.into_iter().min_by_key(|it| it.sequence).ok_or("no letter is left")?;
     let message = offices.message(&to, &first)?;
     same(
         "a replay in a closed office",
@@ -213,7 +214,8 @@ fn replay_copies_after_refusal(offices: &mut LetterCluster) -> Result<(), String
         let message = offices.message(&to, &letter)?;
         same("the replay of a copy", &offices.replay(&to, (&letter, &message), 1), &Ok(()))?;
     }
-    same("the forms after a refused replay", &offices.filed(&to)?.len(), &1)
+    let clients: Vec<String> = offices.filed(&to)?.into_iter().map(|(_, client)| client).collect();
+    same("the clients after a refused replay", &clients.join(" ").as_str(), &"outside ann")
 }
 
 /// Makes more letters than the receiver has room for. The last message waits until a letter is dropped.

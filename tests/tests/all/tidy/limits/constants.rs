@@ -154,6 +154,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("node/shard/src/delivery/scenario.rs", "HEALING"),
             ("node/shard/src/reminders/scenario.rs", "CHAOS"),
             ("node/shard/src/reminders/scenario.rs", "HEALING"),
+            ("node/shard/src/worlds/steps/retries.rs", "NEVER"),
             ("sharding/src/placement/world.rs", "ELECTION"),
             ("sharding/src/placement/world/life.rs", "ACTS_MAX"),
             ("sharding/src/placement/world/life.rs", "CONVERGENCE_TIME"),

@@ -77,14 +77,40 @@ impl Model {
         moved: &[String],
         survey: &DeploymentSurvey,
     ) -> Vec<DeploymentError> {
+        let promoted = self.earlier(name).ok().filter(|_| self.unfinished(name).is_none());
+        let taken = promoted.map_or_else(Vec::new, |at| self.taken_actors(&self.records[at].build, 100));
         if survey.counted_for.as_deref().is_some_and(|counted_for| counted_for != moved) {
             vec![self.not_current(name)]
+        } else if !taken.is_empty() {
+            taken
         } else if survey.unreadable > 0 {
             let build_id = (moved.len() == 2).then(|| moved[0].clone());
             vec![DeploymentError::Unreadable { build_id, actors: survey.unreadable }]
         } else {
             Vec::new()
         }
+    }
+
+    /// The refusals of a new share for a loaded build that may not take types over.
+    pub(super) fn without_consent(&self, record: &Record, percent: u8) -> Vec<DeploymentError> {
+        if record.take_over { Vec::new() } else { self.taken_actors(&record.build, percent) }
+    }
+
+    /// The refusals of a share that takes actors from other bundles.
+    fn taken_actors(&self, build: &Build, percent: u8) -> Vec<DeploymentError> {
+        let mut reasons = Vec::new();
+        for of in &build.types {
+            let losers = match percent {
+                0 => [None, None],
+                100 => [self.last_with(of).or_else(|| self.runs(of, 0)), None],
+                _ => [self.last_with(of), self.runs(of, 0)],
+            };
+            for other in losers.into_iter().flatten().filter(|other| other.name != build.name) {
+                let owner = other.build_id.clone();
+                reasons.push(DeploymentError::TypeTaken { actor_type: of.clone(), owner });
+            }
+        }
+        reasons
     }
 
     /// The refusal of a request that expects another current build.

@@ -1,12 +1,41 @@
-use gritmesh_runtime::NodeInfo;
+//! Episodes in which a node must log an outage, or must stay silent.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gritmesh_membership::ClusterEvent;
+use gritmesh_runtime::{Instant, NodeId, NodeInfo, Rng, ShardId};
+use gritmesh_testkit::pick;
 
 use super::record::Change;
-use super::*;
+use super::{
+    Event, LeaderChanges, Observation, Outages, Record, STARTING_TIME, ShardObservation, UNSERVED_TIME,
+};
 
 const ME: NodeId = NodeId([1; 32]);
 const TWO: NodeId = NodeId([2; 32]);
 const THREE: NodeId = NodeId([3; 32]);
 const SHARDS: u32 = 8;
+
+/// Runs one of the episodes.
+pub(crate) fn check_outages(rng: &mut Rng) {
+    let episodes: &[fn(&mut Rng)] = &[
+        a_healthy_cluster_logs_nothing_while_shards_move,
+        a_lost_majority_and_its_return_are_logged_with_the_number_of_shards,
+        a_starting_node_has_some_time_to_find_the_others,
+        an_unready_node_logs_the_reason_and_its_return,
+        a_leaving_node_logs_no_outages,
+        lost_and_taken_over_leaderships_are_logged_together,
+        taking_over_from_a_node_that_left_is_no_warning,
+        one_shard_of_many_that_changes_its_leader_is_no_outage,
+        an_unserved_shard_is_logged_after_some_time,
+        the_death_and_the_return_of_a_member_are_logged,
+        flapping_members_do_not_fill_the_log,
+        random_events_do_not_fill_the_log,
+    ];
+    let episode = pick(rng, episodes);
+    episode(rng);
+}
 
 /// A node that reports its state every second, in virtual time.
 struct Watch {
@@ -17,7 +46,7 @@ struct Watch {
 
 impl Watch {
     /// A node of a healthy cluster of three. Each node leads about a third of the shards.
-    fn new() -> Self {
+    fn new(rng: &mut Rng) -> Self {
         let leader = |shard: u32| [ME, TWO, THREE][shard as usize % 3];
         let shard = |shard| ShardObservation {
             shard: ShardId(shard),
@@ -33,7 +62,7 @@ impl Watch {
             left: BTreeSet::new(),
             shards: (0..SHARDS).map(shard).collect(),
         };
-        Self { outages: Outages::default(), now: Instant::ZERO, observation }
+        Self { outages: Outages::default(), now: Instant::ZERO + secs(rng.below(100)), observation }
     }
 
     /// Lets some seconds pass and returns the records.
@@ -82,9 +111,8 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-#[test]
-fn a_healthy_cluster_logs_nothing_while_shards_move() {
-    let mut watch = Watch::new();
+fn a_healthy_cluster_logs_nothing_while_shards_move(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     assert_eq!(watch.seconds(100), []);
     watch.led_by(ME, Some(TWO));
     assert_eq!(watch.seconds(100), [], "an orderly handover is not logged");
@@ -92,39 +120,45 @@ fn a_healthy_cluster_logs_nothing_while_shards_move() {
     assert_eq!(watch.seconds(100), [], "and back");
 }
 
-#[test]
-fn a_lost_majority_and_its_return_are_logged_with_the_number_of_shards() {
-    let mut watch = Watch::new();
+fn a_lost_majority_and_its_return_are_logged_with_the_number_of_shards(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.seconds(5);
-    watch.cut_off(3);
+    let (first, then) = (pick(rng, &[1, 3, 7]), pick(rng, &[2, 8]));
+    watch.cut_off(first);
     let of = SHARDS as usize;
-    assert_eq!(watch.seconds(5), [Record::MajorityLost { shards: 3, of, lasted: secs(1) }]);
-    watch.cut_off(5);
-    assert_eq!(watch.seconds(8), [Record::MajorityLost { shards: 5, of, lasted: secs(11) }]);
+    assert_eq!(watch.seconds(5), [Record::MajorityLost { shards: first, of, lasted: secs(1) }]);
+    watch.cut_off(then);
+    assert_eq!(watch.seconds(8), [Record::MajorityLost { shards: then, of, lasted: secs(11) }]);
+    assert_eq!(watch.seconds(60), [Record::MajorityLost { shards: then, of, lasted: secs(71) }]);
     watch.cut_off(0);
-    assert_eq!(watch.seconds(5), [Record::MajorityRegained { shards: 5, of, lasted: secs(13) }]);
+    assert_eq!(
+        watch.seconds(5),
+        [Record::MajorityRegained { shards: first.max(then), of, lasted: secs(73) }]
+    );
+    watch.cut_off(1);
+    assert_eq!(watch.seconds(6), [Record::MajorityLost { shards: 1, of, lasted: secs(5) }]);
+    watch.cut_off(0);
+    assert_eq!(watch.seconds(1), [Record::MajorityRegained { shards: 1, of, lasted: secs(6) }]);
     assert_eq!(watch.seconds(300), []);
 }
 
-#[test]
-fn a_starting_node_has_some_time_to_find_the_others() {
-    let mut watch = Watch::new();
+fn a_starting_node_has_some_time_to_find_the_others(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.observation.waits_for = Some("a cluster".into());
     watch.cut_off(SHARDS as usize);
     assert_eq!(watch.seconds(30), []);
     watch.cut_off(0);
     watch.observation.waits_for = None;
     assert_eq!(watch.seconds(30), [], "the node has started in time");
-    let mut late = Watch::new();
+    let mut late = Watch::new(rng);
     late.observation.waits_for = Some("a cluster".into());
     late.cut_off(2);
     let logged = late.seconds(40);
     assert_eq!(logged, [Record::MajorityLost { shards: 2, of: SHARDS as usize, lasted: STARTING_TIME }]);
 }
 
-#[test]
-fn an_unready_node_logs_the_reason_and_its_return() {
-    let mut watch = Watch::new();
+fn an_unready_node_logs_the_reason_and_its_return(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.seconds(5);
     watch.observation.waits_for = Some("leaders of 2 of 8 shards".into());
     assert_eq!(watch.seconds(2), [], "an election may take that long");
@@ -134,9 +168,8 @@ fn an_unready_node_logs_the_reason_and_its_return() {
     assert_eq!(watch.seconds(1), [Record::ReadyAgain { lasted: secs(4) }]);
 }
 
-#[test]
-fn a_leaving_node_logs_no_outages() {
-    let mut watch = Watch::new();
+fn a_leaving_node_logs_no_outages(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.seconds(5);
     watch.observation.is_leaving = true;
     watch.observation.waits_for = Some("`gritmesh node undrain` or a restart: the node is draining".into());
@@ -145,9 +178,8 @@ fn a_leaving_node_logs_no_outages() {
     assert_eq!(watch.seconds(100), []);
 }
 
-#[test]
-fn lost_and_taken_over_leaderships_are_logged_together() {
-    let mut watch = Watch::new();
+fn lost_and_taken_over_leaderships_are_logged_together(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.seconds(5);
     watch.led_by(ME, None);
     let of = SHARDS as usize;
@@ -164,9 +196,8 @@ fn lost_and_taken_over_leaderships_are_logged_together() {
     assert_eq!(watch.seconds(100), []);
 }
 
-#[test]
-fn taking_over_from_a_node_that_left_is_no_warning() {
-    let mut watch = Watch::new();
+fn taking_over_from_a_node_that_left_is_no_warning(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.seconds(5);
     watch.observation.active.remove(&TWO);
     watch.observation.left.insert(TWO);
@@ -178,34 +209,31 @@ fn taking_over_from_a_node_that_left_is_no_warning() {
     assert_eq!(watch.seconds(5), logged, "one of the two has died");
 }
 
-#[test]
-fn one_shard_of_many_that_changes_its_leader_is_no_outage() {
+fn one_shard_of_many_that_changes_its_leader_is_no_outage(rng: &mut Rng) {
     let mut changes = LeaderChanges::default();
-    assert_eq!(changes.add(Instant::ZERO, 1, 64), None);
+    assert_eq!(changes.add(Instant::ZERO, pick(rng, &[1, 2, 3]), 64), None);
     assert_eq!(changes.add(Instant::ZERO + secs(3), 0, 64), None);
-    assert_eq!(changes.add(Instant::ZERO + secs(4), 0, 64), None, "a single change is dropped");
+    assert_eq!(changes.add(Instant::ZERO + secs(4), 0, 64), None, "a few changes are dropped");
     assert_eq!(changes.add(Instant::ZERO + secs(5), 1, 1), None);
     assert_eq!(changes.add(Instant::ZERO + secs(7), 0, 1), Some(1), "with one shard, one change is enough");
 }
 
-#[test]
-fn an_unserved_shard_is_logged_after_some_time() {
-    let mut watch = Watch::new();
+fn an_unserved_shard_is_logged_after_some_time(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     watch.seconds(5);
-    // This node leads the shard but does not serve it.
-    watch.observation.shards[0].serves = false;
+    // The shard has no leader, a dead one, or this node, which does not serve it.
+    watch.observation.shards[1].leader = pick(rng, &[None, Some(NodeId([9; 32])), Some(ME)]);
     assert_eq!(watch.seconds(20), []);
     let stuck =
-        Record::Unserved { shards: 1, of: SHARDS as usize, named: vec![ShardId(0)], lasted: UNSERVED_TIME };
+        Record::Unserved { shards: 1, of: SHARDS as usize, named: vec![ShardId(1)], lasted: UNSERVED_TIME };
     assert_eq!(watch.seconds(5), [stuck]);
-    watch.observation.shards[0].serves = true;
+    watch.observation.shards[1].leader = Some(TWO);
     let logged = watch.seconds(5);
-    assert!(matches!(logged[..], [Record::ServedAgain { shards: 1, .. }]), "{logged:?}");
+    assert_eq!(logged, [Record::ServedAgain { shards: 1, lasted: secs(25) }]);
 }
 
-#[test]
-fn the_death_and_the_return_of_a_member_are_logged() {
-    let mut watch = Watch::new();
+fn the_death_and_the_return_of_a_member_are_logged(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     let logged = [
         ClusterEvent::NodeUp(info(TWO)),
         ClusterEvent::NodeUnreachable(info(TWO)),
@@ -220,9 +248,8 @@ fn the_death_and_the_return_of_a_member_are_logged() {
     assert_eq!(changes(&logged), [Up, Unreachable, Down, Back, Left, Up]);
 }
 
-#[test]
-fn flapping_members_do_not_fill_the_log() {
-    let mut watch = Watch::new();
+fn flapping_members_do_not_fill_the_log(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     let mut logged = Vec::new();
     for _ in 0..100 {
         logged.extend(watch.member(&ClusterEvent::NodeUnreachable(info(TWO))));
@@ -233,12 +260,10 @@ fn flapping_members_do_not_fill_the_log() {
     assert_eq!(watch.member(&ClusterEvent::NodeReachable(info(TWO))).len(), 1);
 }
 
-#[test]
-fn random_events_do_not_fill_the_log() {
-    let mut rng = gritmesh_runtime::Seed::from_number(7).rng();
-    let mut watch = Watch::new();
+fn random_events_do_not_fill_the_log(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
     let mut logged = 0;
-    for _ in 0..3600 {
+    for _ in 0..300 {
         watch.observation.waits_for = (rng.below(2) == 0).then(|| "anything".into());
         watch.cut_off(rng.below(u64::from(SHARDS)) as usize);
         let nodes = [None, Some(ME), Some(TWO), Some(THREE)];
@@ -248,5 +273,5 @@ fn random_events_do_not_fill_the_log() {
         logged += watch.seconds(1).len();
     }
     // Every ten seconds, at most five kinds of lines and the ends of three conditions are logged.
-    assert!(logged < 3600, "{logged} lines in an hour");
+    assert!(logged < 300, "{logged} lines in five minutes");
 }

@@ -1,0 +1,237 @@
+//! A simulated world for what a node remembers for operators, and for the reports that it joins for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gritmesh_actor::schema::{MethodSchema, Schema, TypeSchema};
+use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, NodeId, Rng, Seed};
+use gritmesh_testkit::{ManualClock, pick};
+
+use super::operator_log::OperatorLog;
+use super::skips::Skips;
+use super::ticker::Ticker;
+use super::unreadable::{Unreadable, UnreadableActors};
+use super::{outside, redundancy, type_conflicts};
+use crate::status::{AbsentMember, FoundPage, MissingCopies};
+use crate::steady::SteadyClock;
+
+/// Runs the world of one seed.
+///
+/// # Panics
+/// If a part differs from its model.
+pub fn play(seed: u64) {
+    let rng = &mut Seed::from_number(seed).rng();
+    check_skips(rng);
+    check_unreadable(rng);
+    check_times(rng);
+    check_past_time(rng);
+    check_warnings(rng);
+    check_conflicts(rng);
+    (0..8).for_each(|_| check_redundancy(rng));
+    let versions = [(); 3].map(|()| pick(rng, &[None, Some(0), Some(1), Some(2)]));
+    let page = |type_version| FoundPage {
+        actors: Vec::new(),
+        scanned_to: None,
+        evaluated: 0,
+        type_version,
+        shards: 1,
+    };
+    let joined = FoundPage::joined(versions.map(page).into(), 1);
+    assert_eq!(joined.type_version, versions.into_iter().flatten().max(), "the newest of {versions:?}");
+}
+
+fn actor(number: u64) -> ActorAddress {
+    ActorAddress::new("order", &number.to_string()).expect("the id is valid")
+}
+
+/// A request names one message, and stays until 10,000 newer ones replace it. A repeated request takes no room.
+fn check_skips(rng: &mut Rng) {
+    let (skips, mut model) = (Skips::default(), Vec::new());
+    for _ in 0..12 {
+        let message = (actor(rng.below(2)), rng.chance(0.6).then(|| actor(rng.below(2))), rng.below(2));
+        let is_known = model.contains(&message);
+        assert_eq!(skips.contains(&message.0, message.1.as_ref(), message.2), is_known, "{message:?}");
+        skips.add(&message.0, message.1.clone(), message.2);
+        model.extend((!is_known).then_some(message));
+    }
+    if rng.chance(0.05) {
+        let (other, kept) = (actor(2), 1 + rng.below(4));
+        (kept..10_000).for_each(|sequence| skips.add(&other, None, sequence));
+        for (newer, (to, from, sequence)) in (0..).zip(model.iter().rev()) {
+            assert_eq!(
+                skips.contains(to, from.as_ref(), *sequence),
+                kept > newer,
+                "the last {kept} of {model:?}"
+            );
+        }
+    }
+}
+
+/// An actor has its first time and its last failure until it is loaded. The list keeps the newest thousand.
+fn check_unreadable(rng: &mut Rng) {
+    let (mut listed, mut model) = (UnreadableActors::default(), Vec::<(ActorAddress, Unreadable)>::new());
+    let crowd = if rng.chance(0.08) { 998 } else { 0 };
+    for now in 0..crowd + 20 {
+        let actor = actor(if now < crowd { 2_000 - now } else { rng.below(6) });
+        let failure = Failure::new(FailureCode::UnfitState, now.to_string());
+        if now >= crowd && rng.chance(0.2) {
+            listed.remove(&actor);
+            model.retain(|it| it.0 != actor);
+            continue;
+        }
+        listed.add(now, &actor, failure.clone());
+        match model.iter().rev().take(6).position(|it| it.0 == actor).map(|back| model.len() - 1 - back) {
+            Some(at) => model[at].1.failure = failure,
+            None => model.push((actor, Unreadable { since_unix_ms: now, failure })),
+        }
+        if model.len() > 1_000 {
+            model.remove(0);
+        }
+    }
+    let mut found = listed.list();
+    found.sort_by_key(|it| it.1.since_unix_ms);
+    assert!(
+        found == model,
+        "{} unreadable actors differ from the {} expected ones",
+        found.len(),
+        model.len()
+    );
+}
+
+/// Messages from outside arrive a microsecond apart and in order, unless the clock goes back by two seconds.
+fn check_times(rng: &mut Rng) {
+    let clock = Arc::new(ManualClock::default());
+    clock.advance(Duration::from_secs(100 + rng.below(1 << 20)));
+    let steady = Arc::new(SteadyClock::new(Arc::clone(&clock) as _, Duration::ZERO));
+    let (ticker, mut last) = (Ticker::new(Arc::clone(&steady)), 1_u64 << 60);
+    assert_eq!(ticker.arrive(last), last, "the first arrival");
+    for ahead_ms in 0..10 {
+        let now = clock.now().as_nanos();
+        assert_eq!(u64::from(ticker.elapsed_seconds()), now / 1_000_000_000, "the seconds of a node");
+        assert_eq!(
+            outside::unix_ns(&*steady),
+            now + ahead_ms * 1_000_000,
+            "the time after small corrections"
+        );
+        clock.advance(Duration::from_nanos(rng.below(3_000_000_000)));
+        clock.jump_ms(1);
+        ticker.pass(clock.now());
+        let (near, far) = (
+            [last - 1_999_000_000, last, last + 999],
+            [last - 2_001_000_000, last + 1_001, last + (1 << 32)],
+        );
+        let shown = if rng.chance(0.6) { pick(rng, &near) } else { pick(rng, &far) };
+        last = if near.contains(&shown) { last + 1_000 } else { shown };
+        assert_eq!(ticker.arrive(shown), last, "an arrival at {shown}");
+    }
+}
+
+/// The wall time of a past instant follows a correction of the clock, but not its rounding.
+fn check_past_time(rng: &mut Rng) {
+    let clock = Arc::new(ManualClock::default());
+    clock.advance(Duration::from_nanos(rng.below(1 << 40)));
+    let steady = SteadyClock::new(Arc::clone(&clock) as _, Duration::ZERO);
+    let (past, unix_ms) = (clock.now(), clock.unix_time().0);
+    for (jump_ms, moved_ms) in [(0, 0), (1, 0), (-1, 0), (500, 500), (-1, 500)] {
+        clock.advance(Duration::from_nanos(rng.below(3_000_000_000)));
+        clock.jump_ms(jump_ms);
+        steady.check();
+        assert_eq!(steady.unix_ms_of(past), unix_ms + moved_ms, "a past time after a jump of {jump_ms} ms");
+    }
+}
+
+/// Each warning is logged once. Invented type names silence no other warning, and each other only for an hour.
+fn check_warnings(rng: &mut Rng) {
+    let clock = Arc::new(ManualClock::default());
+    let log = OperatorLog::new(Arc::clone(&clock) as _);
+    if rng.chance(0.1) {
+        let logged = (0..1_100).filter(|number| log.warns_of_unhosted(&format!("invented{number}"))).count();
+        assert_eq!((logged, log.warns_once("seed")), (1_024, true), "the warnings during a flood");
+        clock.advance(Duration::from_secs(3_601));
+    }
+    let (mut warned, mut detours) = (BTreeSet::new(), BTreeMap::new());
+    for _ in 0..12 {
+        let (name, is_type, peer) =
+            (pick(rng, &["a", "b", "c"]), rng.chance(0.5), NodeId([rng.below(2) as u8; 32]));
+        let warns = if is_type { log.warns_of_unhosted(name) } else { log.warns_once(name) };
+        assert_eq!(warns, warned.insert((name, is_type)), "the warning `{name}`");
+        assert_eq!(log.warns_of_detour(peer), !detours.contains_key(&peer), "the warning of a detour");
+        detours.entry(peer).or_insert_with(|| clock.now());
+        let seconds = pick(rng, &[0, 4, 35, 35, 61, 4_000]);
+        clock.advance(Duration::from_secs(seconds));
+        detours.retain(|_, logged| clock.now() - *logged < Duration::from_secs(60));
+    }
+}
+
+/// Two types conflict only if each has a method that the other lacks. The shorter list of differences is reported.
+fn check_conflicts(rng: &mut Rng) {
+    let (mut schemas, mut expected) = ([Schema::default(), Schema::default()], 0);
+    for name in ["cart", "order", "parcel"] {
+        let [own, other] = [rng.below(8), rng.below(8)];
+        expected += (own & !other).count_ones().min((other & !own).count_ones()) as usize;
+        for (schema, bits) in schemas.iter_mut().zip([own, other]).filter(|(_, bits)| *bits > 0) {
+            let methods = (0..3_u32).filter(|bit| (bits >> *bit) & 1 == 1);
+            let methods = methods.map(|bit| (format!("pay{bit}"), MethodSchema::default())).collect();
+            schema
+                .types
+                .insert(name.to_owned(), TypeSchema { durable: true, methods, ..TypeSchema::default() });
+        }
+    }
+    assert_eq!(type_conflicts::conflicts(&schemas[0], &schemas[1]).len(), expected, "{schemas:?}");
+}
+
+/// One node that misses a copy or does not answer is enough. Each counts all shards, but only its own replicas.
+fn check_redundancy(rng: &mut Rng) {
+    let often = pick(rng, &[0.05, 0.4]);
+    let mut draw = || if rng.chance(often) { 1 + rng.below(3) as u32 } else { 0 };
+    let (mut answers, mut named) = (Vec::new(), BTreeMap::<&str, Vec<&str>>::new());
+    let (mut total, lacking) = (MissingCopies::default(), draw());
+    for name in ["a", "b", "c"] {
+        let mut has =
+            |what: &'static str| (draw() > 0).then(|| named.entry(what).or_default().push(name)).is_some();
+        if has("an answer from") {
+            answers.push((name, None));
+            continue;
+        }
+        let flags = ["the repair of replicas on", "free space on", "copies of large objects from"].map(has);
+        let missing = MissingCopies {
+            shards: draw(),
+            shards_without_majority: draw(),
+            replicas: draw(),
+            has_incomplete_replicas: flags[0],
+            is_full: flags[1],
+            has_unconfirmed_pieces: flags[2],
+            left_bytes: u64::from(draw()),
+            absent: (0..draw())
+                .map(|it| AbsentMember { name: format!("n{it}"), node_id: it.to_string() })
+                .collect(),
+        };
+        total.shards = total.shards.max(missing.shards);
+        total.shards_without_majority = total.shards_without_majority.max(missing.shards_without_majority);
+        total.replicas += missing.replicas;
+        total.left_bytes += missing.left_bytes;
+        total.absent = missing.absent.clone().max(total.absent);
+        answers.push((name, Some(missing)));
+    }
+    let mut expected: BTreeSet<String> =
+        named.iter().map(|(what, names)| format!("{what} {}", names.join(", "))).collect();
+    expected.extend((lacking > 0).then(|| "a new node".to_owned()));
+    for (what, count, noun) in [
+        ("a majority of the replicas of", total.shards_without_majority, "shard"),
+        ("new replicas of", total.shards, "shard"),
+        ("the state of", total.replicas, "replica"),
+    ] {
+        expected.extend(
+            (count > 0).then(|| format!("{what} {count} {noun}{}", if count > 1 { "s" } else { "" })),
+        );
+    }
+    let status = redundancy::joined(&answers, lacking as usize);
+    let found: BTreeSet<String> =
+        status.waits_for.iter().filter_map(|it| it.split(" (").next()).map(str::to_owned).collect();
+    assert_eq!(
+        (status.complete, found, status.left_bytes, status.absent),
+        (expected.is_empty(), expected, total.left_bytes, total.absent),
+        "{answers:?}"
+    );
+}

@@ -1,0 +1,208 @@
+//! Compares two parts of a shard's leader with models: its plans to move, and the snapshots that it sends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gritmesh_runtime::{Instant, NodeId, Rng, ShardId, Token};
+use gritmesh_shard::{Cursor, TransferRequest};
+use gritmesh_sharding::{FollowerStatus, MemberRole};
+use gritmesh_testkit::{MemoryDisk, pick};
+
+use crate::engine::context::Context;
+use crate::engine::context::world::{config_of, shared_with};
+use crate::engine::{BulkTask, Effect, Effects, Outbound, Run, StreamId};
+use crate::limits::NodeLimits;
+use crate::shard::placement::{Goal, Rebalancer, TARGET_EXPIRES_AFTER, TargetPlacement};
+use crate::shard::snapshots::Snapshots;
+use crate::wire::Bulk;
+
+const NODES: [NodeId; 3] = [NodeId([0; 32]), NodeId([1; 32]), NodeId([2; 32])];
+const SHARD: ShardId = ShardId(0);
+/// The number of chunks that a request covers.
+const CHUNKS: u64 = 6;
+
+/// Targets, requests for a successor and learners each expire in their own time. An arrival ends only the target.
+pub(crate) fn check_moves(rng: &mut Rng) {
+    let (mut rebalancer, mut now, mut role) = (Rebalancer::new(), Instant::ZERO, MemberRole::Learner);
+    let (mut target_until, mut successor_until, mut room_until, mut learner_until) = (now, now, now, None);
+    for _ in 0..60 {
+        now += TARGET_EXPIRES_AFTER / pick(rng, &[2_u32, 10]);
+        let until = now + TARGET_EXPIRES_AFTER;
+        match rng.below(10) {
+            0 => {
+                rebalancer.set(now, checked_target(rng));
+                (target_until, learner_until) = (until, None);
+            }
+            1 => {
+                rebalancer.set_successor(NODES[1], until);
+                rebalancer.seek_room(until);
+                (successor_until, room_until) = (until, until);
+            }
+            2 | 3 if now < target_until => {
+                rebalancer.handle_arrival();
+                target_until = now;
+            }
+            4 => {
+                rebalancer.clear();
+                (target_until, successor_until, room_until, learner_until) = (now, now, now, None);
+            }
+            5 | 6 => role = pick(rng, &[MemberRole::Voter, MemberRole::Learner]),
+            _ => {}
+        }
+        let is_able = rng.chance(0.3);
+        let found = (rebalancer.take_successor(now, |_| is_able), rebalancer.seeks_room(now));
+        assert_eq!(
+            found,
+            ((is_able && now < successor_until).then_some(NODES[1]), now < room_until),
+            "the wishes to hand over"
+        );
+        successor_until = if is_able { now } else { successor_until };
+        let is_left_over = role == MemberRole::Learner && target_until <= now;
+        let goal = rebalancer.goal(now, &config_of(&[MemberRole::Voter, role]));
+        let is_right = match learner_until {
+            _ if now < target_until => matches!(goal, Goal::Reach(_)),
+            None if is_left_over => matches!(goal, Goal::AskForTarget),
+            Some(end) if is_left_over && now >= end => matches!(goal, Goal::RemoveLearner),
+            _ => matches!(goal, Goal::Stay),
+        };
+        assert!(is_right, "the goal at {now} is {goal:?}, with a {role:?} and a target until {target_until}");
+        learner_until = is_left_over.then_some(learner_until.unwrap_or(until));
+    }
+}
+
+/// Draws a target. Only a leader that must leave accepts another successor than the target's, or one that is full.
+fn checked_target(rng: &mut Rng) -> TargetPlacement {
+    use MemberRole::{Entering, Learner, Voter};
+    let ([me, other, leader], full) = (NODES, pick(rng, &NODES));
+    let (leaves, drains) = (rng.chance(0.3), rng.chance(0.3));
+    let target = TargetPlacement::new(NODES[usize::from(leaves)..].to_vec(), leader, me, drains);
+    let expected = match (leaves || drains, full == leader) {
+        (false, false) => vec![leader],
+        (false, true) => Vec::new(),
+        (true, false) => vec![leader, other],
+        (true, true) => vec![other, leader],
+    };
+    let mut successors = target.successors(me, |node| node == full);
+    successors.dedup();
+    assert_eq!(successors[..successors.len().min(2)], expected[..], "the successors for {target:?}");
+    let role = pick(rng, &[Voter, Learner, Entering]);
+    let mut config = config_of(&[Voter, Voter, role]);
+    rng.shuffle(&mut config.members);
+    let found = (target.wants_other_leader(me, &config), target.has_voters_of(&config));
+    assert_eq!(found, (role == Voter, role == Voter && !leaves), "{target:?} with {config:?}");
+    target
+}
+
+/// A leader keeps a limited number of snapshots, each until its time. Only the oldest unneeded one gives way.
+pub(crate) fn check_kept_snapshots(rng: &mut Rng) {
+    let (mut snapshots, mut now, room) = (Snapshots::new(SHARD), Instant::ZERO, pick(rng, &[1_usize, 2]));
+    let mut kept: BTreeMap<NodeId, (Instant, u64)> = BTreeMap::new();
+    for index in 0..20 {
+        now += Duration::from_secs(1 + rng.below(3));
+        snapshots.expire(now);
+        kept.retain(|_, (until, _)| *until > now);
+        let (to, until) = (pick(rng, &NODES), now + Duration::from_secs(6));
+        let needing: Vec<NodeId> = NODES.into_iter().filter(|_| rng.chance(0.5)).collect();
+        if kept.remove(&to).is_none() && kept.len() == room {
+            let oldest = kept.iter().filter(|(node, _)| !needing.contains(node)).map(|(_, it)| *it).min();
+            kept.retain(|_, it| Some(*it) != oldest);
+        }
+        assert_eq!(snapshots.make_room(to, room, || needing), kept.len() < room, "room for a snapshot");
+        if kept.len() < room {
+            snapshots.keep(to, index, Arc::new(MemoryDisk::default()), until);
+            kept.insert(to, (until, index));
+        }
+        let are_kept = (0..=index).all(|index| snapshots.has(index) == kept.values().any(|it| it.1 == index));
+        assert!(are_kept, "a leader keeps other snapshots than {kept:?}");
+        assert_eq!(snapshots.next_deadline(), kept.values().map(|it| it.0).min(), "the expiry of a snapshot");
+    }
+}
+
+fn cursor(place: u64) -> Cursor {
+    Cursor::Heads { from: place.to_be_bytes().to_vec() }
+}
+
+/// A leader sends the granted chunks of the newest request, one at a time and in order. Each request renews the
+/// snapshot, and a repeated one makes the leader check its objects.
+pub(crate) fn check_sent_chunks(rng: &mut Rng) {
+    let mut limits = NodeLimits::default();
+    (limits.pulls.parts, limits.pulls.views) = (2, 1);
+    let (mut shared, mut out, mut snapshots) = (shared_with(&limits), Effects::new(), Snapshots::new(SHARD));
+    let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
+    let (node, mut checks, mut until) = (NODES[1], rng.chance(0.2), context.now + limits.pulls.kept);
+    for _ in 0..=u8::from(checks) {
+        snapshots.keep(node, 7, Arc::new(MemoryDisk::default()), until);
+    }
+    let stream_of = |stream| StreamId { shard: SHARD, index: 7, stream };
+    let (mut current, mut begun, mut place, mut sent, mut granted, mut is_busy) =
+        (0_u64, None, 0_u64, 0_u32, 0_u32, false);
+    for _ in 0..50 {
+        context.now += Duration::from_millis(1);
+        let (from, up_to, way) =
+            (rng.below(4), rng.below(7) as u32, if current == 0 { 0 } else { rng.below(12) });
+        let (tokens, end) = ((Token(0), Token(u64::MAX)), Some(CHUNKS.to_be_bytes().to_vec()));
+        let request = (TransferRequest { tokens, cursor: cursor(from), heads: Vec::new(), end }, up_to);
+        match way {
+            0 => {
+                checks |= begun.replace(from) == Some(from);
+                (current, place, sent, granted, is_busy) = (current + 1, from, 0, up_to.min(2), false);
+                snapshots.request(node, stream_of(current), request, current, context);
+                until = context.now + limits.pulls.kept;
+            }
+            1 if place < CHUNKS && rng.chance(0.5) => {
+                snapshots.request(NODES[2], stream_of(1), request, 0, context)
+            }
+            1 => snapshots.request(
+                node,
+                StreamId { index: pick(rng, &[6, 8]), ..stream_of(1) },
+                request,
+                0,
+                context,
+            ),
+            2..=5 => {
+                snapshots.request_more(node, stream_of(current - 1), u32::MAX, context);
+                snapshots.request_more(node, stream_of(current), up_to, context);
+                (granted, until) = (granted.max(up_to.min(sent + 2)), context.now + limits.pulls.kept);
+            }
+            7.. if is_busy => {
+                (place, sent, is_busy) = (place + 1, sent + 1, false);
+                snapshots.handle_sent(node, current, Some(cursor(place)), context.out);
+            }
+            _ => snapshots.handle_sent(node, current - 1, None, context.out),
+        }
+        let (chunks, is_gone) = take_answers(context.out);
+        let is_due = !is_busy && sent < granted && place < CHUNKS;
+        is_busy |= is_due;
+        assert_eq!(
+            chunks,
+            Vec::from_iter(is_due.then(|| (node, current, sent, cursor(place), checks))),
+            "the next chunk"
+        );
+        let status =
+            FollowerStatus { node, matched: 0, caught_up: false, needs_snapshot: true, active: true };
+        let unsent = snapshots.followers(vec![status])[0].unsent.map(|(_, token)| token.0);
+        assert_eq!(
+            (is_gone, unsent, snapshots.next_deadline()),
+            (way == 1, Some(place), Some(until)),
+            "the state of a transfer"
+        );
+    }
+}
+
+/// The receiver, the stream, the number and the start of a chunk, and whether its objects are checked.
+type SentChunk = (NodeId, u64, u32, Cursor, bool);
+
+/// The chunks that the leader sends, and whether it answers that a snapshot is gone.
+fn take_answers(out: &mut Effects) -> (Vec<SentChunk>, bool) {
+    let (mut chunks, mut is_gone) = (Vec::new(), false);
+    for effect in out.take_others() {
+        is_gone |= matches!(effect, Effect::Send(Outbound::Bulk { bulk: Bulk::Gone { .. }, .. }));
+        if let Effect::Run(Run::Bulk(task)) = effect
+            && let BulkTask::SendChunk { to, stream_id, number, cursor, verify, .. } = *task
+        {
+            chunks.push((to, stream_id.stream, number, cursor, verify));
+        }
+    }
+    (chunks, is_gone)
+}
