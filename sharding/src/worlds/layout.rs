@@ -96,6 +96,9 @@ fn loads(rng: &mut Rng) {
             "{load} on {member:?} of {weighted:?}"
         );
     }
+    // No quota is used up before the first shard, however small the shares are.
+    let nearest = Ring::coarse(weighted.clone()).first(Token(0));
+    assert_eq!(Some(propose(1, &weighted, 1)[&ShardId(0)][0]), nearest, "a single shard ignores the ring");
     let (equal, replication) = (some_members(rng, &[1], &[""]), pick(rng, &[2, 3, 3, 5]));
     let proposal = propose(32, &equal, replication);
     let spread = |places: usize| {
@@ -229,11 +232,12 @@ fn ranges(rng: &mut Rng) {
     assert_eq!(Descriptor::decode(&shards[1].descriptor().encode()), Ok(shards[1].descriptor()));
     assert_eq!([table.shard(ShardId(70)), Some(table.shard_of(Token(border - 1)))], [Some(&shards[0]); 2]);
     assert!(!table.has_ranges_of(&empty_table(3)), "other ranges count as equal");
-    let damages: [fn(&mut Vec<Shard>); 8] = [
+    let damages: [fn(&mut Vec<Shard>); 9] = [
         |shards| shards.truncate(2),
         |shards| drop(shards.remove(0)),
         |shards| shards[1].start.0 += 1,
         |shards| shards[1].end.0 += 1,
+        |shards| shards.iter_mut().for_each(|it| (it.start, it.end) = (Token(0), Token(u64::MAX))),
         |shards| shards[2].id = shards[0].id,
         |shards| shards[1].epoch.0 += 1,
         |shards| shards[1].replicas.push(NodeId([99; 32])),

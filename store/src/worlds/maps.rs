@@ -47,6 +47,7 @@ pub fn play(seed: u64) {
     }
     world.check_refusals();
     world.check_damage();
+    world.check_shrinking();
 }
 
 impl World {
@@ -174,11 +175,30 @@ impl World {
         let map = self.map(self.root);
         assert_eq!(map.verify(), Ok(()), "the shape follows from the content");
         assert!(map.put(&key(0, KEY_BYTES_MAX + 1), value).is_err(), "a key is too long");
+        assert!(map.remove(&key(0, KEY_BYTES_MAX + 1)).is_err(), "a key to remove is too long");
         let foreign = match self.kind {
             MapKind::Tree => Value::Message { sequence: 1, id: ObjectId::from_bytes([1; 32]) },
             MapKind::Mailbox => Value::Bytes(Vec::new()),
         };
         assert!(map.put(b"key", foreign).is_err(), "a value belongs to the other kind of map");
+    }
+
+    /// A map that has just gained its third level ends with a chain of single children. Only its leaf can be a root.
+    fn check_shrinking(&mut self) {
+        let (mut root, mut removals, first) = (None, Changes::new(), below(&mut self.rng, 1_000));
+        for number in first..first + 300 {
+            let (last, value) = (key(number, KEY_BYTES_MAX), self.draw_value());
+            let grown = self.map(root).put(&last, value.clone()).expect("the map can be edited");
+            let levels = grown.new.iter().filter(|it| it.kind() == self.kind.object_kind()).count();
+            root = grown.root;
+            self.stock.objects.extend(grown.new);
+            if levels >= 3 {
+                let alone = self.stock.edit(self.kind, None, Changes::from([(last, Some(value))]));
+                assert_eq!(self.stock.edit(self.kind, root, removals), alone, "the root of a shrunken map");
+                return;
+            }
+            removals.insert(last, None);
+        }
     }
 
     /// A damaged node gives an error, and never a map with fewer entries.

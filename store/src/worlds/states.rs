@@ -12,7 +12,7 @@ use gritmesh_runtime::{Rng, Seed};
 
 use super::stock::{Counts, Stock, below, key, one_of};
 use crate::blob::{Blob, INDEX_PIECES_MAX, LEAF_BYTES, span};
-use crate::collect::collect_value;
+use crate::collect::{TREE_DEPTH_MAX, collect_value};
 use crate::id::ObjectId;
 use crate::map::{Changes, MapKind, Value};
 use crate::objects::Objects;
@@ -69,6 +69,24 @@ pub fn play(seed: u64) {
     }
     if world.rng.chance(0.2) {
         world.check_costs();
+    }
+    check_nesting(&mut world.stock);
+}
+
+/// Trees may be nested as deeply as the limit says, and no deeper.
+fn check_nesting(stock: &mut Stock) {
+    let mut value = Value::Bytes(Vec::new());
+    for depth in 1..=TREE_DEPTH_MAX + 1 {
+        let root = stock.edit(MapKind::Tree, None, Changes::from([(key(0, 2), Some(value))]));
+        value = Value::Tree(root.expect("the tree has an entry"));
+        if depth >= TREE_DEPTH_MAX {
+            let found = collect_value(&stock.objects, None, &value).ok().map(|found| found.len());
+            assert_eq!(
+                found,
+                (depth == TREE_DEPTH_MAX).then_some(depth),
+                "the objects of {depth} nested trees"
+            );
+        }
     }
 }
 

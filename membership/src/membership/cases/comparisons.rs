@@ -9,6 +9,7 @@ use crate::message::{Member as SwimMember, Message};
 use crate::testing::info;
 
 cases! {
+    every_other_member_is_selected_sooner_or_later,
     a_peer_that_lacks_one_member_gets_only_that_member,
     another_difference_gets_one_hash_in_answer_and_then_the_whole_list,
 }
@@ -45,5 +46,17 @@ fn another_difference_gets_one_hash_in_answer_and_then_the_whole_list(seed: &See
         assert_eq!(answer(&mut bench, ahead.list_hash()), ["Pull".to_owned(), format!("{OTHERS} members")]);
         // The node begins a comparison of its own in this time.
         bench.advance(2 * MembershipLimits::PRODUCTION.compare_period);
+    }
+}
+
+fn every_other_member_is_selected_sooner_or_later(seed: &Seed) {
+    let mut machine = Bench::without_probes(seed, OTHERS).machine;
+    let limit = 1 + seed.rng().below(3) as usize;
+    for number in 2..2 + OTHERS {
+        let wanted = info(number).node_id;
+        // A fair selection misses a member this often less than once in 10^20 runs.
+        let is_selected = (0..50 * OTHERS)
+            .any(|_| machine.members.other_active(limit, &mut machine.context).contains(&wanted));
+        assert!(is_selected, "node {number} is never among {limit} selected members");
     }
 }

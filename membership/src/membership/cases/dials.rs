@@ -16,6 +16,7 @@ use crate::testing::world::{NAME, address, millis};
 use crate::{Effect, Event, Fatal, MemberState, Options, Start};
 
 cases! {
+    a_seed_that_only_resembles_the_own_address_is_still_dialled,
     an_address_is_dialled_with_growing_pauses_whenever_it_is_not_connected,
     a_name_is_looked_up_often_without_members_or_after_a_failure_and_rarely_otherwise,
     the_addresses_of_a_name_are_dialled_unless_they_are_connected_or_long_gone,
@@ -218,4 +219,16 @@ fn refusals_as_a_duplicate_do_not_add_up_across_a_stall_or_a_long_pause(seed: &S
         bench.advance(millis(100 + rng.below(2_000)));
     }
     assert!(stops(&mut bench), "the node does not stop");
+}
+
+fn a_seed_that_only_resembles_the_own_address_is_still_dialled(seed: &Seed) {
+    let (own, others) = ("10.0.0.7:700", ["10.0.0.7:70", "10.0.0.7:7001", "110.0.0.7:700"]);
+    let seeds = others.into_iter().chain([own]).map(String::from).collect();
+    let mut bench = with_seeds(seed, quiet(), Some(CLUSTER), seeds);
+    bench.handle_tick();
+    bench.handle(Event::OwnAddress { address: own });
+    let effects = bench.advance(quiet().dial_retry.1 * 2);
+    for other in others {
+        assert!(dials(other)(&effects), "{other} is taken for {own}");
+    }
 }

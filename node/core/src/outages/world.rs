@@ -17,7 +17,7 @@ const TWO: NodeId = NodeId([2; 32]);
 const THREE: NodeId = NodeId([3; 32]);
 const SHARDS: u32 = 8;
 
-/// Runs one of the episodes.
+/// Runs one of the longer episodes, and a short one.
 pub(crate) fn check_outages(rng: &mut Rng) {
     let episodes: &[fn(&mut Rng)] = &[
         a_healthy_cluster_logs_nothing_while_shards_move,
@@ -35,6 +35,7 @@ pub(crate) fn check_outages(rng: &mut Rng) {
     ];
     let episode = pick(rng, episodes);
     episode(rng);
+    short_outages_do_not_add_up(rng);
 }
 
 /// A node that reports its state every second, in virtual time.
@@ -166,6 +167,17 @@ fn an_unready_node_logs_the_reason_and_its_return(rng: &mut Rng) {
     assert_eq!(watch.seconds(2), [Record::NotReady { waits_for, lasted: secs(2) }]);
     watch.observation.waits_for = None;
     assert_eq!(watch.seconds(1), [Record::ReadyAgain { lasted: secs(4) }]);
+}
+
+fn short_outages_do_not_add_up(rng: &mut Rng) {
+    let mut watch = Watch::new(rng);
+    watch.seconds(5);
+    for _ in 0..3 {
+        watch.observation.waits_for = Some("leaders of 2 of 8 shards".into());
+        assert_eq!(watch.seconds(2), [], "each election may take that long");
+        watch.observation.waits_for = None;
+        assert_eq!(watch.seconds(1 + rng.below(5)), []);
+    }
 }
 
 fn a_leaving_node_logs_no_outages(rng: &mut Rng) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod commits_world;
 pub(crate) mod leader_world;
+pub(crate) mod phases_world;
 
 use gritmesh_runtime::Instant;
 use gritmesh_testkit::{Audit, Checked, require_all};

@@ -3,6 +3,8 @@
 //! A message or reminder enters this module only after its step is committed, so it cannot be sent earlier.
 
 pub(crate) mod cuts;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, ShardId};
 use gritmesh_shard::{

@@ -10,7 +10,7 @@ use gritmesh_sharding::{SHARDS_MAX, ShardTable};
 use gritmesh_testkit::{Checked, ManualClock, MemoryDisk, pick, require};
 
 use super::reports;
-use crate::engine::context::world::{check_peers, check_writer};
+use crate::engine::context::world::{check_pause_requests, check_peers, check_writer};
 use crate::latch::Latch;
 use crate::leases::Leases;
 use crate::node::cluster_view::world::check_cluster_view;
@@ -21,7 +21,11 @@ use crate::node::newest_rows::world::check_newest_rows;
 use crate::options::NodeOptions;
 use crate::outages::world::check_outages;
 use crate::records;
-use crate::shard::audit::leader_world::{check_kept_snapshots, check_moves, check_sent_chunks};
+use crate::shard::audit::leader_world::{
+    check_installation, check_kept_snapshots, check_moves, check_sent_chunks,
+};
+use crate::shard::audit::phases_world::{check_accepted_work, check_hand_over};
+use crate::shard::outputs::world::check_recovered_reminders;
 use crate::steady::SteadyClock;
 
 /// Runs the world of one seed.
@@ -44,6 +48,11 @@ pub fn play(seed: u64) -> Result<(), String> {
     check_moves(rng);
     check_kept_snapshots(rng);
     check_sent_chunks(rng);
+    check_accepted_work(rng);
+    check_hand_over(rng);
+    check_recovered_reminders();
+    check_installation(rng);
+    check_pause_requests(rng);
     check_outages(rng);
     reports::check(rng);
     check_records(rng)

@@ -32,7 +32,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 31] = [
+const EPISODES: [(&str, Episode); 33] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -64,6 +64,8 @@ const EPISODES: [(&str, Episode); 31] = [
     ("lost packs of the log", purging::play_lost_packs),
     ("copy to a replica with steps", copy_edges::play_known_steps),
     ("late firings", room::play_late),
+    ("a damaged head", stored_objects::play_damaged_head),
+    ("repair of a large pack", stored_objects::play_large_pack),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

@@ -23,7 +23,7 @@ use subject::{ME, Subject, VOTERS, candidate, node, report};
 /// If the machine breaks a rule.
 pub fn play(seed: u64) {
     let mut seeds = Seed::from_number(seed).child("scripts").rng();
-    let scripts: [fn(Rng); 11] = [
+    let scripts: [fn(Rng); 12] = [
         grace_periods,
         slow_moves,
         drain,
@@ -35,6 +35,7 @@ pub fn play(seed: u64) {
         positions::awaited_moves,
         positions::safe_targets,
         positions::false_terms,
+        overlapping_disputes,
     ];
     for script in scripts {
         script(Seed::from_number(seeds.next_u64()).rng());
@@ -292,4 +293,23 @@ fn comparisons(mut rng: Rng) {
     it.view.insert(peer, candidate(peer));
     it.show_view();
     assert!(it.take().contains(&Effect::SendSummary { to: from, hash }), "a peer that returns is not asked");
+}
+
+/// Each leader gets the same time to check the report of a rival, whatever happens to other shards.
+fn overlapping_disputes(mut rng: Rng) {
+    let mut it = Subject::new(&mut rng, &Options::default(), 3, 4);
+    let mut shards = [0, 1, 2].map(ShardId);
+    rng.shuffle(&mut shards);
+    it.take();
+    let begun = shards.map(|shard| {
+        it.wait(Duration::from_millis(rng.below(1_000)));
+        it.handle(Event::Descriptor(report(shard, 7, node(1))));
+        (shard, it.now)
+    });
+    it.wait(Duration::from_secs(2));
+    let took = begun.map(|(shard, since)| {
+        let contradicts = |effect: &Effect| matches!(effect, Effect::Broadcast(own) if own.shard == shard);
+        it.effects.iter().find(|(_, effect)| contradicts(effect)).map(|(at, _)| *at - since)
+    });
+    assert!(took[0].is_some() && took == [took[0]; 3], "disputes take {took:?}");
 }

@@ -16,7 +16,7 @@ mod subject;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 27] = [
+const SCRIPTS: [fn(Rng); 28] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -44,6 +44,7 @@ const SCRIPTS: [fn(Rng); 27] = [
     electing::tie,
     electing::outdated_rival,
     electing::death_during_hibernation,
+    moving::stalled_learner,
 ];
 
 /// Plays each script once.

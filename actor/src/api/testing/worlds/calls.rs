@@ -42,6 +42,8 @@ fn check_errors(rng: &mut Rng) {
         assert_eq!(error.retry_after(), (wait_ms > 0).then(|| Duration::from_millis(wait_ms)), "{error:?}");
         assert_eq!(error.is_retryable(), code.is_retryable(), "{error:?} may be retried");
         assert_eq!(error.is_not_executed(), code.is_not_executed(), "{error:?} has not run");
+        let is_refused = matches!(error, CallError::Refused { .. });
+        assert!(!is_refused || code.is_not_executed(), "{error:?} may have run");
     }
 }
 
@@ -135,6 +137,11 @@ fn check_principals() {
     let arguments = codec::encode_no_arguments();
     let requests = BTreeSet::from(names.map(|name| request_hash(Some(&principal(name)), "pay", &arguments)));
     assert_eq!(requests.len(), names.len(), "the hashes of clients with similar names");
+    for letter in ["ä", "€", "🎭"] {
+        let longest = 256 / letter.len();
+        let found = [longest, longest + 1].map(|count| letter.repeat(count).parse::<Principal>().is_ok());
+        assert_eq!(found, [true, false], "the limit in bytes of a principal that repeats {letter}");
+    }
 }
 
 /// A client's key is bound to the client, the method and the arguments. A handler's own key is bound only to the names

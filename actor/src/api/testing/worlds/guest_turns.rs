@@ -17,6 +17,7 @@ use crate::call::header::Header;
 pub(super) fn check_turns(rng: &mut Rng, puppet: &mut Puppet) {
     (0..6).for_each(|_| check_ending(rng, puppet));
     check_sleeps(rng, puppet);
+    check_wait_limit(rng, puppet);
     check_waiting_query(rng, puppet);
     puppet.begin(puppet.header("edit"));
     puppet.record().is_unreadable = true;
@@ -122,6 +123,20 @@ fn check_sleeps(rng: &mut Rng, puppet: &mut Puppet) {
         puppet.wait();
     }
     assert_eq!(code(puppet.answer()), Err(FailureCode::Trapped), "a wait that cannot end in time");
+}
+
+/// The deadline of the caller neither shortens nor lengthens the five minutes that a handler may wait.
+fn check_wait_limit(rng: &mut Rng, puppet: &mut Puppet) {
+    let (millis, expected) = pick(rng, &[(1_000, FailureCode::Unknown), (301_000, FailureCode::Trapped)]);
+    puppet.begin(Header::new(address("1"), "edit".into(), puppet.after(millis)));
+    for (seconds, continues) in [(299, true), (2, false)] {
+        puppet.access().start(GuestOperation::Sleep(Duration::from_secs(seconds))).expect("there is room");
+        assert_eq!(puppet.wait(), None);
+        let ended = puppet.pass(if continues { 299_000 } else { 1_000 });
+        assert_eq!(ended.is_some(), continues, "a handler goes on while its caller waits {millis} ms");
+    }
+    assert_eq!(code(puppet.answer()), Err(expected), "the answer after five minutes");
+    assert_eq!(puppet.pass(1_000), None, "a stopped handler goes on");
 }
 
 /// Only a call to a query of a durable actor overtakes a handler.

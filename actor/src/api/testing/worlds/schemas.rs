@@ -48,6 +48,8 @@ pub fn play_schemas(seed: u64) {
         change_state(&mut rng);
         change_argument(&mut rng);
         change_older_form(&mut rng);
+        drop_older_form(&mut rng);
+        remove_collection(&mut rng);
     }
     change_types(&mut rng);
     CHANGES.split("\n\n").for_each(check_listed);
@@ -155,6 +157,27 @@ fn change_older_form(rng: &mut Rng) {
     let new =
         TypeSchema { version: 2, readable_from: 1, migrates: true, older_form, ..with_part(Shape::Unit) };
     check_part(&with_part(was.shape), &new, &expected);
+}
+
+/// Without `migrate_back`, a build must not admit a version that has needed the older form, nor any before it.
+fn drop_older_form(rng: &mut Rng) {
+    let (was, is) = (1 + rng.below(3) as u32, rng.below(5) as u32);
+    let new = TypeSchema { version: 5, readable_from: is, migrates: true, ..with_part(Shape::U8) };
+    let old =
+        TypeSchema { version: 4, readable_from: was, older_form: Some(new.state.clone()), ..new.clone() };
+    let breaks = compare(old, new).iter().any(|it| it.impact == Impact::Breaks);
+    assert_eq!(breaks, is != 0 && is <= was, "`readable_from` was {was}, and is {is} without `migrate_back`");
+}
+
+/// An older form holds no collections. So each build that loads the new states misses a removed one.
+fn remove_collection(rng: &mut Rng) {
+    let (old, is_readable) = (with_part(Shape::Blob), rng.chance(0.7));
+    let mut new =
+        TypeSchema { version: 2, readable_from: u32::from(is_readable), migrates: true, ..old.clone() };
+    new.state.clear();
+    new.removed.push("part".to_owned());
+    new.older_form = (is_readable && rng.chance(0.5)).then(|| new.state.clone());
+    check_part(&old, &new, &[(is_readable, Impact::Note)]);
 }
 
 /// Adds and removes whole types.

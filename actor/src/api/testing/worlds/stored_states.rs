@@ -19,9 +19,10 @@ use crate::call::codec::{self, wrapper};
 use crate::call::invocation_source::InvocationSource;
 use crate::call::message::OnError;
 use crate::call::retry_policy::RetryPolicy;
+use crate::durable::contents::Contents;
 use crate::durable::retry_apart::retry_apart;
 use crate::durable::state::{SaveError, StateCell, StateChanges};
-use crate::durable::state_codec::StateCodec;
+use crate::durable::state_codec::{CollectionInfo, StateCodec};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::StoredState;
 use crate::durable::turn_context::TurnContext;
@@ -53,6 +54,8 @@ struct Item {
 pub fn play_stored_states(seed: u64) -> Result<(), String> {
     let rng = &mut Seed::from_number(seed).rng();
     check_wrappers(rng);
+    check_field_names(rng);
+    check_failed_visits();
     let parts: [Part; 4] = [upgrade, migrate_entries, move_list, remind];
     parts.repeat(4).iter().try_for_each(|play| play(rng)).map_err(|error| error.to_string())
 }
@@ -181,6 +184,34 @@ fn check_wrappers(rng: &mut Rng) {
         );
     }
     assert_eq!(numbers.decode(Some(wrapper::NO_FIELDS)), Ok(0), "the state of a guest without fields");
+}
+
+/// No field of an application is taken for a part of the version.
+fn check_field_names(rng: &mut Rng) {
+    for length in 1..20 {
+        let fields = encoded(&Fields::from([("x".repeat(length), 1 + rng.below(9) as u32)]));
+        for version in [Version::default(), Version::new(3, 0), Version::new(3, 2)] {
+            let stored = version.put(fields.clone());
+            let (found, rest) = Version::take(&stored);
+            assert_eq!((found, &rest[..]), (version, &fields[..]), "a field name of {length} bytes");
+        }
+    }
+}
+
+/// The failure of any collection, with or without a type, fails the load or save of the whole state.
+fn check_failed_visits() {
+    let build = StateCodec::<Shelf>::of(|shelf, visitor| {
+        visitor.contents(CollectionInfo::untyped(&["first"], true), &mut Contents::default());
+        visitor.collection(&["items"], &mut shelf.items);
+        visitor.contents(CollectionInfo::untyped(&["last"], true), &mut Contents::default());
+    });
+    for name in ["first", "items", "last"] {
+        let failure = Failure::new(FailureCode::DiskFull, name);
+        let result = build.visit(&mut Shelf::default(), &mut |collection, _| {
+            if collection.name() == name { Err(failure.clone()) } else { Ok(()) }
+        });
+        assert_eq!(result, Err(failure), "the failure of a collection");
+    }
 }
 
 /// The turn of a firing retries it apart, or changes reminders with similar names. Some actors are near a limit.

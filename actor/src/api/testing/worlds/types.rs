@@ -1,6 +1,7 @@
 //! Checks registries and descriptions, and that Rust types and described types admit the same calls.
 
 use std::any::TypeId;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,22 +11,27 @@ use gritmesh_runtime::{Rng, Seed};
 use serde::{Deserialize, Serialize};
 
 use super::builds;
+use super::faults::FAULT;
 use super::guest_effects::check_effects;
 use super::guest_turns::check_turns;
 use super::puppet::{Lender, Puppet, address, code, firing, pick};
 use super::scripted_guest::reply;
+use crate::activation::host::Host;
 use crate::activation::options::ActorOptions;
 use crate::api::attachments::AttachmentError;
 use crate::api::collections::{Blob, List, Map, Value};
 use crate::api::context::Context;
 use crate::api::described::description::{DescriptionError, TypeDescription};
 use crate::api::environment::ActorEnvironment;
+use crate::api::reference::ActorRef;
 use crate::api::registry::{Registry, RegistryError};
 use crate::api::reminder_error::ReminderError;
 use crate::api::schedule::Schedule;
 use crate::api::schema::{MethodSchema, Schema, Shape, TypeSchema};
 use crate::call::caller::Caller;
 use crate::call::chain::Chain;
+use crate::call::codec;
+use crate::call::error::{ActivationError, CallError};
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::large_blob::LargeBlob;
 use crate::durable::migration::DELETE;
@@ -88,6 +94,31 @@ impl Twin {
     }
 }
 
+/// A volatile type whose activation calls the actor 2.
+#[actor(name = "puppet", volatile, crate = crate)]
+struct Fragile {
+    has_met_cycle: bool,
+}
+
+#[handlers(crate = crate)]
+impl Fragile {
+    async fn activate(ctx: &mut Context<'_>) -> Result<Self, ActivationError> {
+        let other = ctx.actor::<Self>("2");
+        let answer = other.report().await;
+        Ok(Self { has_met_cycle: matches!(answer, Err(CallError::Deadlock { .. })) })
+    }
+
+    fn report(&mut self) -> bool {
+        std::mem::take(&mut self.has_met_cycle)
+    }
+
+    async fn crash(&mut self, ctx: &mut Context<'_>) -> bool {
+        self.has_met_cycle = false;
+        ctx.sleep(Duration::from_millis(1)).await;
+        resume_unwind(Box::new(FAULT))
+    }
+}
+
 /// Checks registries, and all that the handlers of their types can do.
 ///
 /// # Panics
@@ -104,6 +135,8 @@ pub fn play_actor_types(seed: u64) {
     check_twin(rng, &registry);
     check_registries(rng, &registry);
     check_description(rng);
+    check_reload(rng);
+    check_message_deadline(rng);
 }
 
 /// An alias is as good as a name. No handler runs for skipped work, or for a call from outside to an internal method.
@@ -175,6 +208,34 @@ fn check_twin(rng: &mut Rng, registry: &Registry) {
     assert_eq!(calls, vec![(address("2"), puppet.after(1_000), 1, true); 2]);
     check_admission(rng, puppet);
     puppet.pass(1_000);
+}
+
+/// An activation finds a cycle to the caller that waits for it, also if it follows a panic.
+fn check_reload(rng: &mut Rng) {
+    let registry = Registry::new().with::<Fragile>();
+    for caller in ["2", "3"] {
+        let mut puppet = Puppet::new(false);
+        puppet.of = Arc::clone(registry.get("puppet").expect("the type is registered"));
+        if rng.chance(0.8) {
+            puppet.deliver(puppet.header("crash"), vec![0x90]);
+        }
+        puppet.deliver(puppet.header("report").with_chain(Chain::EMPTY.then(address(caller))), vec![0x90]);
+        puppet.pass(1);
+        let answer = puppet.answer().map(|it| codec::decode::<bool>(&it).ok());
+        assert_eq!(answer, Ok(Some(caller == "2")), "a cycle while the actor {caller} waits");
+        puppet.pass(1_000);
+    }
+}
+
+/// A message has the deadline that its sender has chosen, or else that of the node.
+fn check_message_deadline(rng: &mut Rng) {
+    let (puppet, timeout) = (Puppet::new(false), Duration::from_millis(1 + rng.below(60_000)));
+    let host = Arc::clone(&puppet.host) as Arc<dyn Host>;
+    let expected = [timeout, host.default_deadline()].map(|it| puppet.after(0) + it);
+    let receiver: FragileRef = ActorRef::<Fragile>::new(host, address("2"), Chain::EMPTY).into();
+    assert_eq!([receiver.crash().deadline(timeout).send(), receiver.report().send()], [Ok(()), Ok(())]);
+    let found: Vec<_> = puppet.record().submitted.iter().map(|(header, _)| header.deadline).collect();
+    assert_eq!(found, expected, "the deadlines of messages");
 }
 
 /// A merged registry has the types of both, the first version, and the last resource and hook.

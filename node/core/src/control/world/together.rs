@@ -24,6 +24,7 @@ pub(super) fn check(rng: &mut Rng) -> Checked {
     lose_leadership(&mut group)?;
     change_types(&mut group, rng)?;
     give_way(&mut group, rng)?;
+    report_false_level(&mut group)?;
     depart(&mut group)
 }
 
@@ -210,4 +211,12 @@ fn depart(group: &mut Group) -> Checked {
     group.tell(0, Event::Forget(id(2)))?;
     let removals = group.peers[0].count(|it| matches!(it, Effect::RemovePeer(peer) if *peer == id(2)));
     require(removals == 1, || "the network keeps the address of a forgotten member".to_owned())
+}
+
+/// A node passes on only the format levels that it has found itself, so a false report does not spread.
+fn report_false_level(group: &mut Group) -> Checked {
+    group.tell(0, received(1, &Topic::FormatLevel(u8::MAX)))?;
+    group.tell(0, received(2, &Topic::Summary(0)))?;
+    let has_spread = group.peers[1..].iter().any(|peer| peer.control.format_level() == u8::MAX);
+    require(!has_spread, || "a node passes on a format level of which it has only heard".to_owned())
 }

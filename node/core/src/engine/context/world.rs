@@ -3,17 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_runtime::{Batch, Change, DiskError, Incarnation, Instant, NodeId, Rng, Seed, ShardId};
-use gritmesh_shard::FORMAT_LEVEL;
+use gritmesh_runtime::{
+    ActorAddress, Batch, Change, DiskError, Incarnation, Instant, NodeId, Rng, Seed, ShardId, Token,
+};
+use gritmesh_shard::{
+    ATTEMPTS_BEFORE_PAUSE, DeliveryEffect, FORMAT_LEVEL, PairName, SnapshotAssembly, TransferLimits,
+    next_chunk,
+};
 use gritmesh_sharding::{Config, MemberRole, Progress, ReplicaId, ReplicaOptions, ShardMember};
 use gritmesh_testkit::{MemoryDisk, pick};
 
-use super::Shared;
+use super::{Context, Shared, disk_full};
 use crate::disk_tables::{HEAD, LOG};
+use crate::engine::outputs::perform_delivery_effect;
 use crate::engine::writer::{Completed, Writer};
-use crate::engine::{Options, Persist};
+use crate::engine::{Effect, Effects, Options, Persist, Run};
 use crate::limits::{EngineLimits, NodeLimits};
 use crate::options::Sabotage;
+use crate::shard::Shards;
 
 /// The shared state of an engine with an empty disk.
 pub(crate) fn shared_with(limits: &NodeLimits) -> Shared {
@@ -32,6 +39,17 @@ pub(crate) fn shared_with(limits: &NodeLimits) -> Shared {
         tables_pause: Duration::from_millis(100),
         sabotage: Sabotage::None,
     })
+}
+
+/// The complete snapshot of an empty shard.
+pub(crate) fn empty_snapshot(limits: TransferLimits) -> SnapshotAssembly {
+    let (mut assembly, disk) =
+        (SnapshotAssembly::new((Token(0), Token(u64::MAX)), limits), MemoryDisk::default());
+    while let Some(request) = assembly.request(&disk).expect("the disk is intact") {
+        let chunk = next_chunk(&disk, &request, &request.cursor, false, &limits).expect("the disk is intact");
+        assembly.take(chunk, &disk).expect("the chunk is intact");
+    }
+    assembly
 }
 
 /// A configuration in which the nodes from 0 on have these roles.
@@ -83,6 +101,23 @@ pub(crate) fn check_peers(rng: &mut Rng) {
             has_room,
             "room at {now} on {roles:?}, which are full until {full_until:?}"
         );
+    }
+}
+
+/// A request to pause a receiver may be lost, so each failure from the limit on repeats it.
+pub(crate) fn check_pause_requests(rng: &mut Rng) {
+    let (mut shared, mut out) = (shared_with(&NodeLimits::default()), Effects::new());
+    let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
+    let address = |key: &str| ActorAddress::new("counter", key).expect("the name is valid");
+    for attempts in ATTEMPTS_BEFORE_PAUSE - 1..ATTEMPTS_BEFORE_PAUSE + pick(rng, &[2_u32, 9]) {
+        let pair = PairName { sender: address("1"), receiver: address("2") };
+        let (shard, method, failure) = (ShardId(0), Arc::from("add"), disk_full("any failure"));
+        let failing = DeliveryEffect::Failing { shard, pair, sequence: 1, method, attempts, failure };
+        perform_delivery_effect(failing, &mut Shards::new(), context);
+        let is_pause =
+            |it: &Effect| matches!(it, Effect::Run(Run::Pause { actor, .. }) if *actor == address("2"));
+        let requests = context.out.take_others().filter(is_pause).count();
+        assert_eq!(requests, usize::from(attempts >= ATTEMPTS_BEFORE_PAUSE), "pauses at attempt {attempts}");
     }
 }
 

@@ -8,6 +8,7 @@
 //!
 //! * A write begins only while its transfer runs, and a stored part is not written again.
 //! * No transfer begins while the disk has a write of an earlier transfer of the shard.
+//! * A complete snapshot waits for no write of another shard.
 //! * Once the disk accepts writes again, all parts of the running transfers are stored.
 //!
 //! **Deliberately absent.** The leader, the content of chunks, and rows other than objects.
@@ -22,7 +23,7 @@ use gritmesh_testkit::{Checked, pick, require};
 
 use super::{Offer, SnapshotReceiver, SnapshotReceivers};
 use crate::disk_tables;
-use crate::engine::context::world::shared_with;
+use crate::engine::context::world::{empty_snapshot, shared_with};
 use crate::engine::context::{Context, Shared};
 use crate::engine::{BulkTask, Effect, Effects, Outbound, Persist, Run, StreamId};
 use crate::limits::NodeLimits;
@@ -63,6 +64,12 @@ fn check_slow_leader(rng: &mut Rng) {
         for _ in 0..retries {
             time_out(&mut receiver, context);
             receiver.handle_checked(assembly(), Vec::new());
+        }
+        if retries > 0 && stream > 1 {
+            let ended = StreamId { shard, index: 7, stream: stream - 1 };
+            let is_taken =
+                (0..=limits.pulls.parts).any(|at| receiver.accept_chunk(from, ended, at, Vec::new()));
+            assert!(!is_taken, "a late chunk of an ended stream is accepted");
         }
         receiver.ask(stream, &request, context);
         for number in 0..=rng.below(u64::from(limits.pulls.parts) + 1) as u32 {
@@ -148,7 +155,10 @@ impl World {
                 3..6 => self.end_check()?,
                 6 => self.end_write(Ok(()))?,
                 7..9 => self.end_write(Err(refusal))?,
-                9 => self.end_transfer(shard),
+                9 => {
+                    self.complete_other_shard()?;
+                    self.end_transfer(shard);
+                }
                 _ => self.tick(Duration::from_millis(pause_ms))?,
             }
         }
@@ -183,6 +193,19 @@ impl World {
         let handled =
             self.feed(|receivers, context| receivers.handle_checked(shard, pull, Ok(checked), context))?;
         handled.map_err(|error| error.to_string())
+    }
+
+    /// A third shard receives a snapshot that has no parts to write.
+    fn complete_other_shard(&mut self) -> Checked {
+        self.offer(ShardId(2))?;
+        let (shard, pull, _) = self.checks.pop().ok_or("an offer begins no transfer")?;
+        let assembly = empty_snapshot(self.shared.options.limits.shard.transfer);
+        let checked = super::Checked { assembly, rows: Vec::new(), request: None };
+        let is_ready = self.feed(|receivers, context| {
+            receivers.handle_checked(shard, pull, Ok(checked), context).is_ok()
+                && receivers.take_complete(shard).is_some()
+        })?;
+        require(is_ready, || "a complete snapshot waits for other shards".to_owned())
     }
 
     /// The disk reports the result of any one write.

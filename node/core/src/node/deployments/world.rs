@@ -21,7 +21,7 @@ use gritmesh_store::{ObjectId, ObjectKind};
 use gritmesh_testkit::{Checked, pick, require};
 
 use super::builds_here::{BuildsHere, Bundle, is_loading};
-use crate::deployments::{BuildLoader, DeploymentActor, LoadedBuild};
+use crate::deployments::{BuildLoader, BuildMark, DeploymentActor, LoadedBuild};
 use crate::node::hosted_types::HostedTypes;
 
 /// The one actor type of all builds. Any type would do.
@@ -101,6 +101,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         world.check_completion()?;
     }
     world.check_marks()?;
+    world.check_late_marks()?;
     world.check_without_loader()?;
     rules::check(&mut world.rng, &world.known)
 }
@@ -264,6 +265,18 @@ impl World {
             let names_build = self.known.builds().all(|other| mark.is_of(other) == (other == build));
             require(names_build && mark.decision() == self.known.assigned(), || {
                 format!("{build:?} has {mark:?} after decision {}", self.known.assigned())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// A mark keeps its decision and its build, however many decisions a cluster has made.
+    fn check_late_marks(&mut self) -> Checked {
+        for build in self.known.builds() {
+            let decision = self.rng.next_u64() >> self.rng.below(64);
+            let mark = BuildMark::of(build, decision).ok_or("a build has no mark")?;
+            require(mark.decision() == decision && mark.is_of(build), || {
+                format!("the mark of decision {decision} is read as {}", mark.decision())
             })?;
         }
         Ok(())

@@ -1,20 +1,21 @@
-//! Compares two parts of a shard's leader with models: its plans to move, and the snapshots that it sends.
+//! Compares parts of a shard with models: its leader's plans to move, and the snapshots that it sends and installs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, ShardId, Token};
-use gritmesh_shard::{Cursor, TransferRequest};
+use gritmesh_shard::{Cursor, FORMAT_LEVEL, ShardStateMachine, StateLimits, TransferRequest};
 use gritmesh_sharding::{FollowerStatus, MemberRole};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use crate::engine::context::Context;
-use crate::engine::context::world::{config_of, shared_with};
+use crate::engine::context::world::{config_of, empty_snapshot, shared_with};
 use crate::engine::{BulkTask, Effect, Effects, Outbound, Run, StreamId};
 use crate::limits::NodeLimits;
 use crate::shard::placement::{Goal, Rebalancer, TARGET_EXPIRES_AFTER, TargetPlacement};
 use crate::shard::snapshots::Snapshots;
+use crate::shard::tables::Tables;
 use crate::wire::Bulk;
 
 const NODES: [NodeId; 3] = [NodeId([0; 32]), NodeId([1; 32]), NodeId([2; 32])];
@@ -95,6 +96,7 @@ fn checked_target(rng: &mut Rng) -> TargetPlacement {
 }
 
 /// A leader keeps a limited number of snapshots, each until its time. Only the oldest unneeded one gives way.
+/// None outlives a change of role.
 pub(crate) fn check_kept_snapshots(rng: &mut Rng) {
     let (mut snapshots, mut now, room) = (Snapshots::new(SHARD), Instant::ZERO, pick(rng, &[1_usize, 2]));
     let mut kept: BTreeMap<NodeId, (Instant, u64)> = BTreeMap::new();
@@ -113,10 +115,29 @@ pub(crate) fn check_kept_snapshots(rng: &mut Rng) {
             snapshots.keep(to, index, Arc::new(MemoryDisk::default()), until);
             kept.insert(to, (until, index));
         }
+        if rng.chance(0.15) {
+            snapshots.clear();
+            kept.clear();
+        }
         let are_kept = (0..=index).all(|index| snapshots.has(index) == kept.values().any(|it| it.1 == index));
         assert!(are_kept, "a leader keeps other snapshots than {kept:?}");
         assert_eq!(snapshots.next_deadline(), kept.values().map(|it| it.0).min(), "the expiry of a snapshot");
     }
+}
+
+/// A snapshot enters one batch. From then until that batch is on the disk, no entry is applied.
+pub(crate) fn check_installation(rng: &mut Rng) {
+    let state = ShardStateMachine::at(0, StateLimits::default());
+    let mut tables = Tables::new((SHARD, FORMAT_LEVEL), FORMAT_LEVEL, state, 0);
+    let progress = |tables: &Tables| [tables.is_installing(), tables.is_blocked(), tables.is_persisted()];
+    tables.install(1 + rng.below(100), empty_snapshot(NodeLimits::default().shard.transfer));
+    assert_eq!(progress(&tables), [true, false, false], "a snapshot that waits for its batch");
+    for is_first in [true, false] {
+        assert_eq!(tables.write_installed(), is_first, "whether a snapshot enters a batch");
+        assert_eq!(progress(&tables), [true, true, false], "a snapshot that is being written");
+    }
+    tables.handle_installed();
+    assert_eq!(progress(&tables), [false, false, true], "a snapshot on the disk");
 }
 
 fn cursor(place: u64) -> Cursor {

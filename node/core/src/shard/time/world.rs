@@ -6,18 +6,20 @@
 //! * A replica continues from the time of each answer of another leader, whether that time is ahead or behind.
 //! * A restart continues from the stored time as soon as the shard has a leader.
 //! * A replica with answers has a stored time. It is recent, and not later than an answer that it has just applied.
+//! * A deleted replica leaves no time from which a later one would continue.
 //! * A leader stamps answers with the time of its clock.
 //! * Only a clock that has started from the wall clock is doubted, and only for a while.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use gritmesh_runtime::{ActorAddress, Change, Instant, Rng, Seed, ShardId};
+use gritmesh_runtime::{ActorAddress, Change, Instant, Rng, Seed, ShardId, Token};
 use gritmesh_shard::{ActorKey, Command, IdempotencyRow, StepCommand};
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
 
 use super::{DOUBTED_MS, NEAR_MS, STORES, ShardTime, UNSTORED_FULL_MS, UNSTORED_MS};
+use crate::shard::key_ranges::key_ranges;
 
 /// The number of events in one run.
 const EVENTS: usize = 400;
@@ -34,7 +36,11 @@ pub fn play(seed: u64) -> Result<(), String> {
     let mut rng = Seed::from_number(seed).rng();
     let kept = Duration::from_secs(pick(&mut rng, &[24, 600, 86_400]));
     let mut world = World { rng, now_ms: 0, kept, replicas: Default::default(), log: Vec::new() };
-    (0..EVENTS).try_for_each(|number| world.step().map_err(|wrong| format!("event {number}: {wrong}")))
+    (0..EVENTS).try_for_each(|number| world.step().map_err(|wrong| format!("event {number}: {wrong}")))?;
+    world.replicas.into_iter().try_for_each(|Replica { disk, .. }| {
+        disk.apply(&key_ranges(SHARD, (Token(0), Token(u64::MAX))));
+        require(disk.rows().is_empty(), || "a deleted replica leaves its time".into())
+    })
 }
 
 struct World {
@@ -219,7 +225,7 @@ fn instant(now_ms: u64) -> Instant {
     Instant::from_nanos(now_ms * 1_000_000)
 }
 
-fn step_with_answer(time_unix_ms: u64) -> StepCommand {
+pub(crate) fn step_with_answer(time_unix_ms: u64) -> StepCommand {
     let row = IdempotencyRow { time_unix_ms, request: None, answer: Ok(Vec::new()) };
     StepCommand {
         actor: ActorKey::of(&ActorAddress::new("counter", "1").expect("the name is valid")),

@@ -86,8 +86,11 @@ const EPISODES: &[Episode] = &[
 
 /// Episodes that one seed in twenty runs in addition, each with the label of its own draw. They are not in
 /// [`EPISODES`], because a longer list would give each seed another episode.
-const EXTRA_EPISODES: &[(&str, Episode)] =
-    &[("hibernation", hand_overs::after_hibernation), ("deposed", leaders::deposed_while_committing)];
+const EXTRA_EPISODES: &[(&str, Episode)] = &[
+    ("hibernation", hand_overs::after_hibernation),
+    ("no reserve", disks::leader_without_reserve),
+    ("deposed", leaders::deposed_while_committing),
+];
 
 /// Runs the episodes of one seed.
 ///

@@ -1,5 +1,6 @@
 //! What the state of a shard keeps beside its actors: bounded caches, its format level and its record of purges.
 
+use bytes::Bytes;
 use gritmesh_actor::Draft;
 use gritmesh_runtime::{Change, Rng, ShardId, Token};
 use gritmesh_testkit::{MemoryDisk, pick};
@@ -53,7 +54,17 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
         recent.insert(0, at);
         recent.truncate(limits.pairs_kept);
     }
+    check_detached(&actors[0])?;
     check_neighbours(rng)
+}
+
+/// The key in a cache must not keep the log entry alive from which it was read.
+fn check_detached(actor: &ActorKey) -> Checked {
+    let entry = Bytes::from(actor.with(&[1; 100]));
+    let kept = ActorKey::split(&entry)?.0.detached();
+    same("a detached key", kept.as_bytes(), actor.as_bytes())?;
+    let is_shared = entry.as_ptr_range().contains(&kept.as_bytes().as_ptr());
+    demand(!is_shared, || "a detached key shares the buffer of its entry".into())
 }
 
 /// Shards come to a disk and leave it. Each finds exactly its own level and its own record.

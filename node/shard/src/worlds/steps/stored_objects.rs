@@ -10,10 +10,13 @@ use gritmesh_testkit::{MemoryDisk, pick};
 use super::stock::{ITEMS, payment};
 use crate::fixtures::Node;
 use crate::keys::{self, ID_BYTES, TOKEN_BYTES};
+use crate::objects::StepObjects;
 use crate::worlds::draws::small_limits;
 use crate::worlds::simple_shard::{SimpleShard, address, call, message};
 use crate::worlds::violation::{Checked, demand, same};
-use crate::{Damage, Histories, HistoryLimits, disk_tables, head, intact_pack, repair, verify_actor};
+use crate::{
+    ActorKey, Damage, HeadRow, Histories, HistoryLimits, disk_tables, head, intact_pack, repair, verify_actor,
+};
 
 /// The length of a value that is an object of its own.
 const LONG: usize = INLINE_VALUE_BYTES_MAX + 1;
@@ -93,6 +96,42 @@ pub(super) fn play_lost_locations(rng: &mut Rng) -> Checked {
         let error = error.ok_or("an actor that cannot find an object passes its verification")?;
         repair_from(shard.reads(), &disk, error.damage())?;
         verify_actor(&disk, &actor, u64::MAX)?;
+    }
+    Ok(())
+}
+
+/// A head must have exactly the number of its step.
+pub(super) fn play_damaged_head(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(small_limits(rng)), address("a"));
+    let mut history = shard.open(&actor)?;
+    for state in 0..2 {
+        shard.step(&mut *history, Draft { state: Some(vec![state]), ..call() })?;
+    }
+    let newest = head(shard.reads(), &actor)?.ok_or("an actor has no head")?;
+    for number in 1..=3 {
+        let read = StepObjects::of_head(shard.reads(), &ActorKey::of(&actor), &HeadRow { number, ..newest });
+        same("whether a head is accepted", read.is_ok(), number == newest.number)?;
+    }
+    Ok(())
+}
+
+/// A pack from a peer gets the location rows of all its objects, however many they are.
+pub(super) fn play_large_pack(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    let mut history = shard.open(&actor)?;
+    let mut items = history.read(ITEMS)?;
+    for number in 0..pick(rng, &[3_u16, 260, 270, 300]) {
+        items.put(&number.to_be_bytes(), number.to_be_bytes().repeat(LONG.div_ceil(2)));
+    }
+    shard.step(&mut *history, Draft { collections: vec![(ITEMS, items.flush()?)], ..call() })?;
+    let (token, id) = (actor.token(), head(shard.reads(), &actor)?.ok_or("an actor has no head")?.id);
+    let (disk, range) = (MemoryDisk::default(), keys::token_range(token, token));
+    repair_from(shard.reads(), &disk, Some(Damage { token, id }))?;
+    for (key, row) in shard.reads().scan(disk_tables::OBJECT, &range.start..&range.end, usize::MAX)? {
+        if key.len() == TOKEN_BYTES + ID_BYTES && row.len() == ID_BYTES {
+            let found = Reads::get(&disk, disk_tables::OBJECT, &key)?;
+            same("a location row after a repair", found.as_deref(), Some(&row[..]))?;
+        }
     }
     Ok(())
 }

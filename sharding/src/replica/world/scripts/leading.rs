@@ -197,7 +197,10 @@ pub(super) fn slow_snapshot(mut rng: Rng) {
         assert!(truncated <= index, "the log is cut at {truncated}, after the snapshot at {index}");
         assert!(offers.iter().all(|it| *it == index), "a slow follower must begin again: {offers:?}");
     };
-    for _ in 0..35 {
+    // The follower may be silent for a moment just when the offer is due again.
+    let silence = 20..20 + pick(&mut led.it.rng, &[0, 8, 9, 10]);
+    for tick in 0..35 {
+        led.peers[slow].health = if silence.contains(&tick) { Health::Down } else { Health::Fetching };
         led.it.replica.withdraw_offer_unless(|offered| offered == index);
         led.write(1);
         check_kept(&led);

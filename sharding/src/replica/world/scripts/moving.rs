@@ -85,3 +85,23 @@ pub(super) fn lease_requests(rng: Rng) {
     let heartbeats = led.it.sent.iter().filter(|sent| is_heartbeat(&sent.message.body)).count();
     assert_eq!(heartbeats, led.it.voters - 1, "heartbeats that say that all have the log");
 }
+
+/// A learner whose disk stalls after it has caught up does not count for the new majority.
+pub(super) fn stalled_learner(rng: Rng) {
+    let mut led = Led::new(rng, |_| {});
+    let learner = NODES - 1;
+    let target = [node(ME), node(learner)];
+    assert_eq!(led.it.replica.reconfigure(led.it.now, &target), Ok(Reconfigured::Proposed));
+    led.until("a healthy learner does not catch up", |led| {
+        led.write(1);
+        led.peers[learner].has == led.it.replica.status().last
+    });
+    led.peers[learner].health = Health::Stalled;
+    led.write(2);
+    led.run(3 * led.it.span());
+    let step = led.it.replica.reconfigure(led.it.now, &target);
+    assert_eq!(step, Ok(Reconfigured::Waiting), "the new majority needs a stalled learner");
+    led.peers[learner].health = Health::Well;
+    led.write(1);
+    reconfigure_until(&mut led, &target, &Reconfigured::Done);
+}

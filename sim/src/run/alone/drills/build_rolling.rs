@@ -186,11 +186,17 @@ impl Drill {
         );
         self.sim.world_mut().resume(NodeIndex(preferred));
         self.sim.advance(Duration::from_millis(500));
-        if self.rng.chance(0.5) {
+        if self.rng.chance(0.9) {
+            let begun = self.sim.now();
             let charge =
                 DynamicCall { timeout: Some(Duration::from_secs(1)), ..call_of("order/a", "charge") };
             let code = call(&mut self.sim, updated, charge).err().map(|failure| failure.code);
             assert_eq!(code, Some(FailureCode::NotDelivered), "the lower version waits for the higher one");
+            let took = self.sim.now() - begun;
+            assert!(
+                took < Duration::from_millis(998),
+                "a refusal after {took:?} has no time to reach a caller"
+            );
         }
         self.roll(preferred, 1);
         self.expect_preferred_leader("that node has the new build");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use gritmesh_core::{DrainState, Node, NodeOptions, NodeRefusal, NodeRequestError};
+use gritmesh_core::{DrainState, MemberState, Node, NodeOptions, NodeRefusal, NodeRequestError};
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::set_full;
@@ -28,7 +28,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drain_one(&mut cluster);
         drain_all(&mut cluster);
     }
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    run_pair(seed)
 }
 
 /// Calls a worker again and again through a node, until `ends` is set. The result is the number of additions.
@@ -218,4 +219,22 @@ fn lose_node(cluster: &mut WorkerCluster) {
     expect_waits(cluster, [true, true, false]);
     set_full(&mut cluster.sim, (dead + 1) % 4, true);
     expect_waits(cluster, [true, true, true]);
+}
+
+/// Two nodes lack a replica although both are up. Neither forgets the other while it is only unreachable.
+fn run_pair(seed: u64) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 2, options);
+    let (asker, id) = (cluster.node(0), cluster.node(1).info().node_id);
+    let waits = cluster.wait("a report of the copies", asker.redundancy(SECOND)).waits_for.join("; ");
+    assert!(waits.contains("new replicas of 1 shard"), "a shard with two replicas waits only for: {waits}");
+    cluster.sim.partition(&[&[0], &[1]]);
+    let is_unreachable =
+        |_: &Sim| asker.view().members.get(&id).is_some_and(|it| it.state == MemberState::Unreachable);
+    if cluster.sim.run_until(10 * SECOND, is_unreachable) {
+        let answer = cluster.wait("a command to forget a member", asker.forget_member(id, SECOND));
+        let expected = NodeRefusal::Alive { name: "n1".to_owned() };
+        assert!(is_refused(&answer, &expected), "a command to forget an unreachable member gets {answer:?}");
+    }
+    finish(&cluster.sim)
 }

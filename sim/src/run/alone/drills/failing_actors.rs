@@ -19,6 +19,20 @@ use crate::cluster::Sim;
 /// More actors than a chain of calls may have.
 const LEVELS: u64 = 80;
 
+/// A clerk of a build that no node hosts.
+#[actor(name = "clerk", crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct OtherClerk {
+    orders: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl OtherClerk {
+    fn archive(&mut self) {
+        self.orders += 1;
+    }
+}
+
 /// An actor with a handler that always panics, and a query that calls itself.
 #[actor(crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
@@ -36,6 +50,16 @@ impl Clerk {
     fn stumble(&mut self) {
         // Unlike `panic!`, this prints nothing.
         resume_unwind(Box::new("a planned panic"));
+    }
+
+    /// Calls the clerks of `path` from its end. The last call has a method of another build. Returns its failure.
+    async fn refer(&mut self, path: Vec<String>, ctx: &mut Context<'_>) -> Option<String> {
+        let (next, rest) = path.split_last()?;
+        if rest.is_empty() {
+            let answer = ctx.actor::<OtherClerk>(next).archive().await;
+            return answer.err().map(|error| error.code().as_str().to_owned());
+        }
+        ctx.actor::<Self>(next).refer(rest.to_vec()).await.ok()?
     }
 
     /// Asks `left` further clerks. Returns how many were left when a call failed, with the code of the failure.
@@ -86,11 +110,13 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let reports = Arc::new(Mutex::new(Vec::<FailedMessage>::new()));
     let (mut types, kept) = (Registry::new().with::<Clerk>(), Arc::clone(&reports));
     types.on_failed_message(move |message| {
-        let kept = Arc::clone(&kept);
+        let is_retry = message.consequence == Consequence::Retry;
+        kept.lock().push(message);
+        // A panic of the application's function does not end the reports, whether before or in its future.
+        if kept.lock().len() == 1 {
+            resume_unwind(Box::new("a planned panic"));
+        }
         async move {
-            let is_retry = message.consequence == Consequence::Retry;
-            kept.lock().push(message);
-            // A panic of the application's function does not end the reports.
             if is_retry {
                 resume_unwind(Box::new("a planned panic"));
             }
@@ -104,7 +130,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     load_unfit_state(&mut cluster);
     recurse_in_queries(&mut cluster);
     keep_panicking(&mut cluster, &reports);
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    miss_method_in_chain(seed)
 }
 
 /// Waits until the node lists exactly these actors under `kind`, each with this code.
@@ -175,4 +202,29 @@ fn keep_panicking(cluster: &mut WorkerCluster, reports: &Mutex<Vec<FailedMessage
         let counted = metric(&cluster.sim, 0, &format!("gritmesh_{name}"));
         assert!(counted >= clerks.len() as u64, "{name} is {counted} after the pauses of {clerks:?}");
     }
+}
+
+/// A call does not wait for another build if any actor of its chain keeps the shard from moving.
+fn miss_method_in_chain(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 2, ..NodeOptions::default() };
+    // A call that tries to wait is refused as overloaded.
+    options.limits.builds.looking = 0;
+    let sim = Sim::new(seed).nodes(1).node_options(options).register::<Clerk>().start();
+    let mut cluster = WorkerCluster { sim, rng: choices(seed), journal: Arc::default() };
+    let node = cluster.node(0);
+    let shard_of = |id: &str| node.locate(&ActorAddress::new("clerk", id).ok()?).map(|place| place.shard);
+    let (near, far): (Vec<String>, Vec<String>) =
+        ids("link", 40).into_iter().partition(|id| shard_of(id) == Some(0));
+    let first = node.actor::<Clerk>(&far[0]);
+    cluster.eventually(
+        "a call fails with its own error if its shard is in the middle of its chain",
+        |cluster| {
+            let path = vec![near[1].clone(), far[1].clone(), near[0].clone()];
+            match cluster.wait("a chain of calls", async { first.refer(path).await }) {
+                Ok(Some(code)) if code == FailureCode::UnknownMethod.as_str() => Ok(()),
+                other => Err(other),
+            }
+        },
+    );
+    finish(&cluster.sim)
 }

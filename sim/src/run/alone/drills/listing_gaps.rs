@@ -3,8 +3,10 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
+use gritmesh_actor::Actor;
 use gritmesh_core::{DeploymentActor, Node, NodeOptions, ReminderQuery};
 use gritmesh_runtime::NodeId;
 
@@ -12,6 +14,7 @@ use super::bounds::{choices, finish};
 use super::worker::{Journal, Porter, Worker};
 use super::worker_cluster::{SECOND, WorkerCluster, address};
 use crate::cluster::Sim;
+use crate::world::NodeIndex;
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = start(seed);
@@ -21,6 +24,9 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     list_during_change(&mut cluster);
     expect_complete(&mut cluster);
     list_without_majority(&mut cluster);
+    finish(&cluster.sim)?;
+    let mut cluster = start(seed);
+    list_with_silent_leader(&mut cluster);
     finish(&cluster.sim)
 }
 
@@ -94,4 +100,25 @@ fn list_without_majority(cluster: &mut WorkerCluster) {
         let (_, missed) = cluster.wait("a list", asker.with_missed_shards(count_reminders(&asker, &asked)));
         if missed == asker.shard_count() { Ok(()) } else { Err(missed) }
     });
+}
+
+/// A leader that can name its shards, but does not answer, confirms none. The routes still show it as their leader.
+fn list_with_silent_leader(cluster: &mut WorkerCluster) {
+    let leader = cluster.host(&address("held"));
+    let (asker, id) = (cluster.node((leader + 1) % 3), cluster.node(leader).info().node_id);
+    let types = asker.view().members.get(&id).and_then(|member| member.types.clone());
+    if !types.is_some_and(|types| types.iter().any(|name| name == DeploymentActor::TYPE)) {
+        return;
+    }
+    let (resume, resumed) = oneshot::channel::<()>();
+    let mut listing = pin!(asker.with_missed_shards(resumed));
+    assert!(listing.as_mut().now_or_never().is_none(), "a list ends before its pages");
+    cluster.sim.advance(SECOND / 5);
+    cluster.sim.world_mut().stall(NodeIndex(leader));
+    resume.send(()).expect("the list waits");
+    let ended = listing.as_mut().now_or_never();
+    // The last question fails at once, so the routes have no time to change.
+    cluster.sim.world_mut().reset_connections(NodeIndex((leader + 1) % 3));
+    let (_, missed) = ended.unwrap_or_else(|| cluster.wait("a list", listing));
+    assert!(missed > 0, "a list seems complete, although the leader {leader} is silent");
 }

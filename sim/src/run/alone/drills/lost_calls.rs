@@ -79,10 +79,16 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = start(seed);
     send_refused_message(&mut cluster);
     call_after_slow_commit(&mut cluster);
-    repeat_high_numbers(&mut cluster);
+    let receiver = cluster.host(&porter());
+    repeat_high_numbers(&mut cluster, receiver);
     miss_answer_of_unhosted_type(&mut cluster);
     ask_about_unhosted_type(&mut cluster);
     overfill_queue(&mut cluster);
+    // A duplicate may also arrive over the next connection.
+    cluster.sim.world_mut().reset_connections(NodeIndex(receiver));
+    cluster.sim.advance(5 * SECOND);
+    cluster.sim.settle();
+    repeat_high_numbers(&mut cluster, receiver);
     leave(&mut cluster);
     finish(&cluster.sim)?;
     cluster.sim =
@@ -142,8 +148,7 @@ fn call_after_slow_commit(cluster: &mut WorkerCluster) {
 }
 
 /// Each message runs once, even if it arrives twice from a node that has sent very many calls.
-fn repeat_high_numbers(cluster: &mut WorkerCluster) {
-    let host = cluster.host(&porter());
+fn repeat_high_numbers(cluster: &mut WorkerCluster, host: u16) {
     let (receiver, sender) = (cluster.node(host), cluster.node(GATEWAY));
     let (from, incarnation) = (sender.info().node_id, sender.info().incarnation.0);
     let numbers: Vec<u64> = [1_u64 << 16, 1 << 31, 1 << 32].iter().flat_map(|at| at - 1..=at + 1).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_actor::{AttachmentError, CallError, Context, actor, handlers};
-use gritmesh_core::{CATALOG_ID, Catalog};
+use gritmesh_core::{CATALOG_ID, Catalog, NodeOptions};
 use gritmesh_runtime::FailureCode;
 use serde::{Deserialize, Serialize};
 
@@ -109,7 +109,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         crash_before_the_step(&mut bench);
     }
     reads_without_permits(&mut bench, &last);
-    finish(&bench.sim)
+    finish(&bench.sim)?;
+    read_during_drain(seed)
 }
 
 fn album(bench: &mut ObjectCluster, id: &str) -> AlbumRef {
@@ -234,4 +235,21 @@ fn reads_without_permits(bench: &mut ObjectCluster, content: &Content) {
     assert_eq!(seen, Err(CallError::Failed(AttachmentError::Missing { name: "none".to_owned() })));
     drop(held);
     check_picture(bench, "b", "shared", content);
+}
+
+/// Handlers have their objects as long as a draining node runs them. The only node keeps its actors.
+fn read_during_drain(seed: u64) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let sim =
+        Sim::new(seed).nodes(1).register::<Album>().large_objects().node_options(options.clone()).start();
+    let mut bench = ObjectCluster::new(sim, choices(seed), options);
+    bench.calm_down();
+    let album = album(&mut bench, "a");
+    assert_eq!(bench.wait(async { album.paint("kept".to_owned(), vec![7; 20], 0).await }), Ok(20));
+    let node = bench.sim.node(0).cloned().expect("the node runs");
+    let drain = node.drain_node(node.info().node_id, true, Duration::from_secs(1));
+    bench.wait(drain).expect("a forced drain is accepted");
+    let seen = bench.wait(async { album.look("kept".to_owned(), 0, 2).await });
+    assert!(!matches!(seen, Err(CallError::Failed(_))), "a handler on a draining node reads {seen:?}");
+    finish(&bench.sim)
 }

@@ -91,6 +91,22 @@ pub(super) fn one_full_node(bench: &mut Bench) {
     finish(bench, &[0, 1, 2]);
 }
 
+/// A leader that cannot write at all keeps its shard. After a failed transfer it could not serve queries again.
+pub(super) fn leader_without_reserve(bench: &mut Bench) {
+    bench.found(3);
+    fill(bench, 0, 1);
+    bench.sites[0].write_error = Some(DiskError::Full);
+    let step = try_step(bench, 0);
+    bench.disk(0).set_full(true);
+    assert_eq!(try_step(bench, 0).get(), Some(Err(FailureCode::DiskFull)), "a step on a full leader");
+    assert!(bench.serves(0), "a leader that cannot write begins a transfer");
+    bench.disk(0).set_full(false);
+    bench.sites[0].write_error = None;
+    bench.wait("the step of a refused batch is committed", 1_000, |_| step.is_ok());
+    bench.advance(bench.limits.engine.full_heard_for + ms(1_000));
+    finish(bench, &[0, 1, 2]);
+}
+
 /// A full node takes over a shard whose calls need its build.
 fn leads_for_its_build(bench: &mut Bench, leader: usize, full: usize) {
     bench.set_target(&[]);

@@ -1,0 +1,81 @@
+//! Checks what a leader accepts in each phase, and when its hand-over ends.
+
+use std::time::Duration;
+
+use gritmesh_runtime::{Instant, NodeId, Rng, ShardId};
+use gritmesh_shard::{Command, IdempotencyRow};
+use gritmesh_sharding::ProposeError;
+
+use crate::engine::Effects;
+use crate::engine::context::Context;
+use crate::engine::context::world::shared_with;
+use crate::limits::NodeLimits;
+use crate::options::Sabotage;
+use crate::shard::Shard;
+use crate::shard::commits::{Commit, Proposing};
+use crate::shard::serving::{Admission, Evicted, Phase, Serving};
+use crate::shard::time::world::step_with_answer;
+
+/// The state of a leader that has just reached this phase.
+fn leader_in(phase: Phase) -> Serving {
+    let mut serving = Serving::after(0);
+    serving.start_leading(0);
+    if phase != Phase::Activating {
+        serving.activate();
+    }
+    if phase == Phase::Draining {
+        serving.hand_over(NodeId([2; 32]));
+    }
+    serving
+}
+
+/// Only old actors run before a leader serves, so it refuses their reads and steps. Later it accepts both, and each
+/// answer gets the time of the shard's clock.
+pub(crate) fn check_accepted_work(rng: &mut Rng) {
+    let (mut shared, mut out, now) = (shared_with(&NodeLimits::default()), Effects::new(), Instant::ZERO);
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    for (phase, accepts) in [(Phase::Activating, false), (Phase::Active, true), (Phase::Draining, true)] {
+        let mut shard = Shard::bootstrap(ShardId(0), now, &context.shared.options);
+        shard.serving = leader_in(phase);
+        shard.observe(Box::new(|_| {}), context);
+        assert_eq!(!shard.commits.is_empty(), accepts, "whether a read is accepted in {phase:?}");
+        let time = shard.time.at(now, shard.id, 1_000, &*context.shared.options.disk);
+        let step = step_with_answer(10_000 + rng.below(1_000_000));
+        shard.commit(Commit::of(Command::Step(Box::new(step)), None), context);
+        let mut stamped = None;
+        let log = |commands: &[Command]| -> Result<(u64, u64), ProposeError> {
+            if let [Command::Step(step)] = commands {
+                stamped = step.answer.as_ref().and_then(|(_, row)| IdempotencyRow::time_of(row));
+            }
+            Ok((1, 1))
+        };
+        shard.commits.propose(
+            Proposing { entry_bytes: usize::MAX, sabotage: Sabotage::None },
+            log,
+            context.out,
+        );
+        assert_eq!(stamped, time.filter(|_| accepts), "the time of an answer in {phase:?}");
+    }
+}
+
+/// The first eviction fixes the deadline of a hand-over. The hand-over ends with the leadership, begun or not.
+pub(crate) fn check_hand_over(rng: &mut Rng) {
+    let until = Instant::ZERO + Duration::from_secs(1);
+    for begins in [false, true] {
+        let mut serving = leader_in(Phase::Draining);
+        for round in 0..2 + rng.below(3) {
+            assert_eq!(serving.admit(|| true), Admission::Deliver, "a call for which an eviction waits");
+            let evicted = serving.handle_evicted(until + Duration::from_millis(round));
+            assert_eq!((evicted, serving.transfer_deadline()), (Evicted::Again, Some(until)), "a hand-over");
+        }
+        serving.handle_evicted(until);
+        if begins {
+            serving.begin_transfer();
+        }
+        serving.stop_leading();
+        serving.handle_evicted(until);
+        serving.expire_transfer(until, 0, false);
+        let found = (serving.admit(|| true), serving.is_handing_over());
+        assert_eq!(found, (Admission::Elsewhere, false), "a leader that was deposed during a hand-over");
+    }
+}
