@@ -39,6 +39,10 @@ const BLOCK_FORMAT: i32 = 6;
 /// Memtable size of tables with a high write volume.
 const MEMTABLE_BYTES_BIG: usize = 16 << 20;
 
+/// Block size of tables with a high write volume. Each block is compressed alone, and the neighbouring steps of an actor
+/// repeat most of their bytes. LZ4 finds repetitions within 64 KiB. Decision 0042 has the figures.
+const BULK_BLOCK_BYTES: usize = 64 << 10;
+
 /// Size of the blocks that a memtable allocates: several huge pages. An insert accesses a dozen places in the
 /// memtable, and huge pages make this faster.
 const ARENA_BLOCK_BYTES: usize = 4 << 20;
@@ -149,6 +153,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             options =
                 options.get_options_from_string(FLUSH_RANGE_DELETIONS).expect("RocksDB has this option");
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
+            blocks.set_block_size(BULK_BLOCK_BYTES);
             memtable = MEMTABLE_BYTES_BIG;
         }
         AccessPattern::Queue => {
@@ -208,6 +213,24 @@ mod tests {
         // The write after the last one that fits begins a new memtable, without waiting for the flush.
         let entries = opened.property_int_value_cf(objects, "rocksdb.num-entries-active-mem-table");
         assert_eq!(entries.unwrap(), Some(10));
+    }
+
+    #[test]
+    fn neighbouring_values_store_their_common_bytes_once() {
+        let (folder, budget) = (tempfile::tempdir().unwrap(), Options::default());
+        let cache = Cache::new_lru_cache(budget.cache_bytes);
+        let families = [(tables::BULK.as_str(), table(tables::BULK, &cache))];
+        let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
+        let objects = family(&opened, tables::BULK);
+        let mut rng = gritmesh_runtime::Seed::from_number(1).rng();
+        let mut value: Vec<u8> = (0..512).flat_map(|_| rng.next_u64().to_le_bytes()).collect();
+        for key in 0..=u8::MAX {
+            value[usize::from(key)] ^= 1;
+            opened.put_cf(objects, [key], &value).unwrap();
+        }
+        opened.flush_cf(objects).unwrap();
+        let bytes = opened.property_int_value_cf(objects, "rocksdb.live-sst-files-size").unwrap().unwrap();
+        assert!(bytes < 256 << 10, "values of 1 MiB take {bytes} bytes");
     }
 
     #[test]
