@@ -25,6 +25,7 @@ mod guest_rules;
 mod guest_turns;
 mod guest_uploads;
 mod guests;
+mod inner_host;
 mod methods;
 mod migrations;
 mod model;

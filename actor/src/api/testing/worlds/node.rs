@@ -3,18 +3,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use gritmesh_runtime::sync::{Mutex, MutexGuard};
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Rng, Spawn};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Rng, Spawn};
 use serde::de::DeserializeOwned;
 
 use super::album::{Album, CONTENT, attachment};
 use super::faults::{FAULT, Fault, Probe, ProbedCollection, Threads};
+use super::inner_host::delegate_to_inner;
 use super::object_faults::ProbedObjects;
-use crate::activation::directory::Directory;
 use crate::activation::encoded_payload::EncodedPayload;
 use crate::activation::erased::{ActivationPhase, AnyActivation};
 use crate::activation::host::collection::Collection;
@@ -222,16 +221,10 @@ struct ReleasingHost {
 }
 
 impl Host for ReleasingHost {
-    fn clock(&self) -> &dyn Clock {
-        self.inner.clock()
-    }
+    delegate_to_inner!();
 
     fn spawn(&self) -> &dyn Spawn {
         &self.threads
-    }
-
-    fn directory(&self) -> &Directory {
-        self.inner.directory()
     }
 
     fn submit(self: Arc<Self>, envelope: Envelope) {
@@ -249,18 +242,6 @@ impl Host for ReleasingHost {
         self.inner.answer(reply_to, result);
     }
 
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-
-    fn coarse_seconds(&self) -> u32 {
-        self.inner.coarse_seconds()
-    }
-
-    fn default_deadline(&self) -> Duration {
-        self.inner.default_deadline()
-    }
-
     fn object_access(self: Arc<Self>, actor: &ActorAddress, chain: Chain) -> Option<Arc<dyn ObjectAccess>> {
         let inner = Arc::clone(&self.inner).object_access(actor, chain)?;
         Some(Arc::new(ProbedObjects { inner, probe: Arc::clone(&self.probe) }))
@@ -276,8 +257,6 @@ impl Host for ReleasingHost {
     fn dead_letter(&self, letter: DeadLetter<'_>) {
         self.probe.lock().letters.push(letter.failure.clone());
     }
-
-    fn deactivated(&self, _: &ActorAddress) {}
 
     fn panicked(&self, _: &ActorAddress, _: &str) {}
 

@@ -1,14 +1,13 @@
 //! A node whose decisions are planned, and which records all that a turn does.
 
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use gritmesh_runtime::sync::Mutex;
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Spawn};
 
 use super::faults::{FAULT, Threads};
-use crate::activation::directory::Directory;
+use super::inner_host::delegate_to_inner;
 use crate::activation::host::collection::Collection;
 use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::Draft;
@@ -71,27 +70,15 @@ impl PlannedHost {
 
     /// Lets exactly this much time pass, and then polls all tasks.
     pub(super) fn pass(&self, seconds: u64) {
-        self.inner.advance(Duration::from_secs(seconds));
-        let mut polls = 0;
-        self.inner.run(|cx| {
-            polls += 1;
-            cx.waker().wake_by_ref();
-            if polls > 2 { Poll::Ready(()) } else { Poll::Pending }
-        });
+        self.inner.pass(Duration::from_secs(seconds), 2);
     }
 }
 
 impl Host for PlannedHost {
-    fn clock(&self) -> &dyn Clock {
-        self.inner.clock()
-    }
+    delegate_to_inner!();
 
     fn spawn(&self) -> &dyn Spawn {
         &self.threads
-    }
-
-    fn directory(&self) -> &Directory {
-        self.inner.directory()
     }
 
     fn submit(self: Arc<Self>, _: Envelope) {
@@ -105,20 +92,6 @@ impl Host for PlannedHost {
             self.effects.lock().push(Effect::Answer(result.map_err(|it| it.code), is_marked, wait_ms));
         }
     }
-
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-
-    fn coarse_seconds(&self) -> u32 {
-        0
-    }
-
-    fn default_deadline(&self) -> Duration {
-        self.inner.default_deadline()
-    }
-
-    fn deactivated(&self, _: &ActorAddress) {}
 
     fn panicked(&self, _: &ActorAddress, _: &str) {
         self.effects.lock().push(Effect::ReportedPanic);

@@ -125,7 +125,7 @@ impl Puppet {
 
     /// Lets time pass. Returns the operation with which the handler has continued.
     pub(super) fn pass(&mut self, millis: u64) -> Option<EndedOperation> {
-        self.host.pass(millis);
+        self.host.inner.pass(Duration::from_millis(millis), 4);
         let lent = self.lender.0.lock().take()?;
         self.lent.insert(lent).ended.take()
     }

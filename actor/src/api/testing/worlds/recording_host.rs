@@ -2,14 +2,12 @@
 
 use std::any::{Any, TypeId};
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
 
 use gritmesh_runtime::sync::Mutex;
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Spawn};
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Spawn};
 
 use super::faults::FAULT;
-use crate::activation::directory::Directory;
+use super::inner_host::delegate_to_inner;
 use crate::activation::host::collection::Collection;
 use crate::activation::host::objects::ObjectAccess;
 use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
@@ -43,29 +41,11 @@ pub(super) struct Record {
     pub(super) is_unreadable: bool,
 }
 
-impl RecordingHost {
-    /// Moves the time, and runs the tasks until all of them wait.
-    pub(super) fn pass(&self, millis: u64) {
-        self.inner.advance(Duration::from_millis(millis));
-        let mut rounds = 0..4;
-        self.inner.run(|cx| {
-            cx.waker().wake_by_ref();
-            if rounds.next().is_some() { Poll::Pending } else { Poll::Ready(()) }
-        });
-    }
-}
-
 impl Host for RecordingHost {
-    fn clock(&self) -> &dyn Clock {
-        self.inner.clock()
-    }
+    delegate_to_inner!();
 
     fn spawn(&self) -> &dyn Spawn {
         Host::spawn(&*self.inner)
-    }
-
-    fn directory(&self) -> &Directory {
-        self.inner.directory()
     }
 
     fn submit(self: Arc<Self>, Envelope { header, payload }: Envelope) {
@@ -81,18 +61,6 @@ impl Host for RecordingHost {
         self.inner.answer(reply_to, result);
     }
 
-    fn random(&self) -> u64 {
-        self.inner.random()
-    }
-
-    fn coarse_seconds(&self) -> u32 {
-        self.inner.coarse_seconds()
-    }
-
-    fn default_deadline(&self) -> Duration {
-        self.inner.default_deadline()
-    }
-
     fn resource(&self, of_type: TypeId) -> Option<Arc<dyn Any + Send + Sync>> {
         self.inner.resource(of_type)
     }
@@ -101,8 +69,6 @@ impl Host for RecordingHost {
         assert!(chain.contains(actor), "the calls for large objects do not come from their actor");
         Arc::clone(&self.inner).object_access(actor, chain)
     }
-
-    fn deactivated(&self, _: &ActorAddress) {}
 
     fn panicked(&self, _: &ActorAddress, _: &str) {
         self.record.lock().panics += 1;
@@ -121,41 +87,39 @@ impl Host for RecordingHost {
     }
 
     fn open(self: Arc<Self>, _: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {
-        Ok(Box::new(RecordingStore(self)))
+        Ok(Box::new(self))
     }
 }
 
-struct RecordingStore(Arc<RecordingHost>);
-
-impl Persistence for RecordingStore {
+impl Persistence for Arc<RecordingHost> {
     fn load(&self) -> Option<Arc<[u8]>> {
-        self.0.inner.store().load()
+        self.inner.store().load()
     }
 
     fn read(&self, field: &str) -> Result<Box<dyn Collection>, Failure> {
-        if self.0.record.lock().is_unreadable {
+        if self.record.lock().is_unreadable {
             return Err(Failure::new(FailureCode::DiskFull, FAULT));
         }
-        self.0.inner.store().read(field)
+        self.inner.store().read(field)
     }
 
     fn reminders(&self) -> Vec<ReminderInfo> {
-        self.0.inner.store().reminders()
+        self.inner.store().reminders()
     }
 
     fn snapshot(&self) -> Option<Box<dyn Persistence>> {
-        Some(Box::new(self.0.inner.store().clone()))
+        Some(Box::new(self.inner.store().clone()))
     }
 
     fn deduplicate(&mut self, origin: &InvocationSource) -> DedupResult {
-        self.0.inner.store().clone().deduplicate(origin)
+        self.inner.store().clone().deduplicate(origin)
     }
 
     fn commit(&mut self, step: Option<Draft>, on_commit: OnCommit) {
-        if let Some(held) = &mut self.0.record.lock().held {
+        if let Some(held) = &mut self.record.lock().held {
             return held.push(on_commit);
         }
-        self.0.record.lock().steps.extend(step.clone());
-        self.0.inner.store().clone().commit(step, on_commit);
+        self.record.lock().steps.extend(step.clone());
+        self.inner.store().clone().commit(step, on_commit);
     }
 }
