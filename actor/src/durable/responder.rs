@@ -16,7 +16,7 @@ use crate::durable::invocation::HandlerReply;
 use crate::durable::pending_reply::{EarlyReply, submit};
 use crate::durable::retry_apart::retry_apart;
 use crate::durable::state::DurableState;
-use crate::durable::turn_outcome::reply_to_outside;
+use crate::durable::turn_outcome::{record_of_outside, reply_to_outside};
 
 /// Answers the caller of one turn. It knows neither the state of the actor nor the types of the method.
 pub(crate) struct Responder {
@@ -78,8 +78,10 @@ impl Responder {
             }
             InvocationSource::Message { .. } | InvocationSource::Reminder { .. } => Some(Ok(Vec::new())),
         };
-        if matches!(step.origin, InvocationSource::Keyed { .. } | InvocationSource::Outside { .. }) {
-            step.answer.clone_from(&encoded);
+        match step.origin {
+            InvocationSource::Keyed { .. } => step.answer.clone_from(&encoded),
+            InvocationSource::Outside { .. } => step.answer = encoded.as_ref().map(record_of_outside),
+            _ => {}
         }
         let encoded = reply_to_outside(&step).or(encoded);
         let refused = match &instead {

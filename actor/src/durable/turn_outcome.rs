@@ -13,6 +13,10 @@ use crate::call::replay::mark_replay;
 use crate::durable::invocation::HandlerReply;
 use crate::durable::state::{DurableState, StateChanges};
 
+/// The largest answer that is recorded for a message from outside. The record shares the 2 MiB of a step in the log
+/// with up to 1 MiB of changes, and with the rows of the step's messages.
+const OUTSIDE_ANSWER_BYTES_MAX: usize = 512 * 1024;
+
 /// What happens to the state and to the call or message after the handler has ended.
 pub(crate) enum TurnOutcome {
     /// The changes become a step, if there are any. The answer is that of the handler.
@@ -88,4 +92,18 @@ impl TurnOutcome {
 pub(crate) fn reply_to_outside(step: &Draft) -> Option<Result<Vec<u8>, Failure>> {
     let InvocationSource::Outside { .. } = &step.origin else { return None };
     Some(step.dead_letter.clone().map_or_else(|| Ok(Vec::new()), |refusal| mark_replay(Err(refusal))))
+}
+
+/// The answer that is recorded under the key of a message from outside. Nobody waits for it, so a large one loses its
+/// content instead of failing the step. A success stays a success: otherwise a repeated delivery would make a dead
+/// letter of a message that has taken effect.
+pub(crate) fn record_of_outside(answer: &Result<Vec<u8>, Failure>) -> Result<Vec<u8>, Failure> {
+    let kept =
+        |bytes: &[u8]| if bytes.len() > OUTSIDE_ANSWER_BYTES_MAX { Vec::new() } else { bytes.to_vec() };
+    match answer {
+        Ok(bytes) => Ok(kept(bytes)),
+        Err(failure) => {
+            Err(Failure { data: kept(&failure.data), detail: failure.detail.clone(), ..*failure })
+        }
+    }
 }

@@ -116,8 +116,10 @@ impl Proposer for Node {
         }
     }
 
-    fn frees_space(&self, actor: &ActorAddress, method: &str) -> bool {
-        actor.actor_type() == Catalog::TYPE && Catalog::RELEASING.contains(&method)
+    fn frees_space(&self, actor: &ActorAddress, method: &str, shrinks: &dyn Fn() -> bool) -> bool {
+        // The method `name` sets and deletes refs. Only a deletion shrinks a collection.
+        actor.actor_type() == Catalog::TYPE
+            && (Catalog::RELEASING.contains(&method) || (method == "name" && shrinks()))
     }
 
     fn observe(&self, token: Token, _: &ActorKey, on_commit: OnCommit) {

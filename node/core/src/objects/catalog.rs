@@ -355,8 +355,8 @@ impl Catalog {
 }
 
 impl Catalog {
-    /// The methods that lead to the deletion of an object's pieces. They free space, so they run on full disks, too.
-    pub(crate) const RELEASING: [&str; 4] = ["pin", "name", "detach", "expire"];
+    /// The methods that always run on full disks. They free space, or save an object from the expiry that goes on.
+    pub(crate) const RELEASING: [&str; 3] = ["pin", "detach", "expire"];
 
     fn count_bytes(&self) -> Result<u64, StateError> {
         let (mut bytes, mut after) = (0_u64, None);

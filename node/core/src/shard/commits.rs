@@ -8,6 +8,7 @@
 #[cfg(any(test, feature = "worlds"))]
 mod audit;
 mod entry;
+mod refusals;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -211,22 +212,6 @@ impl Commits {
         }
     }
 
-    fn remember_refused(&mut self, actor: ActorKey, step: ObjectId, failure: Failure) {
-        self.refused_order.push_back((actor.clone(), step));
-        self.refused.insert(actor, (step, failure));
-    }
-
-    /// Forgets the oldest refused steps until the limit is met.
-    fn forget_refused(&mut self) {
-        while self.refused.len() > self.refused_max || self.refused_order.len() > 2 * self.refused_max {
-            let Some((actor, step)) = self.refused_order.pop_front() else { break };
-            // `refused` may already hold a later step of the actor. That step stays until its own entry is popped.
-            if self.refused.get(&actor).is_some_and(|(last, _)| *last == step) {
-                self.refused.remove(&actor);
-            }
-        }
-    }
-
     /// If `command` builds on a refused step, returns the refused step's failure. `command` must then not be proposed.
     fn follows_refused(&mut self, command: &Command) -> Option<Failure> {
         let Command::Step(step) = command else { return None };
@@ -241,11 +226,9 @@ impl Commits {
             match queued {
                 Queued::Commit(Commit { command, on_commit, .. }, _) => {
                     self.handle_decided(stepping(&command), messages_of(&command), 0);
-                    notify(
-                        on_commit,
-                        Err(disk_full("the disk of the node that leads the shard is full")),
-                        out,
-                    );
+                    let failure = disk_full("the disk of the node that leads the shard is full");
+                    notify(on_commit, Err(failure.clone()), out);
+                    self.remember_command(command, failure);
                 }
                 Queued::Observer(on_commit) => self.waiting.push_back(Waiting::Observer(on_commit)),
             }

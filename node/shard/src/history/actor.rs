@@ -364,7 +364,10 @@ impl Persistence for ActorHistory {
             _ => None,
         };
         let deletes_state = draft.deletes && self.has_values();
-        let frees_space = deletes_state || self.pool.proposer.frees_space(&self.address, &draft.method);
+        let had_more = |name: &str, entries: u64| self.read(name).is_ok_and(|old| old.len() > entries);
+        let shrinks = || draft.collections.iter().any(|(name, new)| had_more(name, new.entries));
+        let frees_space =
+            deletes_state || self.pool.proposer.frees_space(&self.address, &draft.method, &shrinks);
         match self.build_step(draft, objects) {
             Ok((step, volatile)) => {
                 let (token, command) = (self.pool.token, Command::Step(Box::new(step)));

@@ -24,8 +24,9 @@ pub trait Proposer: Send + Sync {
         None
     }
 
-    /// Whether the steps of a method lead to the deletion of other data. The node must accept them even on a full disk.
-    fn frees_space(&self, _actor: &ActorAddress, _method: &str) -> bool {
+    /// Whether a step of a method leads to the deletion of other data. The node must accept it even on a full disk.
+    /// `shrinks` tells whether the step leaves a collection with fewer entries. It may read the disk.
+    fn frees_space(&self, _actor: &ActorAddress, _method: &str, _shrinks: &dyn Fn() -> bool) -> bool {
         false
     }
 

@@ -167,6 +167,8 @@ impl Drill {
         self.cluster.eventually("a download from full disks", |cluster| {
             cluster.wait("a download", async { objects.open(object).await?.read().await.map(drop) })
         });
+        let named = objects.set_ref("new".to_owned(), Some(object), ExpectedRef::Any);
+        refused("a new ref on full disks", self.cluster.wait("a new ref", named), FailureCode::DiskFull);
     }
 
     /// Deletions use the reserve. A cut uses it only if it deletes much more than it writes.

@@ -6,6 +6,7 @@ use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::FailureCode;
 
 use super::bounds::{choices, finish};
+use super::letter_cluster::{call_of, encoded};
 use super::worker::{Excess, Worker};
 use super::worker_cluster::{SECOND, WorkerCluster, address};
 
@@ -16,6 +17,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     options.limits.actor.outstanding = [1, 3, 1_000][rng.below(3) as usize];
     let mut cluster = WorkerCluster::start(seed, rng, 3, options);
     exceed_limit(&mut cluster);
+    send_with_large_answer(&mut cluster);
     call_internal_method(&mut cluster);
     delete(&mut cluster);
     query_while_handler_waits(&mut cluster);
@@ -41,6 +43,18 @@ fn exceed_limit(cluster: &mut WorkerCluster) {
     cluster.sim.advance(SECOND / 2);
     assert_eq!(cluster.add("greedy"), 2, "the count after turns that were undone: {excess:?}");
     cluster.expect_total("a turn that is undone sends nothing", "spared", 0);
+}
+
+/// A message from outside takes effect once, even if its answer fits into no step.
+fn send_with_large_answer(cluster: &mut WorkerCluster) {
+    let call = call_of(&address("verbose"), "add_verbosely", encoded(&(3_usize << 20,)));
+    let message = DynamicCall { key: Some("once".to_owned()), ..call };
+    let node = cluster.any_node();
+    for _ in 0..2 {
+        cluster.succeed("a message from outside", node.send_durably(message.clone(), SECOND / 10));
+        cluster.sim.advance(SECOND);
+        cluster.expect_total("a message with a large answer runs once", "verbose", 1);
+    }
 }
 
 /// Only code in the cluster may call an internal method, whether or not the actor is in memory.

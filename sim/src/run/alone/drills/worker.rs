@@ -77,6 +77,12 @@ impl Worker {
         self.count
     }
 
+    /// Changes the count, and gives an answer of this size.
+    async fn add_verbosely(&mut self, bytes: usize) -> String {
+        self.count += 1;
+        "x".repeat(bytes)
+    }
+
     /// Changes the count, but refuses the first run of each operation.
     async fn hesitate(&mut self, number: u64, ctx: &mut Context<'_>) -> Result<(), Declined> {
         self.count += 1;

@@ -110,6 +110,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("actor/src/durable/recent_refusals.rs", "REFUSALS_MAX"),
             ("actor/src/durable/recent_refusals.rs", "REPEATED_FOR"),
             ("actor/src/durable/retry_apart.rs", "APART_MAX"),
+            ("actor/src/durable/turn_outcome.rs", "OUTSIDE_ANSWER_BYTES_MAX"),
             ("node/shard/src/outside.rs", "OUTSIDE_MAX"),
             ("node/shard/src/outside.rs", "TRIED_FOR"),
             ("node/shard/src/outside.rs", "OUTSIDE_LETTERS_MAX"),
