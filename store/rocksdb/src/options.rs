@@ -198,7 +198,7 @@ mod tests {
     use rocksdb::DB;
 
     use super::*;
-    use crate::snapshot::family;
+    use crate::snapshot::{family, scan};
 
     #[test]
     fn range_deletions_do_not_pile_up_in_a_memtable() {
@@ -231,6 +231,22 @@ mod tests {
         opened.flush_cf(objects).unwrap();
         let bytes = opened.property_int_value_cf(objects, "rocksdb.live-sst-files-size").unwrap().unwrap();
         assert!(bytes < 256 << 10, "values of 1 MiB take {bytes} bytes");
+    }
+
+    #[test]
+    fn only_a_scan_of_one_record_fills_the_cache() {
+        let (folder, budget) = (tempfile::tempdir().unwrap(), Options::default());
+        let cache = Cache::new_lru_cache(budget.cache_bytes);
+        let families = [(tables::BULK.as_str(), table(tables::BULK, &cache))];
+        let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
+        let objects = family(&opened, tables::BULK);
+        opened.put_cf(objects, b"key", vec![1; BULK_BLOCK_BYTES]).unwrap();
+        opened.flush_cf(objects).unwrap();
+        for (limit, is_cached) in [(100, false), (1, true)] {
+            let open = |options| opened.raw_iterator_cf_opt(objects, options);
+            scan(folder.path(), &(&b"a"[..]..&b"z"[..]), (limit, usize::MAX), open).unwrap();
+            assert_eq!(cache.get_usage() >= BULK_BLOCK_BYTES, is_cached, "a limit of {limit}");
+        }
     }
 
     #[test]

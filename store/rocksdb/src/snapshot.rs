@@ -46,8 +46,9 @@ pub(crate) fn scan<'a, D: DBAccess + 'a>(
     }
     let mut options = ReadOptions::default();
     options.set_iterate_range(range.start..range.end);
-    // Scanned records are read once, so they must not evict frequently used blocks from the cache.
-    options.fill_cache(false);
+    // Scanned records are read once, so they must not evict frequently used blocks from the cache. But a scan of one
+    // record is a lookup. A binary search makes many in the same block, and would decompress it each time.
+    options.fill_cache(limit == 1);
     let mut records = open(options);
     records.seek_to_first();
     let mut sum = 0;
