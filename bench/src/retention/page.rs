@@ -67,8 +67,9 @@ The sizes are the average of the three nodes. The live data is the size of all r
 that still take space. The load is that of `./run bench mixed`, at a constant rate: calls with and without an idempotency key,
 transfers and reads. Each call makes one step on average.
 
-Here each account pays only four others. Two actors that have exchanged a message keep a cursor of about 130 bytes forever, and a
-step stores the part of the mailbox that it changes, up to 4 KiB. If accounts pay ever new ones, the live data keeps growing.
+Here each account pays only four others. Two actors that have exchanged a message keep a cursor of about 130 bytes, and a step stores
+the part of the mailbox that it changes, up to 4 KiB. Only an actor with [many peers](operating.md#actors-with-many-peers) forgets
+the quiet ones. So accounts that pay ever new ones have more live data.
 ";
 
 fn svg(samples: &[Sample]) -> String {

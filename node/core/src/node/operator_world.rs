@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_actor::schema::{MethodSchema, Schema, TypeSchema};
+use gritmesh_membership::View;
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, NodeId, Rng, Seed};
 use gritmesh_testkit::{ManualClock, pick};
 
@@ -12,7 +13,7 @@ use super::operator_log::OperatorLog;
 use super::skips::Skips;
 use super::ticker::Ticker;
 use super::unreadable::{Unreadable, UnreadableActors};
-use super::{outside, redundancy, type_conflicts};
+use super::{Node, outside, redundancy, type_conflicts};
 use crate::status::{AbsentMember, FoundPage, MissingCopies};
 use crate::steady::SteadyClock;
 
@@ -39,6 +40,18 @@ pub fn play(seed: u64) {
     };
     let joined = FoundPage::joined(versions.map(page).into(), 1);
     assert_eq!(joined.type_version, versions.into_iter().flatten().max(), "the newest of {versions:?}");
+}
+
+/// Runs `check` while a node sees a member as one of an older release, which announces no build. No time may pass in
+/// `check`, because the earlier view is restored afterwards.
+pub fn with_older_member<T>(node: &Node, older: NodeId, check: impl FnOnce() -> T) -> T {
+    let real: Arc<View> = Arc::clone(&node.cluster.members());
+    let mut forged = View::clone(&real);
+    forged.members.entry(older).and_modify(|member| member.build = None);
+    node.cluster.set_members(Arc::new(forged));
+    let result = check();
+    node.cluster.set_members(real);
+    result
 }
 
 fn actor(number: u64) -> ActorAddress {

@@ -62,6 +62,7 @@ mod scrubs;
 mod skips;
 mod stuck_work;
 mod turn_rules;
+mod unread_backlog;
 mod worker;
 mod worker_cluster;
 
@@ -119,6 +120,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("skips", skips::play),
     drill("stuck-work", stuck_work::play),
     drill("turn-rules", turn_rules::play),
+    drill("unread-backlog", unread_backlog::play),
 ];
 
 const fn drill(name: &'static str, play: fn(u64) -> Result<(), String>) -> SmallWorld {

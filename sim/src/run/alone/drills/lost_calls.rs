@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{call_of, encoded};
+use super::repair_cluster::metric;
 use super::worker::{Journal, Porter};
 use super::worker_cluster::{PATIENCE, SECOND, WorkerCluster};
 use crate::cluster::Sim;
@@ -95,7 +96,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         Sim::new(seed).nodes(2).node_options(NodeOptions { shards: 1, ..NodeOptions::default() }).start();
     cluster.sim.advance(5 * SECOND);
     leave(&mut cluster);
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    queue_before_detour(seed)
 }
 
 fn start(seed: u64) -> WorkerCluster {
@@ -238,4 +240,23 @@ fn leave(cluster: &mut WorkerCluster) {
         "one of {nodes} nodes stops within 250 ms after it announces its departure"
     );
     cluster.until("a node leaves", |sim| sim.node(leaver).is_none());
+}
+
+/// A call that waits for a connection takes a new detour at once, and not only after the attempt to connect has failed.
+fn queue_before_detour(seed: u64) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 3, options);
+    let host = cluster.host(&porter());
+    let through = (host + 1) % 3;
+    cluster.sim.world_mut().cut_pair(NodeIndex(through), NodeIndex(host), false);
+    // An open connection would take the call out of the queue.
+    cluster.sim.world_mut().reset_connections(NodeIndex(through));
+    cluster.sim.advance(SECOND / 20);
+    let call = DynamicCall { timeout: Some(30 * SECOND), ..call_of(&porter(), "carry", encoded(&(30, ""))) };
+    let caller = cluster.node(through);
+    let _answer = cluster.spawn(through, async move { caller.call_dynamic(call).await });
+    cluster.until("a detour begins", |sim| metric(sim, through, "gritmesh_detours") > 0);
+    cluster.sim.advance(3 * SECOND / 2);
+    assert_eq!(cluster.journal.runs(30), 1, "the runs of a queued call soon after its detour has begun");
+    finish(&cluster.sim)
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::FutureExt;
 use futures::future::join_all;
 use gritmesh_actor::codec;
-use gritmesh_core::worlds::forged_answers;
+use gritmesh_core::worlds::{forged_answers, with_older_member};
 use gritmesh_core::{Client, DynamicCall, Node, NodeOptions, NodeRefusal, NodeRequestError};
 use gritmesh_runtime::frame::{FRAME_BYTES_MAX, Frames};
 use gritmesh_runtime::{ActorAddress, FailureCode, NetworkEvent, NetworkHandler, NodeId, TrafficClass};
@@ -33,6 +33,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let pair = Pair { host, asked: cluster.node(host).info().node_id, through, asker: cluster.node(through) };
     answer_earlier_process(&mut cluster, &pair);
     ask_about_memory(&mut cluster, &pair);
+    ask_older_release(&pair);
     refuse_calls(&mut cluster, &pair);
     flood(&mut cluster, &pair);
     run_client(&mut cluster, &pair);
@@ -99,6 +100,16 @@ fn ask_about_memory(cluster: &mut WorkerCluster, Pair { host, asked, asker, .. }
     assert_eq!(cluster.wait("a request", asker.report_of(node, SECOND)).err(), unknown);
     assert_eq!(cluster.wait("a request", asker.disk_usage_of(node, SECOND)).err(), unknown);
     assert_eq!(cluster.wait("a command", asker.forget_member(node, SECOND)).err(), unknown);
+}
+
+/// A request that an older release cannot decode is refused at once, because it would never get an answer.
+fn ask_older_release(Pair { asked, asker, .. }: &Pair) {
+    let answer = with_older_member(asker, *asked, || asker.disk_usage_of(*asked, SECOND).now_or_never());
+    let error = answer.and_then(Result::err);
+    assert!(
+        matches!(error, Some(NodeRequestError::Refused { .. })),
+        "the error of a request to an older release is {error:?}"
+    );
 }
 
 /// A check refuses exactly the calls that would fail. An answer that fits into no frame becomes a failure.

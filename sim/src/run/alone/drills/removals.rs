@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use gritmesh_core::{NodeOptions, disk_tables};
+use gritmesh_runtime::DiskSpace;
 use gritmesh_shard::{ForgettingLimits, keys, show};
 
 use super::bounds::{choices, finish};
+use super::repair_cluster::metric;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
@@ -29,7 +31,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     purge_jobs(&mut cluster);
     forget_peers(&mut cluster);
     forget_behind_busy_peers(&mut cluster, portion as u64);
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    forget_on_full_disk(seed)
 }
 
 /// Whether any disk has a head or an object of a worker.
@@ -134,4 +137,27 @@ fn forget_behind_busy_peers(cluster: &mut WorkerCluster, portion: u64) {
         let has_forgotten = knows_all_peers && left <= portion.max(PEERS);
         has_forgotten.then_some(()).ok_or_else(|| format!("it has {left} entries"))
     });
+}
+
+/// A full disk refuses fences, so the peers stay. They count as forgotten only once, when the disk has room again.
+fn forget_on_full_disk(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    options.limits.shard.delivery.prune_after = SECOND / 5;
+    let limits = &mut options.limits.shard.forgetting;
+    (limits.peers, limits.steps, limits.quiet, limits.retry_rounds) = (PEERS, 0, 4 * SECOND, 1);
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let peers = PEERS + 1;
+    cluster.add("hub");
+    ids("peer", peers).iter().for_each(|peer| cluster.forward("hub", peer));
+    // The messages leave the outbox, but the peers are not quiet yet.
+    cluster.sim.advance(2 * SECOND);
+    for free_mib in [900_u64, 100_000] {
+        let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: 1 << 30 };
+        cluster.sim.world_mut().set_disk_space(NodeIndex(0), space);
+        cluster.sim.advance(15 * SECOND);
+    }
+    cluster.until("a hub forgets its peers once the disk has room", |sim| entries(sim, "hub") <= PEERS);
+    let counted = metric(&cluster.sim, 0, "gritmesh_forgotten_peers_total");
+    assert!(counted <= peers, "{counted} of {peers} peers count as forgotten");
+    finish(&cluster.sim)
 }

@@ -1,0 +1,40 @@
+//! An actor sends messages before a new leader has read its older ones from the disk. All of them arrive in order.
+
+use std::time::Duration;
+
+use gritmesh_core::NodeOptions;
+
+use super::bounds::finish;
+use super::letter_cluster::{LetterCluster, office, same};
+
+/// With one receiver in each slice, the scan of the outbox takes much longer than a restart and a few calls.
+const RECEIVERS: usize = 12;
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    options.limits.shard.read.rows_at_first = 1;
+    options.limits.engine.portion = 1;
+    options.limits.engine.turn = 9;
+    options.limits.engine.turn_every = Duration::from_millis(500);
+    let mut offices = LetterCluster::start(seed, 1, options);
+    let sender = office("sender");
+    let receivers: Vec<_> = (0..RECEIVERS).map(|number| office(&format!("branch{number}"))).collect();
+    // A closed office refuses the form, so the message stays in the outbox.
+    for to in &receivers {
+        offices.forward(&sender, to, "stamp", "old")?;
+    }
+    offices.restart(0)?;
+    for to in &receivers {
+        offices.forward(&sender, to, "stamp", "new")?;
+        offices.open(to)?;
+    }
+    let expected = Vec::from(["old", "new"].map(|form| (form.to_owned(), sender.to_string())));
+    for to in &receivers {
+        let filed = offices.until(&format!("{to} files the new form"), |offices| {
+            let filed = offices.filed(to)?;
+            Ok(filed.iter().any(|(form, _)| form == "new").then_some(filed))
+        })?;
+        same(&format!("the forms of {to}"), &filed, &expected)?;
+    }
+    finish(&offices.sim)
+}
