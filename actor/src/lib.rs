@@ -81,7 +81,7 @@ pub use call::invocation_source::{
 };
 pub use call::limits::ActorLimits;
 pub use call::message::{Message, OnError};
-pub use call::replay::take_replay_mark;
+pub use call::replay::{answer_not_kept, take_replay_mark};
 pub use call::reply_to::ReplyTo;
 pub use call::retried_firing::RetriedFiring;
 pub use call::retry_policy::{Backoff, RetryPolicy};

@@ -29,6 +29,9 @@ pub struct DeployedBuild {
     pub schema: String,
     /// Whether the build may replace types that the nodes host themselves.
     pub take_over: bool,
+    /// Whether the build may get the actors of other bundles. Unlike `take_over`, it is never inherited.
+    #[serde(default)]
+    consent: Consent,
     /// The id of the build that must be current when this build gets its first actors. Otherwise this build gets none.
     expected: Option<String>,
     /// The number of the decision that recorded an operator's last request to run this build.
@@ -44,6 +47,21 @@ pub struct DeployedBuild {
     returning: bool,
     /// Whether the nodes have unloaded the build. A rollback loads it again.
     pruned: bool,
+}
+
+/// An operator's permission for a build to get the actors of other bundles.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Consent {
+    /// A release without this field wrote the table. Its rules apply, so that the requests it accepted can finish.
+    #[default]
+    Unrecorded,
+    /// None was given, or the build has used it to become current.
+    Absent,
+    /// The activation asked for it. It also covers the ramps and the promotion that complete the activation.
+    TakeOver,
+    /// A rollback was forced. It covers only that rollback.
+    Force,
 }
 
 impl DeployedBuild {
@@ -233,9 +251,9 @@ impl BuildTable {
         let started = &self.builds[at];
         let percent = started.build.ramp_percent;
         let replaces_code = started.take_over || self.current(&started.build.name).is_some();
-        // Another bundle may have taken a type during the load. The table does not record whether a rollback was
-        // forced, so a rollback is not checked again.
-        let consent = if started.returning { Ok(()) } else { self.check_consent(started, percent) };
+        // Another bundle may have taken a type during the load.
+        let is_forced = started.returning && started.consent != Consent::Absent;
+        let consent = if is_forced { Ok(()) } else { self.check_consent(started, percent) };
         if self.is_overtaken(started) {
             self.set(at, BuildState::Inactive, "a build that was requested later already runs".to_owned());
         } else if let Err(error) =
@@ -288,6 +306,7 @@ impl BuildTable {
         // Do not update `requested`. Otherwise this build would overtake a later request whose build is still loading.
         let build = &mut self.builds[at];
         (build.build.ramp_percent, build.promoted) = (100, self.decision);
+        build.consent = Consent::Absent;
         let is_return = std::mem::take(&mut build.returning);
         let undone = build.replaced.last().copied().filter(|_| is_return);
         let of_name = self.builds.iter_mut().enumerate().filter(|(_, it)| it.build.name == name);

@@ -8,7 +8,7 @@
 //! cannot remove the prefix, but never receives it either: when it forwards a call, it does not say that the call came
 //! from outside.
 
-use gritmesh_runtime::Failure;
+use gritmesh_runtime::{Failure, FailureCode};
 
 /// The only byte with which no MessagePack value begins.
 const MARK: u8 = 0xc1;
@@ -35,4 +35,10 @@ pub fn take_replay_mark(answer: &mut Result<Vec<u8>, Failure>) -> bool {
         bytes.remove(0);
     }
     is_marked
+}
+
+/// What a call gets if a message with its idempotency key has succeeded, but the record lacks the answer.
+pub fn answer_not_kept() -> Failure {
+    let detail = "the message with this key took effect, but its answer was too large to be kept";
+    Failure::new(FailureCode::BadAnswer, detail)
 }

@@ -10,7 +10,8 @@ use crate::activation::host::persistence::{DedupResult, OnCommit};
 use crate::activation::host::step::Draft;
 use crate::activation::info::TurnOwner;
 use crate::activation::pending_commits::{PendingCommit, PendingCommits};
-use crate::call::replay::mark_replay;
+use crate::call::invocation_source::InvocationSource;
+use crate::call::replay::{answer_not_kept, mark_replay};
 use crate::durable::deadline_task;
 use crate::durable::state::DurableState;
 
@@ -43,9 +44,13 @@ pub(crate) enum EarlyReply {
 
 impl EarlyReply {
     /// Returns the reply to a call or message that does not run. `None` if it runs.
-    pub(crate) fn of(result: DedupResult) -> Option<Self> {
+    pub(crate) fn of(result: DedupResult, origin: &InvocationSource) -> Option<Self> {
         match result {
             DedupResult::Run => None,
+            // No MessagePack value is empty, so the answer was dropped. A delivery needs only the outcome.
+            DedupResult::CachedReply(Ok(answer)) if answer.is_empty() && !origin.is_delivery() => {
+                Some(Self::AfterCommit(Err(answer_not_kept())))
+            }
             DedupResult::CachedReply(result) => Some(Self::AfterCommit(result)),
             DedupResult::Duplicate => Some(Self::AfterCommit(Ok(Vec::new()))),
             DedupResult::OutOfOrder => {

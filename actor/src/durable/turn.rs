@@ -76,7 +76,7 @@ impl<A: Send + 'static> DurableTurn<A> {
             true => DedupResult::Run,
             false => cell.durable().deduplicate(&origin),
         };
-        let early = EarlyReply::of(result).or_else(|| {
+        let early = EarlyReply::of(result, &origin).or_else(|| {
             cell.durable().refusals.repeat(self.responder.info(), &origin).map(EarlyReply::Immediate)
         });
         if let Some(reply) = early {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::Failure;
+use gritmesh_runtime::{Failure, FailureCode};
 
 use crate::activation::host::step::Draft;
 use crate::activation::panics::catch_panic;
@@ -98,12 +98,12 @@ pub(crate) fn reply_to_outside(step: &Draft) -> Option<Result<Vec<u8>, Failure>>
 /// content instead of failing the step. A success stays a success: otherwise a repeated delivery would make a dead
 /// letter of a message that has taken effect.
 pub(crate) fn record_of_outside(answer: &Result<Vec<u8>, Failure>) -> Result<Vec<u8>, Failure> {
-    let kept =
-        |bytes: &[u8]| if bytes.len() > OUTSIDE_ANSWER_BYTES_MAX { Vec::new() } else { bytes.to_vec() };
     match answer {
-        Ok(bytes) => Ok(kept(bytes)),
-        Err(failure) => {
-            Err(Failure { data: kept(&failure.data), detail: failure.detail.clone(), ..*failure })
+        Ok(bytes) => Ok(if bytes.len() > OUTSIDE_ANSWER_BYTES_MAX { Vec::new() } else { bytes.clone() }),
+        Err(failure) if failure.data.len() > OUTSIDE_ANSWER_BYTES_MAX => {
+            let what = "the message with this key was refused, and its error was too large to be kept";
+            Err(Failure::new(FailureCode::BadAnswer, format!("{what}: {}", failure.detail)))
         }
+        Err(failure) => Err(failure.clone()),
     }
 }

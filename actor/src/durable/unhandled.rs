@@ -117,7 +117,7 @@ impl<A: Send + 'static> Job<StateCell<A>> for Envelope<UnhandledMessage> {
 fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>, state: &mut DurableState) {
     let Envelope { header, payload: UnhandledMessage { payload, reason } } = message;
     let deadline = header.awaited_until();
-    let early = EarlyReply::of(state.deduplicate(&header.origin));
+    let early = EarlyReply::of(state.deduplicate(&header.origin), &header.origin);
     match early.map(|reply| if header.chain.is_from_outside() { reply.for_outside() } else { reply }) {
         None => match reason_of_letter(activation.details(), state, &header, payload.arguments(), reason) {
             Err(failure) => payload.answer(Err(failure)),

@@ -1,6 +1,6 @@
 //! The rules for the requests of operators.
 
-use super::{BuildTable, DeployedBuild, is_loading};
+use super::{BuildTable, Consent, DeployedBuild, is_loading};
 use crate::build::{Build, BuildState};
 use crate::error::DeploymentError;
 use crate::event::{DeploymentRequest, DeploymentSurvey};
@@ -51,6 +51,7 @@ impl BuildTable {
                     build,
                     schema,
                     take_over,
+                    consent: if take_over { Consent::TakeOver } else { Consent::Absent },
                     expected,
                     requested: 0,
                     promoted: 0,
@@ -74,7 +75,7 @@ impl BuildTable {
                 if !force {
                     self.check_rollback(&name, survey)?;
                 }
-                self.roll_back(&name)?
+                self.roll_back(&name, force)?
             }
             DeploymentRequest::Prune { build, dry_run } => {
                 return self.prune(build.as_deref(), dry_run, survey);
@@ -108,6 +109,7 @@ impl BuildTable {
         self.check_share(&new.build, new.build.ramp_percent)?;
         self.check_types(&new, survey)?;
         new.take_over |= self.taking_over(&new.build.name).next().is_some();
+        self.check_consent(&new, new.build.ramp_percent)?;
         if let Some(at) = known {
             self.activate_again(at, new);
             return Ok(at);
@@ -142,7 +144,7 @@ impl BuildTable {
         self.renew(at);
         let old = &mut self.builds[at];
         old.build.ramp_percent = new.build.ramp_percent;
-        (old.expected, old.take_over) = (new.expected, new.take_over);
+        (old.expected, old.take_over, old.consent) = (new.expected, new.take_over, new.consent);
         if std::mem::take(&mut old.pruned) || old.build.state == BuildState::Failed {
             self.set(at, BuildState::Fetching, String::new());
         } else {
@@ -192,7 +194,7 @@ impl BuildTable {
     /// Cancels the last deployment of the bundle if its build is still loading or ramping up. Otherwise returns to the
     /// earlier build. Returns the index of the build that is current afterwards or, if there is none, of the cancelled
     /// build.
-    fn roll_back(&mut self, name: &str) -> Result<usize, DeploymentError> {
+    fn roll_back(&mut self, name: &str, force: bool) -> Result<usize, DeploymentError> {
         if let Some(at) = self.unfinished(name) {
             match self.builds[at].build.state {
                 BuildState::Ramping => {
@@ -208,6 +210,7 @@ impl BuildTable {
         self.renew(at);
         let build = &mut self.builds[at];
         build.returning = true;
+        build.consent = if force { Consent::Force } else { Consent::Absent };
         let state = build.build.state;
         if std::mem::take(&mut build.pruned) || state == BuildState::Failed || is_loading(state) {
             // The nodes must load the build before it can become current.
@@ -309,9 +312,14 @@ impl BuildTable {
         self.builds().filter(move |it| it.build.state.is_running() && it.take_over && it.build.name == name)
     }
 
-    /// Refuses to give a loaded build actors of another bundle, unless it was activated with `take_over`.
+    /// Refuses to give a build actors of another bundle, unless that completes an activation with `take_over`.
     pub(super) fn check_consent(&self, build: &DeployedBuild, percent: u8) -> Result<(), DeploymentError> {
-        if build.take_over || percent == 0 { Ok(()) } else { self.check_owners(&build.build, percent) }
+        let may_take = match build.consent {
+            Consent::TakeOver => true,
+            Consent::Absent | Consent::Force => false,
+            Consent::Unrecorded => build.take_over,
+        };
+        if may_take || percent == 0 { Ok(()) } else { self.check_owners(&build.build, percent) }
     }
 
     /// Refuses a share with which `build` would get actors that another bundle runs now.

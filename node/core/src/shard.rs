@@ -174,9 +174,9 @@ impl Shard {
         }
         let Self { replica, config, rebalancer, .. } = self;
         let room = full_disks::refusal(replica, config, rebalancer, commit.frees_space, context);
-        if let Some(failure) = self.refusal(context) {
-            return notify(commit.on_commit, Err(failure), context.out);
-        } else if let Some(failure) = room {
+        if !self.serving.takes_steps() {
+            return notify(commit.on_commit, Err(not_led(self.id)), context.out);
+        } else if let Some(failure) = self.refusal(context).or(room) {
             return self.commits.refuse_at_once(commit, failure, context.out);
         }
         let (sending, caused_by) = (self.commits.sending(&commit), commit.caused_by.as_ref());

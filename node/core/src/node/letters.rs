@@ -69,7 +69,11 @@ pub(super) async fn replay(
         None => Caller::of_client(call.principal.clone()),
     };
     let answer = calls::call(node, call, caller).await;
-    let result = answer.result?;
+    let result = match answer.result {
+        Err(failure) if failure != gritmesh_actor::answer_not_kept() => return Err(failure),
+        // The message has taken effect, so its letter must go even if the answer is lost.
+        result => result,
+    };
     // A query makes no step, so the letter must be deleted separately. The same holds for a call that gets a recorded
     // answer. That happens if the client has sent the message twice, and both copies have become dead letters.
     if makes_no_step || answer.is_replayed {
@@ -80,7 +84,7 @@ pub(super) async fn replay(
     {
         tracing::warn!(%error, %receiver, "a replayed message from outside may still have another dead letter");
     }
-    Ok(result)
+    result
 }
 
 /// Deletes the other letters of a message that a client has sent twice. The client's key cannot keep their replays from

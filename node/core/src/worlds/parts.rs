@@ -24,7 +24,7 @@ use crate::records;
 use crate::shard::audit::leader_world::{
     check_installation, check_kept_snapshots, check_moves, check_sent_chunks,
 };
-use crate::shard::audit::phases_world::{check_accepted_work, check_hand_over};
+use crate::shard::audit::phases_world::{check_accepted_work, check_hand_over, check_overload};
 use crate::shard::outputs::world::check_recovered_reminders;
 use crate::steady::SteadyClock;
 
@@ -49,6 +49,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     check_kept_snapshots(rng);
     check_sent_chunks(rng);
     check_accepted_work(rng);
+    check_overload(rng);
     check_hand_over(rng);
     check_recovered_reminders();
     check_installation(rng);

@@ -164,7 +164,7 @@ pub(crate) const fn status_of(code: FailureCode) -> (StatusCode, &'static str) {
         FailureCode::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "The call or its answer is too large"),
         FailureCode::Panicked => (StatusCode::INTERNAL_SERVER_ERROR, "The actor panicked"),
         FailureCode::ActorError => (StatusCode::UNPROCESSABLE_ENTITY, "The handler returned an error"),
-        FailureCode::BadAnswer => (StatusCode::INTERNAL_SERVER_ERROR, "The answer has no JSON form"),
+        FailureCode::BadAnswer => (StatusCode::INTERNAL_SERVER_ERROR, "The answer cannot be returned"),
         FailureCode::NoQuorum => (StatusCode::SERVICE_UNAVAILABLE, "No majority of replicas"),
         FailureCode::DiskFull => (StatusCode::INSUFFICIENT_STORAGE, "The disk is full"),
         FailureCode::Paused => (StatusCode::CONFLICT, "The actor is paused"),

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, ShardId};
-use gritmesh_shard::{Command, IdempotencyRow};
+use gritmesh_shard::{Command, IdempotencyRow, StepCommand};
 use gritmesh_sharding::ProposeError;
+use gritmesh_store::ObjectId;
 
 use crate::engine::Effects;
 use crate::engine::context::Context;
@@ -56,6 +57,37 @@ pub(crate) fn check_accepted_work(rng: &mut Rng) {
         );
         assert_eq!(stamped, time.filter(|_| accepts), "the time of an answer in {phase:?}");
     }
+}
+
+/// A full queue refuses step 2, behind a read or behind step 1. Step 3 finds room, but must stay out of the log.
+pub(crate) fn check_overload(rng: &mut Rng) {
+    let mut limits = NodeLimits::default();
+    limits.engine.waiting = 1;
+    let (mut shared, mut out, now) = (shared_with(&limits), Effects::new(), Instant::ZERO);
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    let mut shard = Shard::bootstrap(ShardId(0), now, &context.shared.options);
+    shard.serving = leader_in(Phase::Active);
+    let step = |number: u8| {
+        let [parent, head] = [number - 1, number].map(|it| ObjectId::from_bytes([it; 32]));
+        let step = StepCommand { expected: Some(parent), head, ..step_with_answer(1_000) };
+        Commit::of(Command::Step(Box::new(step)), None)
+    };
+    let (has_first, mut logged) = (rng.chance(0.5), 0);
+    match has_first {
+        true => shard.commit(step(1), context),
+        false => shard.observe(Box::new(|_| {}), context),
+    }
+    for number in [2, 3] {
+        shard.commit(step(number), context);
+        let log = |commands: &[Command]| -> Result<(u64, u64), ProposeError> {
+            logged += commands.len();
+            Ok((1, 1))
+        };
+        let proposing = Proposing { entry_bytes: usize::MAX, sabotage: Sabotage::None };
+        shard.commits.propose(proposing, log, context.out);
+        shard.commits.next_proposed(context.out);
+    }
+    assert_eq!(logged, usize::from(has_first), "the steps in the log after an overload");
 }
 
 /// The first eviction fixes the deadline of a hand-over. The hand-over ends with the leadership, begun or not.

@@ -10,7 +10,9 @@ use super::{Commits, Queued, notify};
 use crate::engine::effect::Effects;
 
 impl Commits {
-    /// Refuses a command without waiting for the next proposal. The queue must have room for the command.
+    /// Refuses a command without waiting for the next proposal. A step may stay even in a full queue, behind an earlier
+    /// step of its actor. The actor's limit of outstanding steps bounds this excess, because the refusal ends its
+    /// activation, and the next one waits for the queued steps.
     pub(in super::super) fn refuse_at_once(
         &mut self,
         mut commit: Commit,
@@ -23,7 +25,7 @@ impl Commits {
             Queued::Commit(earlier, _) => stepping(&earlier.command) == Some(&step.actor),
             Queued::Observer(_) => false,
         };
-        match self.queued.iter().any(is_of_actor) {
+        match self.unpersisted.contains_key(&step.actor) && self.queued.iter().any(is_of_actor) {
             // The proposal of the earlier step would erase the record of this one, so it is made afterwards.
             true => self.queue(commit, Some(failure)),
             false => self.remember_command(commit.command, failure),

@@ -19,6 +19,7 @@ const CROWDED: f64 = 0.03;
 /// # Errors
 /// If the table differs from the model, or breaks a promise.
 pub(super) fn play(seed: u64) -> Result<(), String> {
+    lose_a_type(seed.is_multiple_of(2))?;
     let seed = Seed::from_number(seed).child("decisions about builds");
     let (mut rng, mut operators) = (seed.rng(), Operators::new(seed.child("operators").rng()));
     let mut pair = Pair::default();
@@ -34,6 +35,47 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let stored =
         serde_json::to_vec(&pair.table).and_then(|bytes| serde_json::from_slice::<BuildTable>(&bytes));
     compare("the table after it was stored", stored.ok(), Some(pair.table))
+}
+
+/// A bundle loses its type while its rollback loads. Only `force` takes the type back, and an earlier `take_over`
+/// does not. Random events seldom get this far.
+fn lose_a_type(force: bool) -> Result<(), String> {
+    let requested = |request| DeploymentEvent::Requested(request, DeploymentSurvey::default());
+    let push = |name: &str, version: &str, take_over| {
+        requested(DeploymentRequest::Activate {
+            name: name.to_owned(),
+            version: version.to_owned(),
+            object: version.to_owned(),
+            types: vec!["cart".to_owned()],
+            schema: String::new(),
+            ramp: None,
+            if_current: None,
+            take_over,
+        })
+    };
+    let loaded = |build: &str| DeploymentEvent::Loaded { build_id: build.to_owned(), loaded: 1, nodes: 1 };
+    let events = [
+        push("cart", "1", true),
+        loaded("1"),
+        push("cart", "2", true),
+        loaded("2"),
+        push("cart", "3", false),
+        loaded("3"),
+        requested(DeploymentRequest::Prune { build: Some("2".to_owned()), dry_run: false }),
+        requested(DeploymentRequest::Rollback { name: "cart".to_owned(), force }),
+        push("stock", "4", true),
+        loaded("4"),
+        loaded("2"),
+        requested(DeploymentRequest::Promote { build: "1".to_owned() }),
+        push("cart", "5", false),
+        loaded("5"),
+    ];
+    let mut pair = Pair::default();
+    for (now_ms, event) in (0..).zip(&events) {
+        pair.check_event(now_ms, event, "ann").map_err(|wrong| format!("a lost type, {event:?}: {wrong}"))?;
+    }
+    let owner = pair.table.choose("cart", "ann").map(|it| it.build.name.as_str());
+    compare("the owner of a lost type", owner, Some(if force { "cart" } else { "stock" }))
 }
 
 /// Activates a build that only takes room.

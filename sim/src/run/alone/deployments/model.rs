@@ -40,7 +40,10 @@ pub(super) struct Record {
     requested_ms: u64,
     /// When the build last became current.
     promoted_ms: Option<u64>,
+    /// Whether the build was pushed with `take_over`, and has not become current since.
+    may_take: bool,
     is_rollback: bool,
+    is_forced: bool,
     is_pruned: bool,
 }
 
@@ -147,7 +150,9 @@ impl Model {
                     if_current,
                     requested_ms: now_ms,
                     promoted_ms: None,
+                    may_take: take_over,
                     is_rollback: false,
+                    is_forced: false,
                     is_pruned: false,
                 };
                 self.activate(new, &survey.native)?
@@ -167,7 +172,7 @@ impl Model {
                 if !force && !moved.is_empty() {
                     refuse(self.against_rollback(&name, &moved, survey))?;
                 }
-                self.roll_back(now_ms, &name)
+                self.roll_back(now_ms, &name, force)
             }
             DeploymentRequest::Prune { build, dry_run } => {
                 return self.prune(build.as_deref(), dry_run, survey);
@@ -197,12 +202,13 @@ impl Model {
         reasons.extend(self.unexpected(&new));
         reasons.extend(self.larger_ramps(&new.build, new.build.ramp_percent));
         reasons.extend(self.taken_types(&new, native));
+        reasons.extend(self.without_consent(&new, new.build.ramp_percent));
         refuse(reasons)?;
         new.take_over |= self.running(&new.build.name).any(|it| it.take_over);
         let Some(at) = known else { return Ok(self.add(new, same)) };
         let old = &mut self.records[at];
         old.request(new.requested_ms, new.build.ramp_percent);
-        (old.if_current, old.take_over) = (new.if_current, new.take_over);
+        (old.if_current, old.take_over, old.may_take) = (new.if_current, new.take_over, new.may_take);
         if !old.load_if_missing() {
             self.start(new.requested_ms, at);
         }
@@ -246,7 +252,7 @@ impl Model {
         Ok(at)
     }
 
-    fn roll_back(&mut self, now_ms: u64, name: &str) -> usize {
+    fn roll_back(&mut self, now_ms: u64, name: &str, force: bool) -> usize {
         if let Some(at) = self.unfinished(name) {
             let state = &mut self.records[at].build.state;
             *state = if is_loading(*state) { BuildState::Failed } else { BuildState::Draining };
@@ -256,7 +262,7 @@ impl Model {
         let at = self.earlier(name).expect("the rollback was not refused");
         let earlier = &mut self.records[at];
         earlier.request(now_ms, 100);
-        earlier.is_rollback = true;
+        (earlier.is_rollback, earlier.is_forced, earlier.may_take) = (true, force, false);
         if !earlier.load_if_missing() {
             self.promote(now_ms, at);
         }
@@ -294,7 +300,7 @@ impl Model {
         let percent = record.build.ramp_percent;
         let may_run = !self.is_overtaken(record)
             && self.unexpected(record).is_none()
-            && (record.is_rollback || self.without_consent(record, percent).is_empty())
+            && (record.is_forced || self.without_consent(record, percent).is_empty())
             && self.larger_ramps(&record.build, percent).is_empty();
         if percent == 0 || !may_run {
             self.records[at].build.state = BuildState::Inactive;
@@ -309,7 +315,7 @@ impl Model {
         let former = self.current(&self.records[at].build.name).map(|build| build.build_id.clone());
         self.replace(at, &[BuildState::Ramping, BuildState::Current], BuildState::Current);
         let record = &mut self.records[at];
-        (record.build.ramp_percent, record.promoted_ms) = (100, Some(now_ms));
+        (record.build.ramp_percent, record.promoted_ms, record.may_take) = (100, Some(now_ms), false);
         let returns = self.returns.entry(record.build.name.clone()).or_default();
         match returns.iter().rposition(|id| *id == record.build.build_id) {
             Some(undone) if record.is_rollback => returns.truncate(undone),
@@ -336,7 +342,7 @@ impl Record {
     /// Records a request without a condition.
     fn request(&mut self, now_ms: u64, percent: u8) {
         (self.requested_ms, self.build.ramp_percent) = (now_ms, percent);
-        (self.if_current, self.is_rollback) = (None, false);
+        (self.if_current, self.is_rollback, self.is_forced) = (None, false, false);
     }
 
     /// Lets the nodes load the build if they lack it. Returns whether they do.

@@ -1,5 +1,7 @@
 //! What a turn leaves behind if it exceeds a limit or deletes its actor, and what queries see while a handler waits.
 
+use std::sync::Arc;
+
 use futures::future::join_all;
 use gritmesh_actor::{CallError, codec};
 use gritmesh_core::{DynamicCall, NodeOptions};
@@ -18,6 +20,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = WorkerCluster::start(seed, rng, 3, options);
     exceed_limit(&mut cluster);
     send_with_large_answer(&mut cluster);
+    send_with_large_error(&mut cluster);
     call_internal_method(&mut cluster);
     delete(&mut cluster);
     query_while_handler_waits(&mut cluster);
@@ -55,6 +58,26 @@ fn send_with_large_answer(cluster: &mut WorkerCluster) {
         cluster.sim.advance(SECOND);
         cluster.expect_total("a message with a large answer runs once", "verbose", 1);
     }
+    expect_only_outcome(cluster, message, "took effect");
+}
+
+/// The refusal of a message from outside is recorded, even if its error fits into no step.
+fn send_with_large_error(cluster: &mut WorkerCluster) {
+    let bytes = 3_u64 << 20;
+    let call = call_of(&address("verbose"), "refuse_verbosely", encoded(&(bytes,)));
+    let message = DynamicCall { key: Some("refused".to_owned()), ..call };
+    let (node, journal) = (cluster.any_node(), Arc::clone(&cluster.journal));
+    cluster.succeed("a message from outside", node.send_durably(message.clone(), SECOND / 10));
+    cluster.until("a message with a large error runs", |_| journal.runs(bytes) > 0);
+    expect_only_outcome(cluster, message, "was refused");
+}
+
+/// A call with the key of a message learns the outcome, and that the answer was not kept.
+fn expect_only_outcome(cluster: &mut WorkerCluster, call: DynamicCall, outcome: &str) {
+    let node = cluster.any_node();
+    let answer = cluster.wait("a call", node.call_dynamic(call)).map(drop).map_err(|it| (it.code, it.detail));
+    let is_clear = matches!(&answer, Err((FailureCode::BadAnswer, detail)) if detail.contains(outcome));
+    assert!(is_clear, "a call with the key of a message that {outcome} gets {answer:?}");
 }
 
 /// Only code in the cluster may call an internal method, whether or not the actor is in memory.

@@ -83,6 +83,14 @@ impl Worker {
         "x".repeat(bytes)
     }
 
+    /// Changes the count, but refuses with an error of this size.
+    #[on_error(accept)]
+    async fn refuse_verbosely(&mut self, bytes: usize, ctx: &mut Context<'_>) -> Result<(), Declined> {
+        self.count += 1;
+        note(bytes as u64, ctx);
+        Err(Declined("x".repeat(bytes)))
+    }
+
     /// Changes the count, but refuses the first run of each operation.
     async fn hesitate(&mut self, number: u64, ctx: &mut Context<'_>) -> Result<(), Declined> {
         self.count += 1;

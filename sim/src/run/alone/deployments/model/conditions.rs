@@ -91,9 +91,9 @@ impl Model {
         }
     }
 
-    /// The refusals of a new share for a loaded build that may not take types over.
+    /// The refusals of a new share for a build that may not take types over.
     pub(super) fn without_consent(&self, record: &Record, percent: u8) -> Vec<DeploymentError> {
-        if record.take_over { Vec::new() } else { self.taken_actors(&record.build, percent) }
+        if record.may_take { Vec::new() } else { self.taken_actors(&record.build, percent) }
     }
 
     /// The refusals of a share that takes actors from other bundles.
