@@ -26,6 +26,7 @@ pub(crate) mod at_most_once;
 pub(crate) mod attachments;
 pub(crate) mod contents;
 mod deadline_task;
+mod erased_state;
 mod first_failure;
 pub(crate) mod invocation;
 pub(crate) mod large_blob;

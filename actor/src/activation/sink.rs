@@ -1,36 +1,49 @@
 //! Sends the outcome of a call to its caller, either as a typed value or as bytes.
 
+use std::error::Error;
 use std::sync::Arc;
 
 use futures::channel::oneshot;
 use gritmesh_runtime::{Failure, FailureCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::activation::host::Host;
 use crate::activation::host::persistence::OnCommit;
 use crate::activation::panics::catch_panic;
 use crate::call::codec::{self, CodecError};
+use crate::call::envelope::{EncodedCall, Envelope, Recipient};
 use crate::call::error::CallError;
-use crate::call::message::{Message, Outcome};
+use crate::call::header::Header;
+use crate::call::message::Message;
 use crate::call::reply_to::ReplyTo;
 
-/// The reply channel to the caller of one call.
-pub(crate) enum Sink<M: Message> {
+/// The reply channel for the method with the arguments `M`.
+pub(crate) type SinkOf<M> = Sink<<M as Message>::Reply, <M as Message>::Error>;
+
+/// The reply channel to the caller of one call. It does not name the method, so all methods with the reply `R` and the
+/// error `E` share its compiled code.
+pub(crate) enum Sink<R, E> {
     /// No caller waits.
     None,
     /// A caller in this process, which gets a typed value.
-    Typed(oneshot::Sender<Outcome<M>>),
+    Typed(oneshot::Sender<Result<R, CallError<E>>>),
     /// A caller that sent encoded arguments. The answer is encoded, too.
     Encoded(EncodedSink),
 }
 
-impl<M: Message> Sink<M> {
+impl<R, E> Sink<R, E>
+where
+    R: Serialize + DeserializeOwned + Send + 'static,
+    E: Error + Serialize + DeserializeOwned + Send + 'static,
+{
     /// Sends the outcome of a handler that ran on this node.
-    pub(crate) fn finish(self, outcome: Outcome<M>) {
+    pub(crate) fn finish(self, outcome: Result<R, CallError<E>>) {
         match self {
             Self::None => {}
             // Sending fails if the caller has stopped waiting.
             Self::Typed(caller) => drop(caller.send(outcome)),
-            Self::Encoded(sink) if sink.has_caller() => sink.answer(encode_outcome::<M>(&outcome)),
+            Self::Encoded(sink) if sink.has_caller() => sink.answer(encode_outcome(&outcome)),
             Self::Encoded(_) => {}
         }
     }
@@ -40,8 +53,30 @@ impl<M: Message> Sink<M> {
     pub(crate) fn relay(self, result: Result<Vec<u8>, Failure>) {
         match self {
             Self::None => {}
-            Self::Typed(caller) => drop(caller.send(decode_outcome::<M>(result))),
+            Self::Typed(caller) => drop(caller.send(decode_outcome(result))),
             Self::Encoded(sink) => sink.answer(result),
+        }
+    }
+
+    /// Returns a callback that forwards `result` after the commit.
+    pub(crate) fn relay_on_commit(self, result: Result<Vec<u8>, Failure>) -> OnCommit {
+        Box::new(move |committed| self.relay(committed.and(result)))
+    }
+
+    /// Passes a call to `recipient` as bytes, and forwards its result.
+    pub(crate) fn call_encoded(
+        self,
+        recipient: Arc<dyn Recipient>,
+        header: Header,
+        arguments: Result<Vec<u8>, Failure>,
+    ) {
+        match arguments {
+            Ok(arguments) => {
+                let reply_to = ReplyTo::Callback(Box::new(move |result| self.relay(result)));
+                recipient
+                    .receive(Envelope { header, payload: EncodedCall { arguments: &arguments, reply_to } });
+            }
+            Err(failure) => self.relay(Err(failure)),
         }
     }
 
@@ -49,7 +84,7 @@ impl<M: Message> Sink<M> {
     /// the commit. `encoded` is the outcome as bytes, if it was already encoded for another purpose.
     pub(crate) fn on_commit(
         self,
-        outcome: Outcome<M>,
+        outcome: Result<R, CallError<E>>,
         encoded: Option<Result<Vec<u8>, Failure>>,
     ) -> OnCommit {
         match self {
@@ -57,7 +92,7 @@ impl<M: Message> Sink<M> {
                 drop(caller.send(committed.map_err(CallError::from).and(outcome)));
             }),
             Self::Encoded(sink) if sink.has_caller() => {
-                sink.on_commit(encoded.unwrap_or_else(|| encode_outcome::<M>(&outcome)))
+                sink.on_commit(encoded.unwrap_or_else(|| encode_outcome(&outcome)))
             }
             Self::None | Self::Encoded(_) => Box::new(|_| ()),
         }
@@ -88,7 +123,9 @@ impl EncodedSink {
     }
 }
 
-pub(crate) fn encode_outcome<M: Message>(outcome: &Outcome<M>) -> Result<Vec<u8>, Failure> {
+pub(crate) fn encode_outcome<R: Serialize, E: Error + Serialize>(
+    outcome: &Result<R, CallError<E>>,
+) -> Result<Vec<u8>, Failure> {
     match outcome {
         Ok(reply) => run_serde(|| codec::encode(reply)),
         Err(CallError::Failed(error)) => {
@@ -99,7 +136,9 @@ pub(crate) fn encode_outcome<M: Message>(outcome: &Outcome<M>) -> Result<Vec<u8>
     }
 }
 
-fn decode_outcome<M: Message>(result: Result<Vec<u8>, Failure>) -> Outcome<M> {
+fn decode_outcome<R: DeserializeOwned, E: DeserializeOwned>(
+    result: Result<Vec<u8>, Failure>,
+) -> Result<R, CallError<E>> {
     match result {
         Ok(bytes) => run_serde(|| codec::decode(&bytes)).map_err(CallError::from),
         Err(failure) if failure.code == FailureCode::ActorError => {

@@ -6,20 +6,20 @@ use futures::FutureExt;
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode, Instant};
 
 use crate::activation::behaviour::{Turn, TurnEnd};
-use crate::activation::sink::Sink;
+use crate::activation::sink::SinkOf;
 use crate::call::message::{Message, Outcome};
 
 /// A running handler that sends its outcome to a sink.
 pub(crate) struct SinkTurn<S, M: Message> {
     future: BoxFuture<(TurnEnd<S>, Outcome<M>)>,
-    sink: Option<Sink<M>>,
+    sink: Option<SinkOf<M>>,
     deadline: Option<Instant>,
 }
 
 impl<S, M: Message> SinkTurn<S, M> {
     pub(crate) fn new(
         future: BoxFuture<(TurnEnd<S>, Outcome<M>)>,
-        sink: Sink<M>,
+        sink: SinkOf<M>,
         deadline: Option<Instant>,
     ) -> Self {
         Self { future, sink: Some(sink), deadline }

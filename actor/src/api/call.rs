@@ -314,7 +314,7 @@ fn run_here<A: Handler<M>, M: Message>(
         }
         Poll::Pending => {
             let (sink, answer) = oneshot::channel();
-            let turn = SinkTurn::new(turn, Sink::<M>::Typed(sink), Some(deadline));
+            let turn = SinkTurn::<_, M>::new(turn, Sink::Typed(sink), Some(deadline));
             activation.run_in_background(Box::new(turn));
             Started::Waiting(answer)
         }

@@ -165,7 +165,7 @@ impl<A: Actor> TestActor<A> {
         call: Call<'_, B, M>,
         answer: Result<M::Reply, CallError<M::Error>>,
     ) {
-        self.host.prepare(Request::of(call), encode_outcome::<M>(&answer));
+        self.host.prepare(Request::of(call), encode_outcome(&answer));
     }
 
     /// Stores a large object, as a client does, and returns its id. Handlers can attach it.

@@ -7,24 +7,24 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use gritmesh_runtime::{Failure, FailureCode, Instant, panic_message};
+use gritmesh_runtime::{Failure, FailureCode, Instant};
 
 use crate::activation::Activation;
 use crate::activation::behaviour::{Job, Turn, TurnEnd};
 use crate::activation::handler_watch::poll_watched;
 use crate::activation::mailbox::Queued;
-use crate::activation::panics::catch_panic;
-use crate::activation::sink::Sink;
+use crate::activation::panics::{catch_panic, into_message};
+use crate::activation::sink::SinkOf;
 use crate::activation::turn::SinkTurn;
 use crate::api::actor::Handler;
 use crate::api::context::Context;
 use crate::call::chain::Chain;
-use crate::call::envelope::{EncodedCall, Envelope, Payload, Recipient};
+use crate::call::codec::CodecError;
+use crate::call::envelope::{Envelope, Payload, Recipient};
 use crate::call::error::CallError;
 use crate::call::header::Header;
 use crate::call::message::{Message, Outcome};
 use crate::call::method_info::MethodInfo;
-use crate::call::reply_to::ReplyTo;
 use crate::durable::invocation::{Ran, TypedInvocation};
 use crate::durable::state::StateCell;
 use crate::durable::turn::DurableTurn;
@@ -34,20 +34,19 @@ use crate::durable::turn_context::TurnContext;
 /// channel.
 pub(crate) struct TypedPayload<A, M: Message> {
     message: M,
-    sink: Sink<M>,
+    sink: SinkOf<M>,
     actor: PhantomData<fn(A)>,
 }
 
 impl<A: Handler<M>, M: Message> TypedPayload<A, M> {
-    pub(crate) const fn new(message: M, sink: Sink<M>) -> Self {
+    pub(crate) const fn new(message: M, sink: SinkOf<M>) -> Self {
         Self { message, sink, actor: PhantomData }
     }
 }
 
 impl<A: Handler<M>, M: Message> Payload for TypedPayload<A, M> {
     fn encode(&self) -> Result<Vec<u8>, Failure> {
-        let encoded = catch_panic(|| self.message.encode()).map_err(|panic| mismatch(&panic))?;
-        encoded.map_err(|error| mismatch(&error))
+        encode_arguments(&|| self.message.encode())
     }
 
     fn deliver(self: Box<Self>, header: Header, recipient: Arc<dyn Recipient>) {
@@ -57,20 +56,17 @@ impl<A: Handler<M>, M: Message> Payload for TypedPayload<A, M> {
         }
         // The downcast has failed: the actor is sandboxed, or the caller uses the Rust type of another build. So the
         // actor gets the arguments as bytes, as if the call came from another node.
-        let (arguments, sink) = (self.encode(), self.sink);
-        match arguments {
-            Ok(arguments) => {
-                let reply_to = ReplyTo::Callback(Box::new(move |result| sink.relay(result)));
-                recipient
-                    .receive(Envelope { header, payload: EncodedCall { arguments: &arguments, reply_to } });
-            }
-            Err(failure) => sink.relay(Err(failure)),
-        }
+        let arguments = self.encode();
+        self.sink.call_encoded(recipient, header, arguments);
     }
 
     fn answer(self: Box<Self>, result: Result<Vec<u8>, Failure>) {
         self.sink.relay(result);
     }
+}
+
+fn encode_arguments(encode: &dyn Fn() -> Result<Vec<u8>, CodecError>) -> Result<Vec<u8>, Failure> {
+    catch_panic(encode).map_err(|panic| mismatch(&panic))?.map_err(|error| mismatch(&error))
 }
 
 fn mismatch(reason: &dyn std::fmt::Display) -> Failure {
@@ -105,13 +101,13 @@ impl<A: Handler<M>, M: Message> Job<StateCell<A>> for Envelope<TypedPayload<A, M
             let (running, chain) = (Arc::clone(activation), header.chain.clone());
             let run = move |cell, turn| run_durable(running, cell, message, (chain, deadline), turn).boxed();
             let method = MethodInfo::of::<M>();
-            let call = Box::new(TypedInvocation::new(run, sink));
+            let call = Box::new(TypedInvocation::<A, M, _>::new(run, sink));
             return Box::new(DurableTurn::new(activation, (codec, method), cell, header, call));
         }
         let TypedPayload { message, sink, .. } = payload;
         let running = run(Arc::clone(activation), cell, message, header.chain, deadline);
         if !header.one_way {
-            return Box::new(SinkTurn::new(Box::pin(running), sink, caller_waits));
+            return Box::new(SinkTurn::<_, M>::new(Box::pin(running), sink, caller_waits));
         }
         let activation = Arc::clone(activation);
         let future = running.map(move |(end, outcome)| {
@@ -120,7 +116,7 @@ impl<A: Handler<M>, M: Message> Job<StateCell<A>> for Envelope<TypedPayload<A, M
             }
             (end, outcome)
         });
-        Box::new(SinkTurn::new(Box::pin(future), sink, None))
+        Box::new(SinkTurn::<_, M>::new(Box::pin(future), sink, None))
     }
 
     fn begin_boxed(
@@ -148,8 +144,7 @@ pub(crate) async fn run<A: Handler<M>, M: Message>(
         Ok(outcome) => (TurnEnd::State(cell), outcome.map_err(CallError::Failed)),
         Err(panic) => {
             activation.info.panicked(&panic);
-            // The state may be half changed, so it is dropped. The drop may panic, too.
-            let _ = catch_panic(|| drop(cell));
+            discard(cell);
             (TurnEnd::Panicked, Err(CallError::Panicked { detail: panic }))
         }
     }
@@ -166,11 +161,15 @@ async fn run_durable<A: Handler<M>, M: Message>(
     match handle(&activation, &mut cell.state, message, (&chain, deadline), Some(&turn)).await {
         Ok(outcome) => Ok((cell, outcome.map_err(CallError::Failed))),
         Err(panic) => {
-            // The state may be half changed, so it is dropped. The drop may panic, too.
-            let _ = catch_panic(|| drop(cell));
+            discard(cell);
             Err(panic)
         }
     }
+}
+
+/// Drops a state that a panic may have left half changed. The drop may panic, too.
+fn discard<A>(cell: Box<StateCell<A>>) {
+    let _ = catch_panic(|| drop(cell));
 }
 
 /// Runs the handler. If it panics, returns the message of the panic as the error.
@@ -188,5 +187,5 @@ async fn handle<A: Handler<M>, M: Message>(
     let mut handling = pin!(AssertUnwindSafe(handling).catch_unwind());
     let watch = activation.info.begin_handler(M::METHOD);
     let ran = poll_fn(|cx| poll_watched(watch, (A::TYPE, M::METHOD), handling.as_mut(), cx)).await;
-    ran.map_err(|panic| panic_message(panic.as_ref()))
+    ran.map_err(into_message)
 }

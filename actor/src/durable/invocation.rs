@@ -13,7 +13,7 @@ use futures::FutureExt;
 use gritmesh_runtime::{BoxFuture, Failure};
 
 use crate::activation::host::persistence::OnCommit;
-use crate::activation::sink::{Sink, encode_outcome};
+use crate::activation::sink::{SinkOf, encode_outcome};
 use crate::call::error::CallError;
 use crate::call::message::{Message, Outcome};
 use crate::durable::state::StateCell;
@@ -59,7 +59,7 @@ pub(crate) type Ran<A, M> = Result<(Box<StateCell<A>>, Outcome<M>), String>;
 pub(crate) struct TypedInvocation<A, M: Message, R> {
     stage: Stage<A, M, R>,
     /// The reply channel. `None` once the caller has been answered.
-    sink: Option<Sink<M>>,
+    sink: Option<SinkOf<M>>,
 }
 
 enum Stage<A, M: Message, R> {
@@ -75,7 +75,7 @@ where
     M: Message,
     R: FnOnce(Box<StateCell<A>>, Arc<TurnContext>) -> BoxFuture<Ran<A, M>>,
 {
-    pub(crate) const fn new(run: R, sink: Sink<M>) -> Self {
+    pub(crate) const fn new(run: R, sink: SinkOf<M>) -> Self {
         Self { stage: Stage::New(run), sink: Some(sink) }
     }
 }
@@ -122,7 +122,7 @@ impl<A, M: Message, R: Send> HandlerReply for TypedInvocation<A, M, R> {
 
     fn encode(&self) -> Result<Vec<u8>, Failure> {
         match &self.stage {
-            Stage::Ended(outcome) => encode_outcome::<M>(outcome),
+            Stage::Ended(outcome) => encode_outcome(outcome),
             _ => unreachable!("the handler has ended"),
         }
     }
@@ -141,7 +141,7 @@ impl<A, M: Message, R: Send> HandlerReply for TypedInvocation<A, M, R> {
 
     fn relay(&mut self, result: Result<Vec<u8>, Failure>) -> OnCommit {
         match self.sink.take() {
-            Some(sink) => Box::new(move |committed| sink.relay(committed.and(result))),
+            Some(sink) => sink.relay_on_commit(result),
             None => Box::new(|_| ()),
         }
     }

@@ -12,9 +12,10 @@ use crate::activation::host::persistence::{DedupResult, OnCommit, Persistence};
 use crate::activation::host::step::{Draft, Outgoing, STATE_BYTES_MAX};
 use crate::activation::pending_commits::PendingCommits;
 use crate::activation::reminder_info::ReminderInfo;
-use crate::call::codec::{RenamedCollections, header};
+use crate::call::codec::header;
 use crate::call::invocation_source::InvocationSource;
 use crate::durable::contents::StoredCollection;
+use crate::durable::erased_state::{ErasedCodec, ErasedState, TypedState, encode_fields};
 use crate::durable::first_failure::FirstFailure;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs, Watched, allow_stored_without_key};
 use crate::durable::recent_refusals::RecentRefusals;
@@ -41,51 +42,20 @@ impl<A> StateCell<A> {
         persistence: Box<dyn Persistence>,
         commits: Arc<PendingCommits>,
     ) -> Result<Self, Failure> {
-        let own = codec.version().number;
         let mut durable = DurableState {
             persistence,
             commits,
             initial: None,
             has_unknown: false,
             may_have_removed: !codec.removed().is_empty(),
-            oldest_value: own,
+            oldest_value: codec.version().number,
             next_value: (0, Vec::new()),
             saves: 0,
             refusals: RecentRefusals::default(),
             failure: FirstFailure::shared(),
         };
         let mut state = durable.restore(codec)?;
-        match durable.persistence.load() {
-            Some(stored) => {
-                durable.has_unknown = !codec.unknown(&stored).is_empty();
-                let (version, _) = Version::take(&stored);
-                if codec.migrates_values() || version.oldest_value < version.number {
-                    durable.oldest_value = version.oldest_value.min(own);
-                }
-            }
-            None => {
-                if codec.migrates_values() {
-                    // No plain fields are stored, so no version is stored either. The collections may still contain
-                    // values: a build without a version omits plain fields that have their initial values. Such
-                    // collection values count as version 0.
-                    codec.visit(&mut state, &mut |collection, _| {
-                        if !durable.open(codec, collection, None)?.stored.is_empty() {
-                            durable.oldest_value = 0;
-                        }
-                        Ok(())
-                    })?;
-                    // The state of a described type has only the collections that a handler has used.
-                    for collection in codec.guest_collections {
-                        if !durable.open_untyped(*collection)?.stored.is_empty() {
-                            durable.oldest_value = 0;
-                        }
-                    }
-                }
-                let initial = encode_fields(codec, &mut state, durable.oldest_value);
-                let initial = initial.map_err(|reason| mismatch(&reason))?;
-                durable.initial = codec.initial_collections(1).is_empty().then_some(initial);
-            }
-        }
+        durable.finish_load(codec, &mut TypedState { codec, state: &mut state })?;
         Ok(Self { state, durable: Some(Box::new(durable)) })
     }
 
@@ -221,22 +191,68 @@ impl DurableState {
     pub(crate) fn restore<A>(&self, codec: &StateCodec<A>) -> Result<A, Failure> {
         let stored = self.persistence.load();
         let mut state = codec.decode(stored.as_deref())?;
-        if let Some(stored) = &stored {
-            migrate::remove_initial_entries(codec, &mut state, stored)?;
-            self.check_migrated_entries(codec, &mut state, stored)?;
-        }
-        codec.visit(&mut state, &mut |collection, contents| {
-            contents.attach(self.open(codec, collection, stored.as_deref())?);
-            contents.saves = Some(self.saves);
-            Ok(())
-        })?;
+        self.attach(codec, &mut TypedState { codec, state: &mut state }, stored.as_deref())?;
         Ok(state)
     }
 
-    /// Opens a collection. `fields` are the stored plain fields.
-    fn open<A>(
+    /// Attaches the collections of a decoded state to the store.
+    fn attach(
         &self,
-        codec: &StateCodec<A>,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
+        stored: Option<&[u8]>,
+    ) -> Result<(), Failure> {
+        if let Some(stored) = stored {
+            migrate::remove_initial_entries(codec, state, stored)?;
+            self.check_migrated_entries(codec, state, stored)?;
+        }
+        state.visit(&mut |collection, contents| {
+            contents.attach(self.open(codec, collection, stored)?);
+            contents.saves = Some(self.saves);
+            Ok(())
+        })
+    }
+
+    /// Notes what later steps must know about the state that was just read.
+    fn finish_load(&mut self, codec: &dyn ErasedCodec, state: &mut dyn ErasedState) -> Result<(), Failure> {
+        match self.persistence.load() {
+            Some(stored) => {
+                self.has_unknown = !codec.unknown(&stored).is_empty();
+                let (version, _) = Version::take(&stored);
+                if codec.migrates_values() || version.oldest_value < version.number {
+                    self.oldest_value = version.oldest_value.min(codec.version().number);
+                }
+            }
+            None => {
+                if codec.migrates_values() {
+                    // No plain fields are stored, so no version is stored either. The collections may still contain
+                    // values: a build without a version omits plain fields that have their initial values. Such
+                    // collection values count as version 0.
+                    state.visit(&mut |collection, _| {
+                        if !self.open(codec, collection, None)?.stored.is_empty() {
+                            self.oldest_value = 0;
+                        }
+                        Ok(())
+                    })?;
+                    // The state of a described type has only the collections that a handler has used.
+                    for collection in codec.guest_collections() {
+                        if !self.open_untyped(*collection)?.stored.is_empty() {
+                            self.oldest_value = 0;
+                        }
+                    }
+                }
+                let initial = encode_fields(state, self.oldest_value);
+                let initial = initial.map_err(|reason| mismatch(&reason))?;
+                self.initial = codec.initial_collections(1).is_empty().then_some(initial);
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens a collection. `fields` are the stored plain fields.
+    fn open(
+        &self,
+        codec: &dyn ErasedCodec,
         collection: CollectionInfo,
         fields: Option<&[u8]>,
     ) -> Result<StoredCollection, Failure> {
@@ -282,13 +298,13 @@ impl DurableState {
     }
 
     /// Encodes the plain fields, together with the stored ones that this build does not know.
-    fn encode<A>(
+    fn encode(
         &self,
-        codec: &StateCodec<A>,
-        state: &mut A,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
         stored: Option<&[u8]>,
     ) -> Result<Vec<u8>, SaveError> {
-        let encoded = encode_fields(codec, state, self.oldest_value).map_err(SaveError::Code)?;
+        let encoded = encode_fields(state, self.oldest_value).map_err(SaveError::Code)?;
         Ok(match stored.filter(|_| self.has_unknown) {
             Some(stored) => codec.unknown(stored).add_to(encoded),
             None => encoded,
@@ -297,10 +313,10 @@ impl DurableState {
 
     /// Refuses a collection that has missed a save, for example in a `#[serde(skip)]` field. The store has replaced its
     /// entries since.
-    fn count_save<A>(&mut self, codec: &StateCodec<A>, state: &mut A) -> Result<(), SaveError> {
+    fn count_save(&mut self, state: &mut dyn ErasedState) -> Result<(), SaveError> {
         let (before, mut has_missed) = (self.saves, false);
         self.saves += 1;
-        let _never_fails = codec.visit(state, &mut |_, contents| {
+        let _never_fails = state.visit(&mut |_, contents| {
             has_missed |= contents.saves.replace(before + 1).is_some_and(|saves| saves != before);
             Ok(())
         });
@@ -314,12 +330,20 @@ impl DurableState {
         codec: &StateCodec<A>,
         state: &mut A,
     ) -> Result<StateChanges, SaveError> {
+        self.save_erased(codec, &mut TypedState { codec, state })
+    }
+
+    fn save_erased(
+        &mut self,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
+    ) -> Result<StateChanges, SaveError> {
         // Collections must be flushed first. If a handler has assigned a new collection to a field, the flush
         // attaches it to the store, and serde can encode only attached collections.
         let (mut collections, mut blobs, mut collection_fields) = (Vec::new(), Vec::new(), 0);
         let stored = self.persistence.load();
-        self.count_save(codec, state)?;
-        let flushed = codec.visit(state, &mut |collection, contents| {
+        self.count_save(state)?;
+        let flushed = state.visit(&mut |collection, contents| {
             let open = || self.open(codec, collection, stored.as_deref());
             collections.extend(contents.flush(collection.names, &open)?);
             blobs.extend(contents.take_blobs());
@@ -362,22 +386,4 @@ impl DurableState {
         .map_err(SaveError::Store)?;
         Ok(StateChanges { state, collections, blobs })
     }
-}
-
-/// Encodes the plain fields. Fails if one of them holds a collection that a handler has moved there.
-fn encode_fields<A>(codec: &StateCodec<A>, state: &mut A, oldest_value: u32) -> Result<Vec<u8>, String> {
-    let mut renamed = RenamedCollections::default();
-    let mut mark = |state: &mut A, is_saved| {
-        let _never_fails = codec.visit(state, &mut |collection, contents| {
-            contents.is_saved = is_saved;
-            if is_saved {
-                renamed.note(collection.names);
-            }
-            Ok(())
-        });
-    };
-    mark(state, true);
-    let encoded = codec.encode(state, oldest_value);
-    mark(state, false);
-    Ok(renamed.with_former_names(encoded?))
 }

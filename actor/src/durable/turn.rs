@@ -15,6 +15,7 @@ use crate::activation::panics::catch_panic;
 use crate::call::header::Header;
 use crate::call::invocation_source::InvocationSource;
 use crate::call::method_info::MethodInfo;
+use crate::durable::erased_state::{ErasedState, TypedState};
 use crate::durable::invocation::{HandlerReply, Invocation};
 use crate::durable::pending_reply::EarlyReply;
 use crate::durable::responder::Responder;
@@ -98,7 +99,7 @@ impl<A: Send + 'static> DurableTurn<A> {
         ran: Result<Box<StateCell<A>>, String>,
         context: &TurnContext,
     ) -> TurnEnd<StateCell<A>> {
-        let mut effects = context.close();
+        let effects = context.close();
         self.responder.retry_repeats_calls = effects.retry_repeats_calls;
         let mut cell = match ran {
             Ok(cell) => cell,
@@ -107,46 +108,12 @@ impl<A: Send + 'static> DurableTurn<A> {
                 return self.panicked(&mut *call, &context.origin, panic);
             }
         };
-        let (origin, method) = (&context.origin, self.responder.method);
-        let (failure, exceeded) = (effects.failure.take(), effects.exceeded.take());
-        let outcome = match (effects.state.failure.take().or(failure), exceeded) {
-            (Some(failure), _) => TurnOutcome::Fail(failure),
-            (None, Some(exceeded)) => TurnOutcome::Refuse(Some(exceeded)),
-            (None, None) if call.is_refused() => {
-                TurnOutcome::of_refusal(&*call, method.on_error, origin, self.refused_for, effects.no_retry)
-            }
-            (None, None) => self.outcome_of_reply(&mut effects, &mut cell.state, origin),
-        };
-        let TurnEffects { mut state, sends, reminders, attached, deletes, cost, .. } = effects;
-        let outcome = outcome.of_delivery(origin, &mut state);
-        let mut step = Draft { cost, ..Draft::new(Cow::Borrowed(method.name), origin.clone()) };
-        let intact = match outcome {
-            TurnOutcome::Keep(changes) => {
-                let changes = if deletes { StateChanges::default() } else { changes };
-                let StateChanges { state: plain, mut collections, .. } = changes;
-                collections.extend(attached);
-                step = Draft { state: plain, collections, sends, reminders, deletes, ..step };
-                self.responder.answer(&mut *call, &mut state, None, step);
-                // A deleted actor leaves memory. The next call loads the new, empty one.
-                !deletes
-            }
-            TurnOutcome::Refuse(instead) => {
-                self.responder.answer(&mut *call, &mut state, instead, step);
-                self.roll_back(&state, &mut cell)
-            }
-            TurnOutcome::DeadLetter(instead) => {
-                self.responder.answer_with_letter(&mut *call, &mut state, instead, step);
-                self.roll_back(&state, &mut cell)
-            }
-            TurnOutcome::Retry(failure) => {
-                self.responder.retry(&mut *call, &mut state, failure, step);
-                self.roll_back(&state, &mut cell)
-            }
-            TurnOutcome::Fail(failure) => {
-                self.responder.fail(&mut *call, failure);
-                self.roll_back(&state, &mut cell)
-            }
-            TurnOutcome::Panic(panic) => {
+        let ending = Ending { responder: &self.responder, refused_for: self.refused_for };
+        let mut typed = TypedState { codec: &self.codec, state: &mut cell.state };
+        let (state, ended) = ending.run(&mut *call, effects, &mut typed, &context.origin);
+        let intact = match ended {
+            Ok(intact) => intact,
+            Err(panic) => {
                 let _ = catch_panic(|| drop((cell, state)));
                 return self.panicked(&mut *call, &context.origin, panic);
             }
@@ -158,64 +125,6 @@ impl<A: Send + 'static> DurableTurn<A> {
         // The actor was deleted, or its state could not be read. The activation closes.
         let _ = catch_panic(|| drop(cell));
         TurnEnd::Panicked
-    }
-
-    /// Whether this turn is a call to a query, which makes no step. Such a turn begins even if the maximum number of
-    /// commits is pending.
-    ///
-    /// If queries waited for commits, they could use up the limit `waiting_queries`. The actor could then run no query
-    /// while a handler waits, and would have to refuse a query on which that handler depends.
-    fn is_plain_query(&self, origin: &InvocationSource) -> bool {
-        self.responder.method.query && !origin.is_delivery()
-    }
-
-    fn outcome_of_reply(
-        &self,
-        effects: &mut TurnEffects,
-        state: &mut A,
-        origin: &InvocationSource,
-    ) -> TurnOutcome {
-        if self.is_plain_query(origin) {
-            return TurnOutcome::Keep(StateChanges::default());
-        }
-        let (info, checked) = (self.responder.info(), effects.sends.len());
-        if let Some(failure) = effects.state.refusal(origin, &effects.sends) {
-            return TurnOutcome::Fail(failure);
-        }
-        let saved = effects.state.save(&self.codec, state).and_then(|changes| {
-            effects.finish_attachments(info.host.as_ref(), &info.address, &changes.blobs)?;
-            Ok(changes)
-        });
-        // `finish_attachments` may have added a message that releases large objects, so the messages are checked again.
-        if saved.is_ok()
-            && effects.sends.len() > checked
-            && let Some(failure) = effects.state.refusal(origin, &effects.sends)
-        {
-            return TurnOutcome::Fail(failure);
-        }
-        match saved {
-            Ok(changes) => TurnOutcome::Keep(changes),
-            Err(SaveError::Refused(failure)) => TurnOutcome::Refuse(Some(failure)),
-            Err(SaveError::Store(failure)) => TurnOutcome::Fail(failure),
-            Err(SaveError::Code(reason)) => {
-                TurnOutcome::Panic(format!("the state cannot be encoded: {reason}"))
-            }
-        }
-    }
-
-    /// Restores the state from before this turn. Returns whether it could be read.
-    fn roll_back(&self, durable: &DurableState, cell: &mut StateCell<A>) -> bool {
-        match durable.restore(&self.codec) {
-            Ok(state) => {
-                let discarded = std::mem::replace(&mut cell.state, state);
-                let _ = catch_panic(|| drop(discarded));
-                true
-            }
-            Err(failure) => {
-                tracing::warn!(actor = %self.responder.info().address, %failure, "rollback failed, so the actor is loaded again");
-                false
-            }
-        }
     }
 
     fn panicked(
@@ -241,7 +150,7 @@ impl<A: Send + 'static> Turn<StateCell<A>> for DurableTurn<A> {
             match std::mem::replace(&mut self.stage, Stage::Ended) {
                 Stage::New(new) if self.is_expired => return Poll::Ready(TurnEnd::State(new.cell)),
                 Stage::New(new)
-                    if !self.is_plain_query(&new.origin)
+                    if !is_plain_query(&self.responder, &new.origin)
                         && new.cell.commits().is_full(outstanding_max, cx.waker()) =>
                 {
                     self.stage = Stage::New(new);
@@ -297,4 +206,140 @@ impl<A: Send + 'static> Turn<StateCell<A>> for DurableTurn<A> {
             Stage::New(_) | Stage::Ended => None,
         }
     }
+}
+
+/// The end of a turn whose handler has returned. It is not generic, so that the compiler builds it only once.
+struct Ending<'a> {
+    responder: &'a Responder,
+    refused_for: Duration,
+}
+
+impl Ending<'_> {
+    /// Makes the step or rolls the state back, and answers the caller. Also returns whether the actor can stay in memory,
+    /// or the message of a panic that the caller has yet to get.
+    fn run(
+        &self,
+        call: &mut dyn HandlerReply,
+        mut effects: TurnEffects,
+        actor: &mut dyn TurnState,
+        origin: &InvocationSource,
+    ) -> (Box<DurableState>, Result<bool, String>) {
+        let method = self.responder.method;
+        let (failure, exceeded) = (effects.failure.take(), effects.exceeded.take());
+        let outcome = match (effects.state.failure.take().or(failure), exceeded) {
+            (Some(failure), _) => TurnOutcome::Fail(failure),
+            (None, Some(exceeded)) => TurnOutcome::Refuse(Some(exceeded)),
+            (None, None) if call.is_refused() => {
+                TurnOutcome::of_refusal(&*call, method.on_error, origin, self.refused_for, effects.no_retry)
+            }
+            (None, None) => self.outcome_of_reply(&mut effects, actor, origin),
+        };
+        let TurnEffects { mut state, sends, reminders, attached, deletes, cost, .. } = effects;
+        let outcome = outcome.of_delivery(origin, &mut state);
+        let mut step = Draft { cost, ..Draft::new(Cow::Borrowed(method.name), origin.clone()) };
+        let intact = match outcome {
+            TurnOutcome::Keep(changes) => {
+                let changes = if deletes { StateChanges::default() } else { changes };
+                let StateChanges { state: plain, mut collections, .. } = changes;
+                collections.extend(attached);
+                step = Draft { state: plain, collections, sends, reminders, deletes, ..step };
+                self.responder.answer(&mut *call, &mut state, None, step);
+                // A deleted actor leaves memory. The next call loads the new, empty one.
+                !deletes
+            }
+            TurnOutcome::Refuse(instead) => {
+                self.responder.answer(&mut *call, &mut state, instead, step);
+                self.roll_back(&state, actor)
+            }
+            TurnOutcome::DeadLetter(instead) => {
+                self.responder.answer_with_letter(&mut *call, &mut state, instead, step);
+                self.roll_back(&state, actor)
+            }
+            TurnOutcome::Retry(failure) => {
+                self.responder.retry(&mut *call, &mut state, failure, step);
+                self.roll_back(&state, actor)
+            }
+            TurnOutcome::Fail(failure) => {
+                self.responder.fail(&mut *call, failure);
+                self.roll_back(&state, actor)
+            }
+            TurnOutcome::Panic(panic) => return (state, Err(panic)),
+        };
+        (state, Ok(intact))
+    }
+
+    fn outcome_of_reply(
+        &self,
+        effects: &mut TurnEffects,
+        actor: &mut dyn TurnState,
+        origin: &InvocationSource,
+    ) -> TurnOutcome {
+        if is_plain_query(self.responder, origin) {
+            return TurnOutcome::Keep(StateChanges::default());
+        }
+        let (info, checked) = (self.responder.info(), effects.sends.len());
+        if let Some(failure) = effects.state.refusal(origin, &effects.sends) {
+            return TurnOutcome::Fail(failure);
+        }
+        let saved = actor.save(&mut effects.state).and_then(|changes| {
+            effects.finish_attachments(info.host.as_ref(), &info.address, &changes.blobs)?;
+            Ok(changes)
+        });
+        // `finish_attachments` may have added a message that releases large objects, so the messages are checked again.
+        if saved.is_ok()
+            && effects.sends.len() > checked
+            && let Some(failure) = effects.state.refusal(origin, &effects.sends)
+        {
+            return TurnOutcome::Fail(failure);
+        }
+        match saved {
+            Ok(changes) => TurnOutcome::Keep(changes),
+            Err(SaveError::Refused(failure)) => TurnOutcome::Refuse(Some(failure)),
+            Err(SaveError::Store(failure)) => TurnOutcome::Fail(failure),
+            Err(SaveError::Code(reason)) => {
+                TurnOutcome::Panic(format!("the state cannot be encoded: {reason}"))
+            }
+        }
+    }
+
+    /// Restores the state from before this turn. Returns whether it could be read.
+    fn roll_back(&self, durable: &DurableState, actor: &mut dyn TurnState) -> bool {
+        match actor.restore(durable) {
+            Ok(()) => true,
+            Err(failure) => {
+                tracing::warn!(actor = %self.responder.info().address, %failure, "rollback failed, so the actor is loaded again");
+                false
+            }
+        }
+    }
+}
+
+/// The state of an actor at the end of a turn.
+trait TurnState: ErasedState {
+    /// Returns the differences between the state and the newest step.
+    fn save(&mut self, durable: &mut DurableState) -> Result<StateChanges, SaveError>;
+    /// Replaces the state with that of the newest step.
+    fn restore(&mut self, durable: &DurableState) -> Result<(), Failure>;
+}
+
+impl<A> TurnState for TypedState<'_, A> {
+    fn save(&mut self, durable: &mut DurableState) -> Result<StateChanges, SaveError> {
+        durable.save(self.codec, self.state)
+    }
+
+    fn restore(&mut self, durable: &DurableState) -> Result<(), Failure> {
+        let restored = durable.restore(self.codec)?;
+        let discarded = std::mem::replace(self.state, restored);
+        let _ = catch_panic(|| drop(discarded));
+        Ok(())
+    }
+}
+
+/// Whether a turn is a call to a query, which makes no step. Such a turn begins even if the maximum number of
+/// commits is pending.
+///
+/// If queries waited for commits, they could use up the limit `waiting_queries`. The actor could then run no query
+/// while a handler waits, and would have to refuse a query on which that handler depends.
+fn is_plain_query(responder: &Responder, origin: &InvocationSource) -> bool {
+    responder.method.query && !origin.is_delivery()
 }

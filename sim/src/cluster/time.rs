@@ -1,7 +1,8 @@
 //! Lets virtual time pass, and does the work outside of the nodes that is due meanwhile: it injects planned
 //! faults, starts and ends processes, and checks invariants.
 
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use gritmesh_runtime::Instant;
@@ -80,8 +81,21 @@ impl Sim {
         limit: Duration,
         future: F,
     ) -> Result<F::Output, BlockError> {
+        let (mut future, mut output) = (pin!(future), None);
+        self.block_on_erased(
+            limit,
+            pin!(poll_fn(|cx| future.as_mut().poll(cx).map(|it| output = Some(it)))),
+        )?;
+        Ok(output.expect("the future has completed"))
+    }
+
+    /// The type of the future is erased, because the compiler would otherwise build this loop for each call of a test.
+    fn block_on_erased(
+        &mut self,
+        limit: Duration,
+        mut future: Pin<&mut (dyn Future<Output = ()> + '_)>,
+    ) -> Result<(), BlockError> {
         let deadline = self.now() + limit;
-        let mut future = pin!(future);
         loop {
             self.manage_processes();
             self.do_duties();

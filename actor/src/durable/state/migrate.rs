@@ -11,6 +11,7 @@ use crate::activation::host::objects::ATTACHMENTS;
 use crate::activation::panics::catch_panic;
 use crate::call::codec::has_empty_field;
 use crate::durable::contents::Contents;
+use crate::durable::erased_state::{ErasedCodec, ErasedState, TypedState};
 use crate::durable::migration_budget::MigrationBudget;
 use crate::durable::state_codec::{StateCodec, mismatch};
 use crate::durable::stored_state::{conflicting_entries, have_same_keys};
@@ -19,16 +20,16 @@ use crate::durable::version::stored_version;
 impl DurableState {
     /// Refuses a state in which `migrate` has given a stored collection entries that it lacks. Attaching it
     /// would drop the new entries, and the next step would delete the fields from which they came.
-    pub(super) fn check_migrated_entries<A>(
+    pub(super) fn check_migrated_entries(
         &self,
-        codec: &StateCodec<A>,
-        state: &mut A,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
         fields: &[u8],
     ) -> Result<(), Failure> {
         if !codec.needs_migration(fields) {
             return Ok(());
         }
-        codec.visit(state, &mut |collection, contents| {
+        state.visit(&mut |collection, contents| {
             let migrated = entries(contents);
             if migrated.is_empty() || have_same_keys(&migrated, &initial(codec, collection.names)?) {
                 return Ok(());
@@ -55,6 +56,14 @@ impl DurableState {
         codec: &StateCodec<A>,
         state: &mut A,
     ) -> Result<(u32, Option<StateChanges>), SaveError> {
+        self.migrate_erased(codec, &mut TypedState { codec, state })
+    }
+
+    fn migrate_erased(
+        &mut self,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
+    ) -> Result<(u32, Option<StateChanges>), SaveError> {
         let own = codec.version().number;
         let stored = self.persistence.load();
         let version = stored.as_deref().map_or(self.oldest_value, stored_version);
@@ -65,10 +74,10 @@ impl DurableState {
         self.initial = None;
         let fields = self.encode(codec, state, stored.as_deref())?;
         let has_changed_fields = stored.as_deref() != Some(&fields[..]);
-        if !codec.guest_collections.is_empty() {
+        if !codec.guest_collections().is_empty() {
             // A guest converts values only when it reads them, so `oldest_value` stays. The answer has this build's
             // version all the same, because another call could do no more.
-            return Ok((own, has_changed_fields.then(|| self.save(codec, state)).transpose()?));
+            return Ok((own, has_changed_fields.then(|| self.save_erased(codec, state)).transpose()?));
         }
         let mut budget = MigrationBudget::default();
         if has_changed_fields {
@@ -80,16 +89,16 @@ impl DurableState {
         if is_last_value && (has_changed_fields || budget.add_bytes(fields.len())) {
             self.oldest_value = own;
         }
-        let changes = self.save(codec, state)?;
+        let changes = self.save_erased(codec, state)?;
         Ok((self.oldest_value, Some(changes)))
     }
 
     /// Migrates the next values in the collections, as many as fit into the step. Returns true if all values are now
     /// migrated.
-    fn migrate_values<A>(
+    fn migrate_values(
         &mut self,
-        codec: &StateCodec<A>,
-        state: &mut A,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
         budget: &mut MigrationBudget,
     ) -> Result<bool, Failure> {
         if self.oldest_value == codec.version().number {
@@ -104,7 +113,7 @@ impl DurableState {
         }
         let (first, key) = std::mem::take(&mut self.next_value);
         let (mut number, mut next) = (0, None);
-        codec.visit(state, &mut |collection, contents| {
+        state.visit(&mut |collection, contents| {
             let this = number;
             number += 1;
             if this < first || next.is_some() || contents.values().migrate.is_none() {
@@ -129,10 +138,10 @@ impl DurableState {
     }
 
     /// The collections that this build has declared as removed, and that still have entries in the store.
-    pub(super) fn removed_collections<A>(
+    pub(super) fn removed_collections(
         &mut self,
-        codec: &StateCodec<A>,
-        state: &mut A,
+        codec: &dyn ErasedCodec,
+        state: &mut dyn ErasedState,
     ) -> Result<Vec<&'static str>, Failure> {
         let mut found = Vec::new();
         if !self.may_have_removed {
@@ -142,7 +151,7 @@ impl DurableState {
         let is_field = |name: &&str| !name.contains('.') && *name != ATTACHMENTS;
         let mut names: BTreeSet<&'static str> = codec.removed().iter().copied().filter(is_field).collect();
         // A collection that the type still has keeps its entries, also under a former name.
-        codec.visit(state, &mut |collection, _| {
+        state.visit(&mut |collection, _| {
             for name in collection.names {
                 names.remove(name);
             }
@@ -161,12 +170,12 @@ impl DurableState {
 
 /// Removes the entries of `Default` from the collections that the stored actor already has. A migration or an older form
 /// leaves collections at their `Default`, which would fill a collection again that the actor has emptied.
-pub(super) fn remove_initial_entries<A>(
-    codec: &StateCodec<A>,
-    state: &mut A,
+pub(super) fn remove_initial_entries(
+    codec: &dyn ErasedCodec,
+    state: &mut dyn ErasedState,
     stored: &[u8],
 ) -> Result<(), Failure> {
-    codec.visit(state, &mut |collection, contents| {
+    state.visit(&mut |collection, contents| {
         let names = collection.names;
         if contents.len() > 0 && has_empty_field(stored, names) && initial(codec, names)? == entries(contents)
         {
@@ -177,9 +186,9 @@ pub(super) fn remove_initial_entries<A>(
 }
 
 /// The entries that `Default` gives a collection.
-fn initial<A>(codec: &StateCodec<A>, names: &[&str]) -> Result<Entries, Failure> {
+fn initial(codec: &dyn ErasedCodec, names: &[&str]) -> Result<Entries, Failure> {
     let mut found = Entries::new();
-    codec.visit(&mut codec.decode(None)?, &mut |collection, contents| {
+    codec.visit_initial(&mut |collection, contents| {
         if collection.names == names {
             found = entries(contents);
         }
