@@ -107,6 +107,8 @@ pub struct RunOptions {
     pub trace: TraceOptions,
     /// The moments at which to capture the state of all nodes.
     pub capture_at: Vec<Instant>,
+    /// Whether to leave out the small worlds and drills, which do not affect the cluster.
+    pub only_cluster: bool,
     /// A bug to inject on purpose.
     #[doc(hidden)]
     pub sabotage: Sabotage,
@@ -147,6 +149,7 @@ impl RunOptions {
             file: None,
             trace: TraceOptions::default(),
             capture_at: Vec::new(),
+            only_cluster: false,
             sabotage: Sabotage::None,
         }
     }
@@ -223,28 +226,19 @@ pub fn run(options: RunOptions) -> Report {
     run_and_inspect(options, |_| ())
 }
 
-/// Like [`run`], but without the small worlds and drills, which do not affect the cluster.
+/// Like [`run`], with [`RunOptions::only_cluster`] set.
 ///
 /// # Panics
 /// In the same cases as [`run`].
 pub fn run_cluster(options: RunOptions) -> Report {
-    run_with_worlds(options, [], |_| ())
+    run(RunOptions { only_cluster: true, ..options })
 }
 
 /// Runs a cluster like [`run`], and then passes the history of clients and actors to `inspect`.
 ///
 /// # Panics
 /// In the same cases as [`run`].
-pub fn run_and_inspect(options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
-    run_with_worlds(options, alone::all(), inspect)
-}
-
-/// Runs a cluster, and then only the given small worlds.
-fn run_with_worlds(
-    mut options: RunOptions,
-    worlds: impl IntoIterator<Item = &'static alone::SmallWorld>,
-    inspect: impl FnOnce(&History),
-) -> Report {
+pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
     let plan = plan(&options);
     let small = options.limits.small(&parse_seed(&options.seed));
     let limits = limits_with(&small).unwrap_or_else(|error| panic!("{error}"));
@@ -301,7 +295,7 @@ fn run_with_worlds(
     check::all(&history.lock(), &mut |code, at, detail| {
         sim.world_mut().report_past_finding(at, code, detail);
     });
-    for wrong in alone::play(worlds, &parse_seed(&options.seed)) {
+    for wrong in alone::play(alone::all().filter(|_| !options.only_cluster), &parse_seed(&options.seed)) {
         sim.world_mut().report_past_finding(Instant::ZERO, alone::CODE, wrong);
     }
     finish_trace(&mut sim);

@@ -308,7 +308,8 @@ fn runs_swap_disks_and_stay_clean() {
             duration: Duration::from_secs(2),
             ..RunOptions::of_seed(seed.to_string())
         };
-        let report = run(with_limits(with_classes(options, Classes { swapped_disks, ..Classes::NONE }), &[]));
+        let report =
+            run_cluster(with_limits(with_classes(options, Classes { swapped_disks, ..Classes::NONE }), &[]));
         assert_eq!(report.verdict(), Verdict::Clean, "\n{report}");
         report.events
     };

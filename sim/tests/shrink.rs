@@ -3,7 +3,7 @@
 use std::num::NonZero;
 
 use gritmesh_core::Sabotage;
-use gritmesh_sim::{Overrides, RunOptions, Verdict, read, run, shrink};
+use gritmesh_sim::{Overrides, RunOptions, Verdict, read, run_cluster, shrink};
 
 /// Maximum number of runs tried: enough for most removable elements.
 const RUNS_MAX: u64 = 60;
@@ -11,8 +11,9 @@ const RUNS_MAX: u64 = 60;
 #[test]
 fn a_shrunk_run_fails_in_the_same_way_with_fewer_faults() {
     let sabotage = Sabotage::ServeNothingAfterRestart;
-    let failing = |seed: u64| RunOptions { sabotage, ..RunOptions::of_seed(seed.to_string()) };
-    let first_code = |options| run(options).findings.first().map(|finding| finding.code);
+    let failing =
+        |seed: u64| RunOptions { sabotage, only_cluster: true, ..RunOptions::of_seed(seed.to_string()) };
+    let first_code = |options| run_cluster(options).findings.first().map(|finding| finding.code);
     let options =
         (1..200).map(failing).find(|options| first_code(failing(options.seed.parse().unwrap())).is_some());
     let options = options.expect("some seed finds it");
@@ -31,7 +32,7 @@ fn a_shrunk_run_fails_in_the_same_way_with_fewer_faults() {
     // The file does not include the injected bug: without the bug the run is clean, with the bug it fails.
     let read_again = || read(&smallest.to_toml(), &Overrides::default()).unwrap();
     assert_eq!(first_code(RunOptions { sabotage, ..read_again() }), code);
-    assert_eq!(run(read_again()).verdict(), Verdict::Clean);
+    assert_eq!(run_cluster(read_again()).verdict(), Verdict::Clean);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::io::BufWriter;
 use std::path::Path;
 use std::process::Command;
 
-use gritmesh_sim::{Report, RunOptions, TraceOptions, run};
+use gritmesh_sim::{Report, RunOptions, TraceOptions, run_cluster};
 
 /// Three seeds with different faults. The last is a text, like a commit hash.
 const SEEDS: [&str; 3] = ["7", "78", "a3f1c9"];
@@ -17,13 +17,13 @@ const TRACE_SEED: &str = "GRITMESH_SIM_TWICE_SEED";
 
 fn run_quietly(seed: &str) -> Report {
     let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
-    run(RunOptions { trace, ..RunOptions::of_seed(seed) })
+    run_cluster(RunOptions { trace, ..RunOptions::of_seed(seed) })
 }
 
 #[test]
 fn one_process_runs_a_seed_twice() {
     for seed in SEEDS {
-        let (first, second) = (run_quietly(seed), run(RunOptions::of_seed(seed)));
+        let (first, second) = (run_quietly(seed), run_cluster(RunOptions::of_seed(seed)));
         assert_eq!(first.trace_hash, second.trace_hash, "the hash does not depend on the lines kept");
         assert_eq!(first.to_string(), second.to_string());
     }
@@ -67,5 +67,5 @@ fn child_process() {
     let sink = BufWriter::new(File::create(path).unwrap());
     let trace = TraceOptions { lines_kept: 0, sink: Some(Box::new(sink)), ..TraceOptions::default() };
     // The hash begins a new line, because the test harness has already written something on the current one.
-    println!("\nhash {}", run(RunOptions { trace, ..RunOptions::of_seed(seed) }).trace_hash);
+    println!("\nhash {}", run_cluster(RunOptions { trace, ..RunOptions::of_seed(seed) }).trace_hash);
 }

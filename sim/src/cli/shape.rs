@@ -34,6 +34,9 @@ pub(super) struct Shape {
     /// Uses the production limits
     #[arg(long, conflicts_with = "limits")]
     production_limits: bool,
+    /// Leaves out the small worlds and drills, which depend only on the seed
+    #[arg(long)]
+    only_cluster: bool,
 }
 
 /// The arguments that select one run.
@@ -60,6 +63,7 @@ impl Shape {
             engines: self.engines.map_or(drawn.engines, usize::from),
             shards: self.shards.unwrap_or(drawn.shards),
             limits: self.chosen().map_or(LimitChoice::Drawn, LimitChoice::Chosen),
+            only_cluster: self.only_cluster,
             ..drawn
         }
     }
@@ -72,7 +76,7 @@ impl Shape {
 impl OneRun {
     /// The options of the selected run, or why they are invalid.
     pub(super) fn options(&self) -> Result<RunOptions, String> {
-        let Shape { nodes, seconds, engines, shards, .. } = self.shape;
+        let Shape { nodes, seconds, engines, shards, only_cluster, .. } = self.shape;
         match (&self.options, &self.seed) {
             (Some(file), _) => {
                 let text =
@@ -81,7 +85,7 @@ impl OneRun {
                 let overrides = Overrides { seed, nodes, shards, engines, seconds, limits };
                 let options = read(&text, &overrides)
                     .map_err(|error| format!("the options {file} cannot be used: {error}"))?;
-                Ok(RunOptions { file: Some(file.clone()), ..options })
+                Ok(RunOptions { file: Some(file.clone()), only_cluster, ..options })
             }
             (None, Some(seed)) => Ok(self.shape.options(seed.clone())),
             (None, None) => Err("give --seed or --options".to_owned()),

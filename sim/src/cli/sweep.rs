@@ -18,7 +18,7 @@ use super::progress::Progress;
 use super::shape::Shape;
 use super::{CliContext, show};
 use crate::options::TraceOptions;
-use crate::run::{Report, RunOptions, Verdict, run, run_cluster};
+use crate::run::{Report, RunOptions, Verdict, run};
 
 /// For each worker thread, the maximum number of seeds that have begun but are not reported yet. Reports appear in the
 /// order of the seeds, so those after a slow seed wait in memory. At this limit, the workers begin no further seed.
@@ -42,9 +42,6 @@ pub(super) struct Arguments {
     /// The first seed
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(..=u64::MAX / 2))]
     from: u64,
-    /// Leaves out the small worlds and drills, which depend only on the seed
-    #[arg(long)]
-    only_cluster: bool,
     #[command(flatten)]
     shape: Shape,
 }
@@ -98,7 +95,6 @@ type Ended = thread::Result<Report>;
 
 /// Runs one seed after another, until a channel is closed.
 fn work(arguments: &Arguments, seeds: &Mutex<Receiver<u64>>, reports: &SyncSender<(u64, Ended)>) {
-    let run = if arguments.only_cluster { run_cluster } else { run };
     loop {
         let next = seeds.lock().recv();
         let Ok(seed) = next else { return };

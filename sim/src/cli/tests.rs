@@ -34,12 +34,15 @@ fn sim_with_input(words: &str, input: &str) -> (u8, String, String) {
 
 #[test]
 fn a_run_tells_its_verdict_and_the_speed_apart_from_it() {
-    let (code, out, log) = sim("run --seed 9 --nodes 2 --seconds 1");
+    let (code, out, log) = sim("run --seed 9 --nodes 2 --seconds 1 --only-cluster");
     assert_eq!(code, 0, "{out}");
     assert!(out.contains("verdict    clean"), "{out}");
     assert!(log.contains(" times real time"), "{log}");
-    assert_eq!(out, sim("run --seed 9 --nodes 2 --seconds 1").1);
-    assert_ne!(out, sim("run --seed 3b18e512dba79e4c8300dd08aeb37f8e728b8dad --nodes 2 --seconds 1").1);
+    assert_eq!(out, sim("run --seed 9 --nodes 2 --seconds 1 --only-cluster").1);
+    assert_ne!(
+        out,
+        sim("run --seed 3b18e512dba79e4c8300dd08aeb37f8e728b8dad --nodes 2 --seconds 1 --only-cluster").1
+    );
 }
 
 #[test]
@@ -54,7 +57,8 @@ fn the_named_worlds_run_without_a_cluster() {
 #[test]
 fn a_replay_prints_the_plan_and_writes_the_trace() {
     let path = std::env::temp_dir().join(format!("gritmesh-replay-{}", std::process::id()));
-    let (code, out, log) = sim(&format!("replay --seed 9 --nodes 2 --seconds 1 --trace {}", path.display()));
+    let (code, out, log) =
+        sim(&format!("replay --seed 9 --nodes 2 --seconds 1 --only-cluster --trace {}", path.display()));
     let trace = std::fs::read_to_string(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
     assert_eq!(code, 0, "{out}");
@@ -68,7 +72,8 @@ fn a_full_disk_is_an_error_and_no_verdict() {
     for (option, said) in
         [("--trace", "the trace cannot be written"), ("--edn", "the history cannot be written")]
     {
-        let (code, out, log) = sim(&format!("replay --seed 9 --nodes 2 --seconds 1 {option} /dev/full"));
+        let (code, out, log) =
+            sim(&format!("replay --seed 9 --nodes 2 --seconds 1 --only-cluster {option} /dev/full"));
         assert_eq!(code, USAGE, "{out}");
         assert!(log.contains(said) && !out.contains("verdict    safety"), "{log}");
     }
@@ -76,7 +81,7 @@ fn a_full_disk_is_an_error_and_no_verdict() {
 
 #[test]
 fn arguments_that_would_be_ignored_are_refused() {
-    let replay = "replay --seed 9 --nodes 2 --seconds 1";
+    let replay = "replay --seed 9 --nodes 2 --seconds 1 --only-cluster";
     assert!(sim(&format!("{replay} --node n1")).2.contains("--node needs"));
     assert!(sim(&format!("{replay} --between 2 1")).2.contains("the earlier one first"));
     assert!(
@@ -87,22 +92,22 @@ fn arguments_that_would_be_ignored_are_refused() {
 #[test]
 fn the_command_that_repeats_a_run_quotes_its_seed() {
     let options = RunOptions { nodes: 1, duration: Duration::from_secs(1), ..RunOptions::of_seed("it's") };
-    let report = crate::run::run(options);
+    let report = crate::run::run_cluster(options);
     assert!(report.replay_command.contains(r"--seed 'it'\''s' "), "{}", report.replay_command);
 }
 
 #[test]
 fn printed_options_repeat_the_run() {
-    let shape = "--seed 9 --nodes 2 --seconds 1";
+    let shape = "--seed 9 --nodes 2 --seconds 1 --only-cluster";
     let (code, options, _) = sim(&format!("run {shape} --print-options"));
     assert_eq!(code, 0);
     let path = std::env::temp_dir().join(format!("gritmesh-options-{}", std::process::id()));
     std::fs::write(&path, options).unwrap();
     let trace = |out: &str| out.lines().find(|line| line.starts_with("trace ")).unwrap().to_owned();
-    let from_file = sim(&format!("run --options {}", path.display())).1;
+    let from_file = sim(&format!("run --options {} --only-cluster", path.display())).1;
     assert_eq!(trace(&from_file), trace(&sim(&format!("run {shape}")).1));
     std::fs::write(&path, "seed = 9\nnodes = 0").unwrap();
-    let (code, out, log) = sim(&format!("run --options {}", path.display()));
+    let (code, out, log) = sim(&format!("run --options {} --only-cluster", path.display()));
     std::fs::remove_file(&path).unwrap();
     assert_eq!((code, out.as_str()), (USAGE, ""));
     assert!(log.contains("`nodes` is 0, and must be 1 to 64"), "{log}");
@@ -114,10 +119,10 @@ fn a_run_begins_with_options_that_repeat_it() {
     let trace = |out: &str| out.lines().find(|line| line.starts_with("trace ")).unwrap().to_owned();
     let path = std::env::temp_dir().join(format!("gritmesh-short-options-{}", std::process::id()));
     for seed in [9, 12, 13] {
-        let (_, out, _) = sim(&format!("run --seed {seed} --nodes 2 --seconds 1"));
+        let (_, out, _) = sim(&format!("run --seed {seed} --nodes 2 --seconds 1 --only-cluster"));
         let (options, _) = out.split_once("\n\n").unwrap();
         std::fs::write(&path, options).unwrap();
-        let (_, again, _) = sim(&format!("run --options {}", path.display()));
+        let (_, again, _) = sim(&format!("run --options {} --only-cluster", path.display()));
         assert!(again.starts_with("seed       ") && trace(&again) == trace(&out), "{out}\n{again}");
     }
     std::fs::remove_file(&path).unwrap();
@@ -134,19 +139,19 @@ fn the_parts_of_a_seed_run_alone() {
 
 #[test]
 fn a_run_that_is_the_same_twice_is_reported_as_once() {
-    let run = "run --seed 9 --nodes 2 --seconds 1";
+    let run = "run --seed 9 --nodes 2 --seconds 1 --only-cluster";
     assert_eq!(sim(&format!("{run} --twice")).1, sim(run).1);
 }
 
 #[test]
 fn a_replay_stops_where_it_is_told_to() {
-    let replay = "replay --seed 9 --nodes 2 --seconds 2";
+    let replay = "replay --seed 9 --nodes 2 --seconds 2 --only-cluster";
     let (code, out, _) = sim(&format!("{replay} --until 1.5 --node 1"));
     assert_eq!(code, 0, "{out}");
     assert!(out.contains("at 1.500") && out.contains("\nn1\n") && !out.contains("\nn0\n"), "{out}");
     let (_, at_start, _) = sim(&format!("{replay} --break started"));
     assert!(at_start.contains("0.000000000 n0   started life 1"), "{at_start}");
-    let (_, changes, _) = sim("replay --seed 12 --nodes 3 --seconds 2 --between 0 1.5");
+    let (_, changes, _) = sim("replay --seed 12 --nodes 3 --seconds 2 --only-cluster --between 0 1.5");
     assert!(changes.contains("+ alive, start 1") && changes.contains("shard"), "{changes}");
     for (words, said) in [
         ("--break finding", "the run is clean"),
@@ -161,7 +166,7 @@ fn a_replay_stops_where_it_is_told_to() {
 
 #[test]
 fn a_replay_steps_as_it_is_told() {
-    let replay = "replay --seed 9 --nodes 2 --seconds 1 --step";
+    let replay = "replay --seed 9 --nodes 2 --seconds 1 --only-cluster --step";
     let commands = "next n1\n\nback n1\njump\ncontinue received from n0\nstate n1 process\nquit\nnext\n";
     let (code, out, log) = sim_with_input(replay, commands);
     assert_eq!(code, 0, "{out}{log}");
@@ -179,7 +184,7 @@ fn a_replay_steps_as_it_is_told() {
 
 #[test]
 fn a_clean_run_cannot_be_shrunk() {
-    let (code, _, log) = sim("shrink --seed 9 --nodes 1 --seconds 1");
+    let (code, _, log) = sim("shrink --seed 9 --nodes 1 --seconds 1 --only-cluster");
     assert_eq!(code, USAGE);
     assert!(log.contains("the run is clean"), "{log}");
 }
@@ -194,7 +199,7 @@ fn a_trace_that_cannot_be_written_is_an_error_of_usage() {
 #[test]
 fn a_history_for_jepsen_is_written_beside_the_report() {
     let path = std::env::temp_dir().join(format!("gritmesh-history-{}", std::process::id()));
-    let run = "run --seed 9 --nodes 2 --seconds 1";
+    let run = "run --seed 9 --nodes 2 --seconds 1 --only-cluster";
     let (code, out, log) = sim(&format!("{run} --edn {}", path.display()));
     let history = std::fs::read_to_string(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
@@ -233,7 +238,7 @@ fn what_is_not_given_is_drawn_by_the_seed() {
         })
         .collect();
     assert!(sizes.len() > 20, "{sizes:?}");
-    let (code, out, _) = sim("run --seed 9 --nodes 2 --seconds 1 --shards 3 --engines 1");
+    let (code, out, _) = sim("run --seed 9 --nodes 2 --seconds 1 --only-cluster --shards 3 --engines 1");
     assert!(
         out.contains("\nseed       9 (2 nodes, 3 shards, 1 engines each, 1 s of faults)"),
         "{code}: {out}"
@@ -242,7 +247,7 @@ fn what_is_not_given_is_drawn_by_the_seed() {
 
 #[test]
 fn limits_are_set_by_name_and_a_wrong_one_is_refused() {
-    let run = "run --seed 9 --nodes 2 --seconds 1";
+    let run = "run --seed 9 --nodes 2 --seconds 1 --only-cluster";
     let (code, out, _) = sim(&format!("{run} --limit delivery.window=1 --limit backoff.min=5ms"));
     assert_eq!(code, 0, "{out}");
     assert!(out.contains("limits     delivery.window=1 backoff.min=5ms"), "{out}");

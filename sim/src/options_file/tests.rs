@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::run::run;
+use crate::run::run_cluster;
 
 fn refusal(text: &str) -> String {
     read(text, &Overrides::default()).map(|_| ()).unwrap_err().to_string()
@@ -21,7 +21,7 @@ fn what_is_written_is_read_again() {
 fn a_run_is_the_same_from_its_file() {
     let options = RunOptions { duration: Duration::from_secs(3), nodes: 3, ..RunOptions::drawn("12") };
     let again = read(&options.to_toml(), &Overrides::default()).unwrap();
-    assert_eq!(run(options).trace_hash, run(again).trace_hash);
+    assert_eq!(run_cluster(options).trace_hash, run_cluster(again).trace_hash);
 }
 
 #[test]

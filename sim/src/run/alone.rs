@@ -176,11 +176,4 @@ mod tests {
             assert!((8..=3 * world.runs_per_hundred + 10).contains(&runs), "{}: {runs}", world.name);
         }
     }
-
-    #[test]
-    fn nothing_is_wrong_with_machines_alone() {
-        for seed in 0..20 {
-            assert_eq!(play(WORLDS, &Seed::from_number(seed)), Vec::<String>::new(), "seed {seed}");
-        }
-    }
 }

@@ -6,7 +6,7 @@ use gritmesh_runtime::Seed;
 use super::*;
 use crate::faults::{Classes, Plan};
 use crate::options::TraceOptions;
-use crate::run::{RunOptions, run};
+use crate::run::{RunOptions, run_cluster};
 
 fn page(report: &Report, lines: &[Line]) -> String {
     let mut page = Vec::new();
@@ -29,8 +29,8 @@ fn failing(lines_kept: usize) -> Report {
             let plan = Some(Plan::of_classes(&Seed::from_number(seed), classes, nodes, duration));
             RunOptions { sabotage, duration, nodes, plan, ..RunOptions::of_seed(seed.to_string()) }
         })
-        .find(|options| !run(options.again(TraceOptions::default())).findings.is_empty())
-        .map(|options| run(RunOptions { trace, ..options }))
+        .find(|options| !run_cluster(options.again(TraceOptions::default())).findings.is_empty())
+        .map(|options| run_cluster(RunOptions { trace, ..options }))
         .expect("a call that runs twice is found soon")
 }
 

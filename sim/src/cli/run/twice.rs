@@ -100,7 +100,13 @@ mod tests {
     use super::*;
 
     fn options(load_percent: u32) -> RunOptions {
-        RunOptions { nodes: 2, duration: Duration::from_secs(1), load_percent, ..RunOptions::of_seed("9") }
+        RunOptions {
+            nodes: 2,
+            duration: Duration::from_secs(1),
+            load_percent,
+            only_cluster: true,
+            ..RunOptions::of_seed("9")
+        }
     }
 
     #[test]

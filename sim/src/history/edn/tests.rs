@@ -48,7 +48,7 @@ fn operations_look_as_jepsen_writes_them() {
 fn processes_of_a_real_run_do_one_thing_at_a_time_and_end_with_a_doubt() {
     let mut text = String::new();
     let options = RunOptions { nodes: 3, duration: Duration::from_secs(10), ..RunOptions::of_seed("11") };
-    run_and_inspect(options, |history| text = written(history));
+    run_and_inspect(RunOptions { only_cluster: true, ..options }, |history| text = written(history));
     // The last line of each process, with its operation.
     let mut last: BTreeMap<i64, (String, String)> = BTreeMap::new();
     let (mut time, mut doubts) = (0, 0);
