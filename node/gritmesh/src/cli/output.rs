@@ -271,7 +271,7 @@ fn hint_of(code: &str) -> Option<&'static str> {
         "no_answer" => "the query changed nothing; try again",
         "misdirected" => "use the address of the node, or add the host to its setting `http_hosts`",
         "no_quorum" => "the call did not run; a majority of the actor's replicas cannot be reached",
-        "disk_full" => "the call did not run; the leader's disk is full",
+        "disk_full" => "the change was not made; `disk` shows which nodes have no room",
         "newer_state" => {
             "the call did not run; start a node with the newer build of your application, or deploy that build again"
         }

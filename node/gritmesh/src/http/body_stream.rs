@@ -35,8 +35,9 @@ impl BodyStream {
             Problem::new(HttpCode::RequestTimeout, detail)
         })?;
         self.patience = self.patience.saturating_sub(begun.elapsed());
-        let part = part.transpose();
-        let part = part.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
+        // The error of the HTTP library does not say what is wrong with the body.
+        let broken = "the body ends before its announced end, or has a malformed chunk: send it again";
+        let part = part.transpose().map_err(|_| bad_request(broken))?;
         self.missing = self.missing.saturating_sub(part.as_ref().map_or(0, Bytes::len));
         if self.missing == 0 {
             (self.missing, self.patience) = (PORTION_BYTES, PORTION_TIME_MAX);

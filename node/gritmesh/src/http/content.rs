@@ -22,7 +22,7 @@ use super::api::{LargeObjectPath, Refusal, TenantHeader};
 use super::body_stream::{BodyStream, PORTION_TIME_MAX};
 use super::object_paths::{OBJECT, OBJECTS};
 use super::objects::{ObjectPath, ObjectReceipt, TenantObjects};
-use super::problem::{HttpCode, Problem};
+use super::problem::{HttpCode, Problem, bad_request};
 use super::requested_range::RequestedRange;
 
 /// Stores an object of any size
@@ -38,9 +38,10 @@ use super::requested_range::RequestedRange;
 )]
 pub(super) async fn store_object(
     TenantObjects(objects): TenantObjects,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<(StatusCode, Json<ObjectReceipt>), Problem> {
-    receive(&objects, body, None).await
+    receive(&objects, &headers, body, None).await
 }
 
 /// Stores an object whose id the client has computed
@@ -57,18 +58,20 @@ pub(super) async fn store_object(
 pub(super) async fn store_known_object(
     TenantObjects(objects): TenantObjects,
     ObjectPath(id): ObjectPath,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<(StatusCode, Json<ObjectReceipt>), Problem> {
-    receive(&objects, body, Some(id)).await
+    receive(&objects, &headers, body, Some(id)).await
 }
 
 async fn receive(
     objects: &LargeObjects,
+    headers: &HeaderMap,
     body: Body,
     expected: Option<ObjectId>,
 ) -> Result<(StatusCode, Json<ObjectReceipt>), Problem> {
     let mut body = BodyStream::new(body);
-    match upload(objects, &mut body, expected).await {
+    match upload(objects, headers, &mut body, expected).await {
         Ok(stored) => Ok((StatusCode::CREATED, Json(stored.into()))),
         Err(problem) => {
             body.discard();
@@ -79,9 +82,16 @@ async fn receive(
 
 async fn upload(
     objects: &LargeObjects,
+    headers: &HeaderMap,
     body: &mut BodyStream,
     expected: Option<ObjectId>,
 ) -> Result<StoredObject, Problem> {
+    // A client that resumes an upload sends only the end of its file. That end must not become an object.
+    if headers.contains_key(CONTENT_RANGE) {
+        let detail =
+            "an upload cannot have a `Content-Range`: send the whole content, or resume with `grit put`";
+        return Err(bad_request(detail));
+    }
     let mut upload = objects.upload()?;
     while let Some(part) = body.next().await? {
         upload.push(&part).await?;

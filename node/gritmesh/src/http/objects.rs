@@ -58,6 +58,7 @@ impl From<LargeObjectError> for Problem {
             LargeObjectError::NoQuorum => failure(FailureCode::NoQuorum),
             LargeObjectError::Full => failure(FailureCode::DiskFull),
             LargeObjectError::QuotaExceeded { used_bytes, limit_bytes } => {
+                let detail = format!("the object does not fit: {detail}");
                 let problem = Self::new(HttpCode::QuotaExceeded, detail);
                 problem.with("used_bytes", used_bytes).with("limit_bytes", limit_bytes)
             }

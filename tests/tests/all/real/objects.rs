@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::sync_channel;
 use std::{fs, thread};
@@ -12,7 +13,7 @@ use gritmesh_core::{BlobWriter, Object};
 use serde_json::{Value, json};
 
 use super::command_line::proxy::message;
-use crate::process::{Cluster, Process, finish, gritmesh, until};
+use crate::process::{Cluster, Process, finish, finish_command, gritmesh, until};
 
 const PIECE_BYTES: usize = 64 * 1024;
 
@@ -70,6 +71,58 @@ fn an_object_is_read_through_every_node_after_one_was_killed() {
     let verified = grit(&cluster, 1, &["fsck", id]);
     assert_eq!((&verified["bytes"], &verified["unverified"]), (&stored["bytes"], &Value::from(0)));
     assert_eq!(verified["copies"].as_u64(), verified["pieces"].as_u64().map(|pieces| 3 * pieces));
+}
+
+/// Sends an upload, and closes the sending half of the connection. Returns the answer.
+fn upload(cluster: &Cluster, request: &str, framing: &str, body: &[u8]) -> String {
+    let mut stream = TcpStream::connect(cluster.nodes[0].web.address()).unwrap();
+    let headers = "Host: localhost\r\nContent-Type: application/octet-stream";
+    write!(stream, "{request} HTTP/1.1\r\n{headers}\r\n{framing}\r\n\r\n").unwrap();
+    stream.write_all(body).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    String::from_utf8(message(&mut BufReader::new(stream)).unwrap()).unwrap()
+}
+
+#[test]
+fn a_body_becomes_an_object_only_if_it_is_complete() {
+    let (cluster, content) = (Cluster::start(1), &content()[..3 * PIECE_BYTES + 1]);
+    // The id fits the bytes that arrive, so only the missing end can be the reason for a refusal.
+    let (id, _) = cut(content);
+    let chunk = |bytes: &[u8]| [format!("{:x}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat();
+    let chunks: Vec<u8> = content.chunks(50_000).flat_map(chunk).collect();
+    let (too_long, chunked) =
+        (format!("Content-Length: {}", content.len() + 1), "Transfer-Encoding: chunked");
+    let requests = ["POST /v1/grit/objects".to_owned(), format!("PUT /v1/grit/objects/{id}")];
+    for request in &requests {
+        for (framing, body) in [(too_long.as_str(), content), (chunked, chunks.as_slice())] {
+            let answer = upload(&cluster, request, framing, body);
+            let is_refused =
+                answer.starts_with("HTTP/1.1 400 ") && answer.contains("before its announced end");
+            assert!(is_refused, "{request}, {framing}: {answer}");
+        }
+        let answer = upload(&cluster, request, "Content-Length: 3\r\nContent-Range: bytes 7-9/10", b"end");
+        assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("`Content-Range`"), "{answer}");
+    }
+    assert_eq!(grit(&cluster, 0, &["ls"])["objects"], json!([]));
+    assert_eq!(cluster.nodes[0].web.get(&format!("/v1/grit/objects/{id}")).unwrap().problem(), "not_found");
+
+    for request in &requests {
+        let answer = upload(&cluster, request, chunked, &[chunks.as_slice(), &chunk(b"")].concat());
+        assert!(answer.starts_with("HTTP/1.1 201 ") && answer.contains(&id), "{request}: {answer}");
+    }
+    assert!(read(&cluster, 0, &id, 0, content.len() - 1).unwrap() == content);
+}
+
+#[test]
+fn an_object_is_stored_from_a_pipe() {
+    let (cluster, content) = (Cluster::start(1), content());
+    let folder = cluster.folder.path();
+    fs::write(folder.join("file"), &content).unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"cat file | "$0" grit put - --node "$1""#]).current_dir(folder);
+    let id = finish_command(folder, shell.arg(gritmesh()).arg(cluster.nodes[0].web.address())).succeeded();
+    assert_eq!(id.trim_end(), cut(&content).0);
+    assert!(read(&cluster, 0, id.trim_end(), 0, content.len() - 1).unwrap() == content);
 }
 
 /// Imitates a node. `respond` gets the head and the body of each request, and returns all that the node sends before
@@ -147,6 +200,30 @@ fn a_download_goes_on_after_the_bytes_that_have_arrived() {
     assert_eq!(ranges.try_iter().collect::<Vec<_>>(), ["0-10", "5-10", "5-10", "5-10"]);
     assert_eq!(fs::read_to_string(folder.join("inner/copy")).unwrap(), "hello world");
     assert!(folder.join("link").is_symlink() && folder.join("inner/link").is_symlink());
+}
+
+/// Counts the files of unfinished downloads.
+fn parts_in(folder: &Path) -> usize {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|end| end == "part")).count()
+}
+
+#[test]
+fn a_download_of_wrong_content_fails_and_changes_no_file() {
+    let (folder, (id, _)) = (tempfile::tempdir().unwrap(), cut(b"hello world"));
+    let list = list_of_one(&id, 11);
+    let node = start_fake_node(move |head, _| match head.starts_with("GET /v1/grit/objects?") {
+        true => list.clone(),
+        false => answer("206 Partial Content", 11, "hello w0rld"),
+    });
+    let folder = folder.path();
+    fs::write(folder.join("old"), "older content").unwrap();
+    for output in ["new", "old", "-"] {
+        let get = finish(folder, ["grit", "get", &id, "--output", output, "--node", &node]);
+        assert!(get.code == Some(1) && get.stderr.contains("does not belong to this id"), "{get:?}");
+    }
+    assert_eq!((folder.join("new").exists(), parts_in(folder)), (false, 0));
+    assert_eq!(fs::read_to_string(folder.join("old")).unwrap(), "older content");
 }
 
 /// Runs `grit put` at a fake node, and returns the number of pieces in each body. The first bodies fail: each
@@ -236,10 +313,7 @@ fn a_transfer_says_why_it_waits_and_a_signal_leaves_no_part_file() {
         process.logs("retrying for up to 60 s: too many transfers (busy)");
         process
     };
-    let parts = || {
-        let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-        paths.filter(|path| path.extension().is_some_and(|end| end == "part")).count()
-    };
+    let parts = || parts_in(folder);
     fs::write(folder.join("file"), "older content").unwrap();
     drop(waiting(&["put", "file"]));
     for signal in ["INT", "TERM"] {
