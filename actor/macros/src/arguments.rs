@@ -246,3 +246,21 @@ fn capacity(literal: &LitInt) -> Result<usize> {
         capacity => Ok(capacity),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_keeps_at_least_one_step_for_a_second() {
+        let error = |text: &str| ActorArguments::read(text.parse().unwrap()).1.map(|error| error.to_string());
+        for (arguments, reason) in [
+            ("history(steps = 0)", "must be at least 1"),
+            ("history(days = 0)", "must be at least 1"),
+            (r#"history(age = "0s")"#, "at least a second"),
+        ] {
+            assert!(error(arguments).is_some_and(|error| error.contains(reason)), "{arguments}");
+        }
+        assert_eq!(error(r#"history(steps = 1, age = "1s")"#), None);
+    }
+}
