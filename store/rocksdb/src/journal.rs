@@ -22,7 +22,7 @@ const BYTES_MIN: u64 = 4 << 20;
 /// The write-ahead log may grow to the size of the data divided by this number.
 const PART_OF_DATA: u64 = 4;
 
-/// The load is heavy if the write-ahead log grows by this much between two checks: twice the largest memtable.
+/// The load is heavy if the write-ahead log grows by this much between two checks: the size of the largest memtable.
 const HEAVY_BYTES: u64 = 32 << 20;
 
 /// Tables are flushed early only if the load was light at this many checks in a row. An early flush at the start of a

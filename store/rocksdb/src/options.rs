@@ -36,22 +36,36 @@ const FILTER_BITS_PER_KEY: f64 = 10.0;
 /// The newest format of sorted files that RocksDB 9 and all later versions can read.
 const BLOCK_FORMAT: i32 = 6;
 
-/// Memtable size of tables with a high write volume.
-const MEMTABLE_BYTES_BIG: usize = 16 << 20;
+/// The memory of a table's memtable.
+///
+/// The memtables of a busy node must fit into [`Options::memtable_bytes`] together, and a block counts in full from its
+/// first byte on. Above that limit, RocksDB flushes one table after the other, however little they contain.
+struct Memtable {
+    /// The size at which the memtable is flushed.
+    bytes: usize,
+    /// The size of the blocks that the memtable allocates.
+    block_bytes: usize,
+}
+
+impl Memtable {
+    /// For tables with a high write volume. Each compaction rewrites a whole level, so larger flushes mean fewer
+    /// rewrites. An insert accesses a dozen places in the memtable, and blocks of several huge pages make this faster.
+    const BULK: Self = Self { bytes: 32 << 20, block_bytes: 4 << 20 };
+    /// For the Raft log. A node has two such memtables.
+    const QUEUE: Self = Self { bytes: 8 << 20, block_bytes: 2 << 20 };
+    /// For tables with large values. During an upload, a node has two such memtables.
+    const LARGE_VALUES: Self = Self { bytes: 8 << 20, block_bytes: 256 << 10 };
+    /// For tables with small records.
+    const SMALL: Self = Self { bytes: 4 << 20, block_bytes: 256 << 10 };
+}
 
 /// Block size of tables with a high write volume. Each block is compressed alone, and the neighbouring steps of an actor
 /// repeat most of their bytes. LZ4 finds repetitions within 64 KiB. Decision 0042 has the figures.
 const BULK_BLOCK_BYTES: usize = 64 << 10;
 
-/// Size of the blocks that a memtable allocates: several huge pages. An insert accesses a dozen places in the
-/// memtable, and huge pages make this faster.
-const ARENA_BLOCK_BYTES: usize = 4 << 20;
-
-/// Memtable size and arena block size of tables with large values. During an upload, a node has two such memtables.
-const LARGE_VALUES_BYTES: (usize, usize) = (8 << 20, 256 << 10);
-
-/// Memtable size of tables with small records.
-const MEMTABLE_BYTES_SMALL: usize = 4 << 20;
+/// Size of the first level below the flushed files, in tables with a high write volume. Flushed files have keys of all
+/// actors, so each compaction of them rewrites this level. Decision 0046 has the figures.
+const BULK_BASE_LEVEL_BYTES: u64 = 128 << 20;
 
 /// Minimum size of the values that are kept in RocksDB's blob files. Smaller values stay next to their keys, where
 /// a scan reads them faster.
@@ -145,7 +159,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
     blocks.set_partition_filters(true);
     blocks.set_pin_top_level_index_and_filter(true);
     blocks.set_format_version(BLOCK_FORMAT);
-    let (mut memtable, mut arena_block) = (MEMTABLE_BYTES_SMALL, ARENA_BLOCK_BYTES);
+    let mut memtable = Memtable::SMALL;
     match table.access() {
         // The bloom filter avoids most reads of missing keys.
         AccessPattern::Lookups => blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false),
@@ -154,12 +168,13 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
                 options.get_options_from_string(FLUSH_RANGE_DELETIONS).expect("RocksDB has this option");
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
             blocks.set_block_size(BULK_BLOCK_BYTES);
-            memtable = MEMTABLE_BYTES_BIG;
+            options.set_max_bytes_for_level_base(BULK_BASE_LEVEL_BYTES);
+            memtable = Memtable::BULK;
         }
         AccessPattern::Queue => {
             // Raft log entries are deleted soon after they were written. Two memtables are merged into one file, so
             // entries that were deleted before the merge are never written to it.
-            memtable = MEMTABLE_BYTES_BIG;
+            memtable = Memtable::QUEUE;
             // Only a restart reads this table, so its memtable need not be sorted.
             options.set_memtable_factory(MemtableFactory::Vector);
             options.set_max_write_buffer_number(4);
@@ -173,7 +188,7 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
             // The values never change, and are much larger than their keys. So they are kept in RocksDB's blob files,
             // and compactions of the keys do not copy them.
             blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
-            (memtable, arena_block) = LARGE_VALUES_BYTES;
+            memtable = Memtable::LARGE_VALUES;
             options.set_enable_blob_files(true);
             options.set_min_blob_size(BLOB_BYTES_MIN);
             options.set_blob_file_size(BLOB_FILE_BYTES);
@@ -186,8 +201,8 @@ pub(crate) fn table(table: Table, cache: &Cache) -> rocksdb::Options {
         }
         AccessPattern::Scans => {}
     }
-    options.set_write_buffer_size(memtable);
-    options.set_arena_block_size(arena_block);
+    options.set_write_buffer_size(memtable.bytes);
+    options.set_arena_block_size(memtable.block_bytes);
     options.set_block_based_table_factory(&blocks);
     options
 }
@@ -199,6 +214,28 @@ mod tests {
 
     use super::*;
     use crate::snapshot::{family, scan};
+
+    #[test]
+    fn a_heavy_load_does_not_flush_the_tables_that_contain_little() {
+        let (folder, budget) = (tempfile::tempdir().unwrap(), Options::default());
+        let cache = Cache::new_lru_cache(budget.cache_bytes);
+        let small = ["one", "two", "three", "four", "five"];
+        let large = [tables::QUEUE, tables::BULK].map(|it| (it.as_str(), table(it, &cache)));
+        let families = small.map(|name| (name, table(tables::OTHER, &cache))).into_iter().chain(large);
+        let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
+        let (small, value) = (small.map(|name| opened.cf_handle(name).unwrap()), vec![1; 16 << 10]);
+        small.iter().for_each(|table| opened.put_cf(table, b"key", &value).unwrap());
+        // The log has one full memtable and most of the next, and the objects nearly fill theirs.
+        for (table, bytes) in [(tables::QUEUE, Memtable::QUEUE.bytes * 3 / 2), (tables::BULK, 29 << 20)] {
+            for key in 0..bytes / value.len() {
+                opened.put_cf(family(&opened, table), key.to_be_bytes(), &value).unwrap();
+            }
+        }
+        let rows =
+            |table| opened.property_int_value_cf(table, "rocksdb.num-entries-active-mem-table").unwrap();
+        assert_eq!(small.map(rows), [Some(1); 5]);
+        assert_eq!(rows(family(&opened, tables::BULK)), Some(29 * 64));
+    }
 
     #[test]
     fn range_deletions_do_not_pile_up_in_a_memtable() {
@@ -257,7 +294,7 @@ mod tests {
         let opened = DB::open_cf_with_opts(&database(&budget), folder.path(), families).unwrap();
         let queue = family(&opened, tables::QUEUE);
         // The first full memtable of this table finishes a file of the log, but is not flushed.
-        (0..21).for_each(|key| opened.put_cf(queue, [key], vec![key; 1 << 20]).unwrap());
+        (0..11).for_each(|key| opened.put_cf(queue, [key], vec![key; 1 << 20]).unwrap());
         let current = std::fs::read_to_string(folder.path().join("CURRENT")).unwrap();
         let manifest_bytes = || std::fs::metadata(folder.path().join(current.trim())).unwrap().len();
         let mut synced = rocksdb::WriteOptions::default();
