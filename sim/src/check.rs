@@ -1,4 +1,6 @@
-//! The invariants, one in each file. Each checker reads the history and reports violations.
+//! The checkers of invariants. Each one reads the history and reports violations.
+//!
+//! Most invariants have their own file. Those that are checked during the run share [`violations`].
 
 mod acknowledged_kept;
 mod answered_once;

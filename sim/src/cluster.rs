@@ -18,7 +18,7 @@ mod time;
 
 use std::fmt;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use gritmesh_actor::{Actor, HandlerWatch, Registry};
@@ -95,7 +95,10 @@ pub struct Sim {
 }
 
 /// Creates the observer of one process. The process notifies it of rare events, such as elections.
-type WatcherOf = dyn Fn(NodeIndex, TraceWriter) -> Arc<dyn Watcher>;
+type WatcherOf = dyn Fn(NodeIndex, TraceWriter, StartedNode) -> Arc<dyn Watcher>;
+
+/// The node of a process. It is set after the start of the node, which already needs its observer.
+type StartedNode = Arc<OnceLock<Weak<Node>>>;
 
 /// Creates the observer of a node's handlers. The node notifies it when a handler runs or panics.
 type HandlersOf = dyn Fn(TraceWriter) -> Arc<dyn HandlerWatch>;
@@ -179,7 +182,7 @@ impl SimBuilder {
     #[must_use]
     pub(crate) fn watched(
         mut self,
-        of_node: impl Fn(NodeIndex, TraceWriter) -> Arc<dyn Watcher> + 'static,
+        of_node: impl Fn(NodeIndex, TraceWriter, StartedNode) -> Arc<dyn Watcher> + 'static,
     ) -> Self {
         self.watcher = Some(Arc::new(of_node));
         self

@@ -16,6 +16,7 @@ mod operation;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use gritmesh_core::ObjectMark;
@@ -68,6 +69,8 @@ pub struct History {
     pub leads: Vec<Lead>,
     /// Planned departures of nodes while no other fault was active.
     pub departures: Vec<Departure>,
+    /// Periods in which shards moved between running nodes as planned, while no fault was active.
+    pub moves: Vec<Range<Instant>>,
     /// Periods in which a node sent false gossip while no other fault was active.
     pub lies: Vec<Lies>,
     /// The clusters that nodes claimed to belong to, each with the first node that claimed it.
@@ -91,8 +94,12 @@ pub struct History {
     pub answers_kept: Duration,
     /// Whether the limits of the nodes are smaller than in production, so that calls reach them.
     pub limits_are_small: bool,
-    /// Whether wall clocks jump in this run. Then the due times of reminders cannot be checked.
+    /// Whether wall clocks jump in this run. Then a reminder may never become due.
     pub clocks_jump: bool,
+    /// For each node, the highest time that the clock of its current process has shown when it fired a reminder.
+    pub fired_unix_ms: BTreeMap<NodeIndex, u64>,
+    /// Whether actors send messages whose arguments no build can decode.
+    pub has_unreadable_messages: bool,
     /// Whether the new build of the application was rolled out while no other fault was active.
     pub is_updated: bool,
     /// The operations of notebooks whose messages became dead letters that an operator has dropped.
@@ -149,7 +156,7 @@ pub enum Violation {
     RolledBack,
     /// A handler started after its deadline.
     Deadline,
-    /// A reminder fired before it was due.
+    /// A reminder fired before it was due, or for a time that is not one of its due times.
     Early,
     /// The calls of a reminder did not run exactly once for each due time.
     ReminderCalls,
@@ -260,6 +267,7 @@ impl History {
             leases: Vec::new(),
             leads: Vec::new(),
             departures: Vec::new(),
+            moves: Vec::new(),
             lies: Vec::new(),
             clusters: Vec::new(),
             violations: Vec::new(),
@@ -271,6 +279,8 @@ impl History {
             answers_kept: Duration::ZERO,
             limits_are_small: false,
             clocks_jump: false,
+            fired_unix_ms: BTreeMap::new(),
+            has_unreadable_messages: false,
             is_updated: false,
             dropped: BTreeSet::new(),
             build_marks: BTreeMap::new(),

@@ -6,6 +6,9 @@
 //! **Design.** [`RunOptions::to_toml`] writes all values that the seed draws, one fault on a line. [`read()`]
 //! accepts files with missing values and draws these from the seed. If a class of faults is off, all its faults in
 //! the file are ignored. Invalid options are rejected with the name of the key.
+//!
+//! A written file names its format, and [`read()`] refuses other formats. The format does not identify the build: every
+//! change of the nodes can change the run of a seed. So a file may also record the fingerprint of its run.
 
 mod read;
 
@@ -17,7 +20,8 @@ use std::{fs, io};
 use gritmesh_core::Mark;
 use serde::Serialize;
 
-use read::{FIRST_LINE, LAST_LINE};
+pub(crate) use read::recorded;
+use read::{FIRST_LINE, FORMAT, LAST_LINE};
 pub use read::{OptionsFileError, Overrides, read};
 
 use crate::faults::Plan;
@@ -26,8 +30,16 @@ use crate::run::{ChosenLimit, RunOptions, parse_seed};
 impl RunOptions {
     /// The options as TOML for [`read()`], including all values that the seed draws.
     pub fn to_toml(&self) -> String {
+        self.to_recorded_toml(None)
+    }
+
+    /// Like [`Self::to_toml`], with the fingerprint of the run if it is known.
+    fn to_recorded_toml(&self, recorded: Option<&str>) -> String {
         let plan = crate::run::plan(self);
-        let mut text = format!("{FIRST_LINE}\n");
+        let mut text = format!("{FIRST_LINE}\nformat = {FORMAT}\n");
+        if let Some(recorded) = recorded {
+            text.push_str(&format!("recorded = \"{recorded}\" # Remove this line if you change the run.\n"));
+        }
         let seed = toml::Value::from(self.seed.as_str());
         let (nodes, shards, engines) = (self.nodes, self.shards, self.engines);
         let seconds = self.duration.as_secs();
@@ -62,8 +74,8 @@ impl RunOptions {
             toml::Table::try_from(crate::run::plan(self).classes).expect("classes form a TOML table");
         classes.retain(|_, is_on| is_on.as_bool() == Some(true));
         format!(
-            "# A file for --options with these lines repeats the run.\nseed = {}\nnodes = {}\nshards = {}\n\
-             engines = {}\nseconds = {}\nlimits = {}\nclasses = {}\n",
+            "# A file for --options with these lines repeats the run.\nformat = {FORMAT}\nseed = {}\nnodes = {}\n\
+             shards = {}\nengines = {}\nseconds = {}\nlimits = {}\nclasses = {}\n",
             toml::Value::from(self.seed.as_str()),
             self.nodes,
             self.shards,
@@ -75,11 +87,12 @@ impl RunOptions {
     }
 }
 
-/// Writes the options of a run into a file. The file is complete at any time, even if the process is interrupted.
-pub(crate) fn save(options: &RunOptions, path: &Path) -> io::Result<()> {
+/// Writes the options of a run into a file, with the fingerprint of the run if it is known. The file is complete at any
+/// time, even if the process is interrupted.
+pub(crate) fn save(options: &RunOptions, recorded: Option<&str>, path: &Path) -> io::Result<()> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".new");
-    fs::write(&unfinished, options.to_toml())?;
+    fs::write(&unfinished, options.to_recorded_toml(recorded))?;
     fs::rename(&unfinished, path)
 }
 

@@ -38,16 +38,21 @@ mod leaks;
 mod lies;
 mod limits;
 mod load;
+mod moves;
 mod partial;
 mod partitions;
 mod pending_work;
 mod phases;
+#[cfg(test)]
+mod proofs;
 mod quiesce;
 mod report;
 mod sessions;
 mod short_stalls;
 mod storms;
+mod timings;
 mod unreachable_packs;
+mod unreadable;
 mod updates;
 
 use std::sync::Arc;
@@ -64,10 +69,11 @@ pub use report::{Marks, Report, Verdict};
 
 use aiming::Aiming;
 use clocks::Clocks;
+use timings::{clock_believed_after, replace_after, tables_pause};
 
 use crate::check;
-use crate::cluster::Sim;
-use crate::faults::{Classes, Plan, SEED_NAME};
+use crate::cluster::{Sim, SimBuilder};
+use crate::faults::{Plan, SEED_NAME};
 use crate::history::claims::Claims;
 use crate::history::{DeployedCarts, Errands, History, Inventories, Sessions};
 use crate::options::TraceOptions;
@@ -124,9 +130,12 @@ impl RunOptions {
         const SECONDS: [u64; 4] = [10, 20, 20, 30];
         let seed = seed.into();
         let mut rng = parse_seed(&seed).child("shape").rng();
+        // A separate draw, because a longer list would change the size of many seeds.
+        let has_six = parse_seed(&seed).child("six nodes").rng().chance(0.5);
         let mut one_of = |count: usize| rng.below(count as u64) as usize;
+        let nodes = NODES[one_of(NODES.len())];
         Self {
-            nodes: NODES[one_of(NODES.len())],
+            nodes: if nodes == 7 && has_six { 6 } else { nodes },
             shards: SHARDS[one_of(SHARDS.len())],
             engines: ENGINES[one_of(ENGINES.len())],
             duration: Duration::from_secs(SECONDS[one_of(SECONDS.len())]),
@@ -193,31 +202,6 @@ pub fn plan(options: &RunOptions) -> Plan {
     Plan::from_seed(&parse_seed(&options.seed).child("plan"), options.nodes, options.duration)
 }
 
-/// How long changed tables stay in memory before a node writes them to its disk. The seed chooses the
-/// production value or a shorter time.
-fn tables_pause(seed: &Seed) -> Duration {
-    const MILLIS: [u64; 4] = [0, 0, 20, 500];
-    let drawn = seed.child("tables").rng().below(MILLIS.len() as u64);
-    Duration::from_millis(MILLIS[drawn as usize])
-}
-
-/// How long a node must be down before its replicas are replaced: as long as in production, or so short a
-/// time that replicas are replaced during a run. Runs with a replaced disk always use the short time, so that
-/// the lost replicas are soon rebuilt on other nodes.
-fn replace_after(seed: &Seed, classes: Classes) -> Duration {
-    const SHORT: Duration = Duration::from_secs(2);
-    let is_short = classes.replaced_disks || seed.child("replace after").rng().chance(0.5);
-    if is_short { SHORT } else { gritmesh_sharding::Options::default().replace_after }
-}
-
-/// How long nodes wait before they accept a jump of their wall clock: as long as in production, or so short a
-/// time that they accept jumps during a run.
-fn clock_believed_after(seed: &Seed) -> Duration {
-    const SECONDS: [u64; 3] = [0, 3, 600];
-    let drawn = seed.child("clock believed after").rng().below(SECONDS.len() as u64);
-    Duration::from_secs(SECONDS[drawn as usize])
-}
-
 /// Runs a cluster through all phases and checks every invariant. Then runs the small worlds and drills of the seed.
 ///
 /// # Panics
@@ -238,7 +222,21 @@ pub fn run_cluster(options: RunOptions) -> Report {
 ///
 /// # Panics
 /// In the same cases as [`run`].
-pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
+pub fn run_and_inspect(options: RunOptions, inspect: impl FnOnce(&History)) -> Report {
+    let (seed, load_percent) = (parse_seed(&options.seed), options.load_percent);
+    let all_phases =
+        |phases: &mut phases::Phases<'_>, plan: &Plan| go_through(phases, plan, &seed, load_percent);
+    run_script(options, SimBuilder::node_options, all_phases, inspect)
+}
+
+/// Starts a cluster, runs `script` on it, and checks every invariant. `configure` gives the nodes their options. The
+/// checkers assume that it does not change them.
+fn run_script(
+    mut options: RunOptions,
+    configure: impl FnOnce(SimBuilder, NodeOptions) -> SimBuilder,
+    script: impl FnOnce(&mut phases::Phases<'_>, &Plan),
+    inspect: impl FnOnce(&History),
+) -> Report {
     let plan = plan(&options);
     let small = options.limits.small(&parse_seed(&options.seed));
     let limits = limits_with(&small).unwrap_or_else(|error| panic!("{error}"));
@@ -251,6 +249,7 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
         bits_flip: plan.classes.damages_data(),
         limits_are_small: !small.is_empty(),
         has_large_objects: load::has_large_objects(&parse_seed(&options.seed), plan.classes),
+        has_unreadable_messages: plan.classes.unreadable_messages,
         sessions: plan.classes.deletions.then(Sessions::default),
         carts: plan.classes.deployments.then(DeployedCarts::default),
         guests: (plan.classes.deployments && plan.classes.guests).then(Vec::new),
@@ -269,19 +268,17 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     let aiming = Arc::new(Mutex::new(aiming));
     let watcher = {
         let (history, aiming) = (Arc::clone(&history), Arc::clone(&aiming));
-        move |node, notes| {
+        move |node, notes, started| {
             let aiming = Arc::clone(&aiming);
             let reached = move |node, mark, notes: &_| aiming.lock().reach(node, mark, notes);
-            Arc::new(Claims::new(&history, (node, notes), Box::new(reached))) as Arc<dyn Watcher>
+            Arc::new(Claims::new(&history, (node, notes), started, Box::new(reached))) as Arc<dyn Watcher>
         }
     };
     let clocks = Clocks::new(node_options.clock_believed_after);
-    let named = plan.classes.names.then_some(SEED_NAME);
-    let mut sim = Sim::from_seed(parse_seed(&options.seed).child("world"))
-        .named(named)
+    let mut sim = configure(Sim::from_seed(parse_seed(&options.seed).child("world")), node_options)
+        .named(plan.classes.names.then_some(SEED_NAME))
         .nodes(options.nodes)
         .world(plan.options(std::mem::take(&mut options.trace)))
-        .node_options(node_options)
         .registry_of_build(workload::NEW_BUILD, of_node)
         .loaded_by(loaders)
         .watched(watcher)
@@ -291,7 +288,7 @@ pub fn run_and_inspect(mut options: RunOptions, inspect: impl FnOnce(&History)) 
     sim.capture_states_at(std::mem::take(&mut options.capture_at));
     let mut phases =
         phases::Phases::new(&mut sim, (&history, &aiming), clocks, parse_seed(&options.seed).child("load"));
-    go_through(&mut phases, &plan, &parse_seed(&options.seed), options.load_percent);
+    script(&mut phases, &plan);
     check::all(&history.lock(), &mut |code, at, detail| {
         sim.world_mut().report_past_finding(at, code, detail);
     });

@@ -57,6 +57,7 @@ pub enum Kind {
     DiskChanged,    // digest of the new faults
     Noted,          // digest of the text
     Resolved,       // number of addresses
+    Committed,      // shard, index of the entry
 }
 
 /// One event of a simulated run.
@@ -161,6 +162,7 @@ impl fmt::Display for What<'_> {
             Kind::Spawned | Kind::Polled | Kind::Ended => write!(f, " task {first}"),
             Kind::Started => write!(f, " life {first}"),
             Kind::Resolved => write!(f, " {first} addresses"),
+            Kind::Committed => write!(f, " entry {second} of shard {first}"),
             Kind::Refused => f.write_str(if first == 1 { " by us" } else { " by the other side" }),
             Kind::WriteDone => f.write_str(write_end(first)),
             Kind::Killed => f.write_str(if first == 1 { " after an orderly shutdown" } else { "" }),
@@ -238,6 +240,7 @@ impl Kind {
             Self::DiskChanged => "disk faults",
             Self::Noted => "note",
             Self::Resolved => "resolved a name,",
+            Self::Committed => "committed",
         }
     }
 }

@@ -14,6 +14,7 @@
 //! Environment variables select one seed, a run from a file, or the search for a [smaller] run that still
 //! fails.
 
+mod commits;
 mod definition;
 mod files;
 mod handlers;
@@ -203,6 +204,7 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         inventories: false,
         errands: false,
         swapped_disks: false,
+        unreadable_messages: false,
         ..classes
     }
 }

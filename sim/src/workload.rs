@@ -33,7 +33,9 @@ pub(crate) use cart::{CART, CART_BUILDS, GUEST, cart_loaders};
 pub(crate) use courier::{
     CLERK, COURIERS, Courier, FAIL, FAIL_ATTEMPTS, FIRINGS, RELAY_CALLS, paused_for, sender_of,
 };
-pub(crate) use faulty_actor::{FaultyActor, REFUSES, SENDS_REFUSED_EVERY};
+pub(crate) use faulty_actor::{
+    FaultyActor, REFUSES, SENDS_REFUSED_EVERY, SENDS_UNREADABLE_EVERY, UNREADABLE,
+};
 pub(crate) use gallery::{GALLERY_TYPE, Gallery};
 pub(crate) use inventory::{COMPLAIN, INVENTORY};
 pub(crate) use notebook::{RECALL, protest_of};
@@ -42,6 +44,8 @@ pub(crate) use recorder::Recorder;
 pub(crate) use register::Register;
 pub(crate) use session::{BRIEF, DESK, Desk, Session};
 pub(crate) use shelf::Shelf;
+#[cfg(test)]
+pub(crate) use shelf::tests::CarelessShelf;
 pub(crate) use tally::Tally;
 pub(crate) use vault::{Entry, Statement, Vault};
 

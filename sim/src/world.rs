@@ -9,6 +9,7 @@ mod finding;
 pub(crate) mod node;
 mod partition;
 pub(crate) mod queue;
+mod resources;
 mod spawn;
 pub(crate) mod state;
 mod step;
@@ -32,6 +33,7 @@ pub use trace_writer::TraceWriter;
 use self::clock::HostClock;
 use self::disk::state::HostDisk;
 use self::executor::HostTasks;
+use self::resources::HostResources;
 use self::state::{Handle, Host, Shared};
 use crate::network::endpoint::Endpoint;
 use crate::options::WorldOptions;
@@ -78,6 +80,7 @@ impl World {
             disk: HostDisk::with_faults(state.options.disk),
             endpoint: Endpoint::new(slot.secret, default_hello(slot.node_id, address)),
             handler: None,
+            resources: HostResources::default(),
             seed: self.seed.child(&format!("node {}", node.0)),
             lies_per_million: 0,
         };
@@ -94,8 +97,9 @@ impl World {
         let state = self.shared.lock();
         let process = state.current(node).expect("the node was killed and not restarted");
         let seed = state.host(node).seed.child(&format!("life {}", process.life));
+        let count = Arc::clone(&state.host(node).resources.handles);
         drop(state);
-        let handle = Arc::new(Handle { shared: Arc::clone(&self.shared), process });
+        let handle = Arc::new(Handle { shared: Arc::clone(&self.shared), process, _count: count });
         Environment {
             clock: Arc::clone(&handle) as _,
             spawn: Arc::clone(&handle) as _,
@@ -150,6 +154,22 @@ impl World {
     /// The number of unfinished tasks of the node.
     pub fn tasks(&self, node: NodeIndex) -> usize {
         self.shared.lock().host(node).tasks.len()
+    }
+
+    /// The number of sleeps whose end the node's process waits for.
+    pub(crate) fn timers(&self, node: NodeIndex) -> usize {
+        self.shared.lock().queue.timers(node)
+    }
+
+    /// The number of snapshots of its disk that the node's process keeps open.
+    pub(crate) fn open_snapshots(&self, node: NodeIndex) -> usize {
+        Arc::strong_count(&self.shared.lock().host(node).resources.snapshots) - 1
+    }
+
+    /// The number of the node's ended processes that are still in memory: some value still has their clock, disk,
+    /// network or executor. A node has all four, so a node that a cycle of references keeps alive counts.
+    pub(crate) fn unfreed_processes(&self, node: NodeIndex) -> usize {
+        self.shared.lock().host(node).resources.unfreed_processes()
     }
 
     /// The number of pending writes of the node.

@@ -52,6 +52,7 @@ impl Regression {
             guests: drawn.classes.guests && has("guests"),
             errands: drawn.classes.errands && has("errands"),
             swapped_disks: drawn.classes.swapped_disks && has("swapped_disks"),
+            unreadable_messages: drawn.classes.unreadable_messages && has("unreadable_messages"),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);
@@ -146,12 +147,15 @@ fn newer_classes_and_marks_are_off_unless_a_file_names_them() {
         deletions: false,
         deployments: false,
         swapped_disks: false,
+        unreadable_messages: false,
         ..drawn.classes
     };
     assert_eq!(without.classes, newer);
     assert_eq!(without.aims.iter().find_map(newer_mark), None);
     regression.newer =
-        ["rotting_disks", "deletions", "deployments", "swapped_disks", &mark].map(str::to_owned).to_vec();
+        ["rotting_disks", "deletions", "deployments", "swapped_disks", "unreadable_messages", &mark]
+            .map(str::to_owned)
+            .to_vec();
     assert_eq!(regression.plan(drawn.clone()), drawn);
 }
 

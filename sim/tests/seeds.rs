@@ -227,6 +227,16 @@ fn a_lost_dead_letter_is_caught() {
 }
 
 #[test]
+fn a_lost_unreadable_message_is_caught() {
+    let options = RunOptions { sabotage: Sabotage::LoseLetters, nodes: 3, ..RunOptions::of_seed("1") };
+    let classes = Classes { unreadable_messages: true, ..Classes::NONE };
+    let report = run_cluster(with_limits(with_classes(options, classes), &[]));
+    let is_found =
+        report.findings.iter().any(|finding| finding.detail.contains("were unreadable, and 0 are"));
+    assert!(is_found, "\n{report}");
+}
+
+#[test]
 fn a_lost_reminder_is_caught() {
     caught_in(Sabotage::LoseReminders, "everything_accounted", |options| {
         with_classes(options, Classes { updates: true, ..Classes::NONE })

@@ -84,11 +84,13 @@ pub enum Mark {
     Purges,
     /// The fences for quiet peers of an actor are on the disk, and the actor is about to forget these peers.
     ForgetsPeers,
+    /// A new leader reads its reminders in portions, and a portion has ended at a key that is a prefix of the next key.
+    ReadsPastPrefix,
 }
 
 impl Mark {
     /// Every rare event. New ones are added at the end, because an aimed fault names its event by the index here.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 39] = [
         Self::Votes,
         Self::Leads,
         Self::LeadsInJoint,
@@ -127,6 +129,7 @@ impl Mark {
         Self::ReplacesRows,
         Self::Purges,
         Self::ForgetsPeers,
+        Self::ReadsPastPrefix,
     ];
 }
 
@@ -157,6 +160,9 @@ pub trait Watcher: Send + Sync {
 
     /// The node has become the leader of the shard in this term, or still is.
     fn leads(&self, shard: ShardId, term: u64);
+
+    /// The node's replica of the shard has applied the committed entry with this index.
+    fn commits(&self, shard: ShardId, index: u64);
 
     /// Steps of these actors were refused, because they did not build on the current head (compare-and-set). Each actor
     /// was loaded too early, or ran on two nodes.

@@ -17,7 +17,7 @@ use gritmesh_runtime::{Reads, Token};
 
 use crate::delivery::PairName;
 use crate::error::ShardStateError;
-use crate::keys::ActorKey;
+use crate::keys::{self, ActorKey};
 use crate::page::ReadLimits;
 use crate::pending::{Backlog, first_pending, pending_pairs, pending_reminders};
 use crate::reminders::PendingReminder;
@@ -45,6 +45,8 @@ pub enum UnreadPage {
         rows: Vec<PendingReminder>,
         /// Whether no further page follows.
         are_last: bool,
+        /// Whether the last key of the previous page is a prefix of the first key of this page.
+        follows_prefix: bool,
     },
 }
 
@@ -68,8 +70,13 @@ impl Unread {
         }
         let (rows, next) = pending_reminders(disk, tokens, self.reminders.as_deref(), limit, limits)?;
         let are_last = next.is_none();
+        // A page begins at the last key of the previous page, followed by a zero byte.
+        let previous = self.reminders.as_deref().and_then(<[u8]>::split_last);
+        let follows_prefix = previous.zip(rows.first()).is_some_and(|((_, previous), first)| {
+            keys::reminder(&ActorKey::of(&first.actor), &first.name).starts_with(previous)
+        });
         self.reminders = next;
-        Ok(UnreadPage::Reminders { rows, are_last })
+        Ok(UnreadPage::Reminders { rows, are_last, follows_prefix })
     }
 
     /// The unacknowledged messages of a pair before the message `sequence`.

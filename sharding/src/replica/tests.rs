@@ -13,7 +13,7 @@ use gritmesh_testkit::SimulatedWorld;
 
 use super::world::calm::{simulate_calm, simulate_leaving_leader};
 use super::world::idle::simulate_idle;
-use super::world::life::{latency_of, play, simulate};
+use super::world::life::{latency_of, play, play_distant, simulate};
 use super::world::outdated::simulate_outdated_voter;
 use super::world::{Plan, World};
 use super::{ReplicaId, ReplicaLimits, ReplicaOptions, Role};
@@ -45,6 +45,11 @@ fn no_seed_violates_a_rule() {
         snapshots as u64 > seeds && removed as u64 > seeds / 2,
         "the simulation fetches snapshots and removes replicas often enough"
     );
+}
+
+#[test]
+fn distant_replicas_keep_the_rules() {
+    (0..20).for_each(|seed| assert_eq!(play_distant(seed), Ok(()), "seed {seed}"));
 }
 
 /// Regression test: removed voters elected a voter that had forgotten its commit index in a crash.

@@ -23,7 +23,7 @@ const SECONDS: u64 = 20;
 const PATIENCE: u64 = 60 * 60;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 14] = [
+const OF_NODES: [&str; 15] = [
     "flipped_bits",
     "lies",
     "names",
@@ -38,6 +38,7 @@ const OF_NODES: [&str; 14] = [
     "guests",
     "errands",
     "swapped_disks",
+    "unreadable_messages",
 ];
 
 pub(crate) struct Options {

@@ -1,4 +1,5 @@
-//! A message that its receiver refuses permanently becomes exactly one dead letter.
+//! A message that its receiver refuses permanently becomes exactly one dead letter. So does a message that its
+//! receiver cannot decode, after an operator has skipped it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use gritmesh_shard::DeadLetterRow;
 
 use super::found::Found;
 use crate::history::{History, ReplicaRows};
-use crate::workload::{REFUSES, SENDS_REFUSED_EVERY};
+use crate::workload::{REFUSES, SENDS_REFUSED_EVERY, SENDS_UNREADABLE_EVERY, UNREADABLE};
 
 const CODE: &str = "dead_letters_kept";
 
@@ -22,27 +23,32 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
     };
     let senders = final_state.actors.iter().filter(|(id, _)| id.starts_with(SENDERS));
     let steps = senders.flat_map(|(_, sender)| sender.ran.keys());
-    let sent = steps.filter(|number| number.is_multiple_of(SENDS_REFUSED_EVERY)).count();
+    let sent = |every: u64| steps.clone().filter(|number| number.is_multiple_of(every)).count();
+    let unreadable = if history.has_unreadable_messages { sent(SENDS_UNREADABLE_EVERY) } else { 0 };
     let mut shards: BTreeMap<u32, &ReplicaRows> = BTreeMap::new();
     for replica in &final_state.replicas {
         shards.entry(replica.shard).or_insert(replica);
     }
     let letters =
         shards.values().filter_map(|replica| replica.tables.get(&disk_tables::DEAD_LETTER)).flatten();
-    let kept = letters.filter(|(_, row)| is_expected(row)).count();
-    if kept != sent {
-        found(
-            CODE,
-            final_state.at,
-            format!("{sent} messages were refused for good, and {kept} are dead letters"),
-        );
+    for (method, sent, what) in
+        [(REFUSES, sent(SENDS_REFUSED_EVERY), "refused for good"), (UNREADABLE, unreadable, "unreadable")]
+    {
+        let kept = letters.clone().filter(|(_, row)| is_for(row, method)).count();
+        if kept != sent {
+            found(CODE, final_state.at, format!("{sent} messages were {what}, and {kept} are dead letters"));
+        }
     }
 }
 
-/// Whether a row is the dead letter of a message that the receiver always refuses. The simulator sends such
-/// messages on purpose.
+/// Whether a row is the dead letter of a message that the receiver always refuses or cannot decode. The simulator sends
+/// such messages on purpose.
 pub(crate) fn is_expected(row: &[u8]) -> bool {
-    DeadLetterRow::decode(row.to_vec()).is_ok_and(|letter| letter.method == REFUSES)
+    is_for(row, REFUSES) || is_for(row, UNREADABLE)
+}
+
+fn is_for(row: &[u8], method: &str) -> bool {
+    DeadLetterRow::decode(row.to_vec()).is_ok_and(|letter| letter.method == method)
 }
 
 #[cfg(test)]
@@ -79,6 +85,13 @@ mod tests {
     #[test]
     fn one_letter_for_each_message_is_clean() {
         story(3, 3).is_clean(check);
+    }
+
+    #[test]
+    fn a_lost_unreadable_message_is_found() {
+        let mut story = story(3, 3);
+        story.history.has_unreadable_messages = true;
+        story.is_broken(check, "3 messages were unreadable, and 0 are dead letters");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! During a planned departure and return of one node, with no other fault active, no call through another node
-//! ends as `Unknown`.
+//! ends as `Unknown`. During planned moves of shards between running nodes, no call at all does.
 //!
 //! After an unknown outcome, a client must find out whether its call ran. Nodes are replaced at every
 //! deployment, so a planned departure must not force clients to do that. A call may still be refused,
@@ -24,6 +24,16 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
                 );
                 found(CODE, end.at, detail);
             }
+        }
+    }
+    let is_in_move = |at| history.moves.iter().any(|period| period.contains(&at));
+    for (number, call) in history.calls.iter().enumerate().filter(|(_, call)| is_in_move(call.at)) {
+        for end in call.ends.iter().filter(|end| end.outcome == Err(FailureCode::Unknown)) {
+            let (through, actor) = (call.through, &call.actor);
+            let detail = format!(
+                "call {number} of {actor} through {through} ended with an unknown outcome in a planned move"
+            );
+            found(CODE, end.at, detail);
         }
     }
 }
@@ -58,6 +68,17 @@ mod tests {
         story.history.departures[0].in_time = false;
         story.failed("v0", DEPOSIT, 1_200, 1_400, FailureCode::Unknown);
         story.is_clean(check);
+    }
+
+    #[test]
+    fn a_doubt_during_a_planned_move_is_found() {
+        let mut story = Story::new();
+        story.history.moves.push(at(1_000)..at(5_000));
+        story.failed("v0", DEPOSIT, 900, 1_400, FailureCode::Unknown);
+        story.failed("v0", DEPOSIT, 1_200, 1_400, FailureCode::NotDelivered);
+        story.is_clean(check);
+        story.failed("v0", DEPOSIT, 1_200, 1_400, FailureCode::Unknown);
+        story.is_broken(check, "call 2 of v0 through n0 ended with an unknown outcome in a planned move");
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //! cancellation, and recurring ones fire as often as their policy says.
 //!
 //! If a wall clock jumps, it may never show the due time of a reminder. In such a run, the check reports only
-//! what no clock jump can explain, for example a one-shot reminder that fired twice.
+//! what no clock jump can explain, for example a one-shot reminder that fired twice. The alarms check each
+//! firing themselves, in all runs: it must lie on the reminder's grid, and must not be early by its node's clock.
 
 use gritmesh_actor::MisfirePolicy;
 

@@ -33,6 +33,9 @@ const MOMENTS: [&str; 4] = ["until", "text", "between", "node"];
 pub(super) struct Arguments {
     #[command(flatten)]
     run: OneRun,
+    /// The first 12 digits of the trace's hash, as in the report of a failure. Warns if this run has others
+    #[arg(long, value_name = "DIGITS")]
+    recorded: Option<String>,
     /// File for all events as text
     #[arg(long, value_name = "FILE", conflicts_with_all = MOMENTS)]
     trace: Option<PathBuf>,
@@ -51,10 +54,14 @@ pub(super) struct Arguments {
 }
 
 pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io::Result<u8> {
-    let mut options = match arguments.run.options() {
+    let (mut options, in_file) = match arguments.run.options() {
         Ok(options) => options,
         Err(error) => return refused(error, context),
     };
+    let recorded = arguments.recorded.as_deref().or(in_file.as_deref());
+    if recorded.is_some() && (arguments.step || arguments.moments.is_any()) {
+        show::difference(&run(options.again(TraceOptions::default())), recorded, context.log)?;
+    }
     if arguments.step {
         return step::step(&options, &arguments.moments, context);
     }
@@ -92,6 +99,7 @@ pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io:
     }
     edn.finish(context.log)?;
     show::speed(report.virtual_time, took, context.log)?;
+    show::difference(&report, recorded, context.log)?;
     Ok(report.verdict().exit_code())
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Arguments {
 const NOT_REPEATED: u8 = 13;
 
 pub(super) fn run_once(arguments: &Arguments, context: &mut CliContext<'_>) -> io::Result<u8> {
-    let options = match arguments.run.options() {
+    let (options, recorded) = match arguments.run.options() {
         Ok(options) => options,
         Err(error) => return refused(error, context),
     };
@@ -63,5 +63,6 @@ pub(super) fn run_once(arguments: &Arguments, context: &mut CliContext<'_>) -> i
     show::report(&report, &again, context.out)?;
     edn.finish(context.log)?;
     show::speed(report.virtual_time, took, context.log)?;
+    show::difference(&report, recorded.as_deref(), context.log)?;
     Ok(report.verdict().exit_code())
 }

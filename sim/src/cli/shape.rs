@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::options_file::{Overrides, read};
+use crate::options_file::{Overrides, read, recorded};
 use crate::run::{ChosenLimit, LimitChoice, RunOptions};
 
 /// Size limit of an options file, in bytes. A run of one day has a few thousand faults of about a hundred bytes
@@ -74,8 +74,8 @@ impl Shape {
 }
 
 impl OneRun {
-    /// The options of the selected run, or why they are invalid.
-    pub(super) fn options(&self) -> Result<RunOptions, String> {
+    /// The options of the selected run, and the fingerprint that its file has recorded. Or why they are invalid.
+    pub(super) fn options(&self) -> Result<(RunOptions, Option<String>), String> {
         let Shape { nodes, seconds, engines, shards, only_cluster, .. } = self.shape;
         match (&self.options, &self.seed) {
             (Some(file), _) => {
@@ -85,9 +85,9 @@ impl OneRun {
                 let overrides = Overrides { seed, nodes, shards, engines, seconds, limits };
                 let options = read(&text, &overrides)
                     .map_err(|error| format!("the options {file} cannot be used: {error}"))?;
-                Ok(RunOptions { file: Some(file.clone()), only_cluster, ..options })
+                Ok((RunOptions { file: Some(file.clone()), only_cluster, ..options }, recorded(&text)))
             }
-            (None, Some(seed)) => Ok(self.shape.options(seed.clone())),
+            (None, Some(seed)) => Ok((self.shape.options(seed.clone()), None)),
             (None, None) => Err("give --seed or --options".to_owned()),
         }
     }

@@ -33,6 +33,17 @@ pub(super) fn report(report: &Report, options: &RunOptions, out: &mut dyn Write)
     write!(out, "{report}")
 }
 
+/// Prints a warning if a run differs from the one whose fingerprint was recorded.
+pub(super) fn difference(report: &Report, recorded: Option<&str>, log: &mut dyn Write) -> io::Result<()> {
+    let fingerprint = report.fingerprint();
+    let Some(recorded) = recorded.filter(|recorded| *recorded != fingerprint) else { return Ok(()) };
+    writeln!(
+        log,
+        "warning: this is not the recorded run: its trace is {fingerprint}, and {recorded} was recorded. The build or \
+         the options differ. To see the recorded run, use the build that recorded it, with the same options."
+    )
+}
+
 /// Prints the speed of the simulation.
 pub(super) fn speed(virtual_time: Duration, took: Duration, log: &mut dyn Write) -> io::Result<()> {
     let ratio = virtual_time.as_secs_f64() / took.as_secs_f64().max(f64::EPSILON);

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::num::NonZero;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use clap::Args;
 
 use super::context::{CliContext, refused};
 use super::shape::OneRun;
+use crate::options::TraceOptions;
 use crate::options_file::save;
-use crate::run::{LimitChoice, RunOptions, Verdict, plan};
+use crate::run::{LimitChoice, RunOptions, Verdict, plan, run};
 use crate::shrink::{ShrinkProgress, shrink};
 
 #[derive(Debug, Args)]
@@ -33,18 +34,18 @@ pub(super) struct Arguments {
 
 pub(super) fn shrink_run(arguments: &Arguments, context: &mut CliContext<'_>) -> io::Result<u8> {
     let options = match arguments.run.options() {
-        Ok(options) => options,
+        Ok((options, _)) => options,
         Err(error) => return refused(error, context),
     };
     let cores = thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
     let jobs = arguments.jobs.map_or(cores, NonZero::from);
     let begun = (context.elapsed)();
     let limit = Duration::from_secs(60 * arguments.minutes);
-    let mut failed = None;
+    let mut failed: Option<io::Error> = None;
     let smallest = shrink(&options, jobs, &mut |ShrinkProgress { smallest, is_new, runs }| {
         let took = (context.elapsed)() - begun;
         let told = match is_new {
-            true => save(smallest, &arguments.output).and_then(|()| {
+            true => save(smallest, None, &arguments.output).and_then(|()| {
                 writeln!(context.log, "{:>4} s {runs:>5} runs: {}", took.as_secs(), size(smallest))
             }),
             false => Ok(()),
@@ -52,6 +53,7 @@ pub(super) fn shrink_run(arguments: &Arguments, context: &mut CliContext<'_>) ->
         failed = told.err();
         failed.is_none() && took < limit
     });
+    let failed = failed.or_else(|| record(smallest.as_ref()?, &arguments.output).err());
     let file = arguments.output.display();
     if let Some(error) = failed {
         return refused(format!("the run cannot be written to {file}: {error}"), context);
@@ -63,6 +65,12 @@ pub(super) fn shrink_run(arguments: &Arguments, context: &mut CliContext<'_>) ->
     write!(context.out, "{}", plan(&smallest))?;
     writeln!(context.out, "replay     gritmesh sim replay --options {file}")?;
     Ok(Verdict::Clean.exit_code())
+}
+
+/// Performs a run, and writes its options with its fingerprint.
+pub(super) fn record(options: &RunOptions, path: &Path) -> io::Result<()> {
+    let report = run(options.again(TraceOptions::default()));
+    save(options, Some(&report.fingerprint()), path)
 }
 
 /// Describes the size of a run.

@@ -96,6 +96,40 @@ fn the_command_that_repeats_a_run_quotes_its_seed() {
     assert!(report.replay_command.contains(r"--seed 'it'\''s' "), "{}", report.replay_command);
 }
 
+/// The start of the warning about a run that differs from the recorded one.
+const DIFFERS: &str = "warning: this is not the recorded run";
+
+fn small_run() -> RunOptions {
+    RunOptions { nodes: 1, duration: Duration::from_secs(1), only_cluster: true, ..RunOptions::of_seed("9") }
+}
+
+#[test]
+fn the_command_that_repeats_a_run_warns_of_another_run() {
+    let report = crate::run::run(small_run());
+    let command = format!("{} --only-cluster", report.replay_command.strip_prefix("gritmesh sim ").unwrap());
+    let (_, out, log) = sim(&command);
+    assert!(out.contains(report.trace_hash.to_hex().as_str()) && !log.contains(DIFFERS), "{out}{log}");
+    let other = command.replace("--seconds 1", "--seconds 2");
+    for words in [format!("{other} --until 1"), format!("{other} --step"), other] {
+        let (code, _, log) = sim(&words);
+        assert!(code == 0 && log.contains(DIFFERS), "{words}: {log}");
+    }
+}
+
+#[test]
+fn a_recorded_file_warns_of_another_run() {
+    let path = std::env::temp_dir().join(format!("gritmesh-recorded-{}", std::process::id()));
+    shrink::record(&small_run(), &path).unwrap();
+    for verb in ["run", "replay"] {
+        let command = format!("{verb} --options {} --only-cluster", path.display());
+        let (code, _, log) = sim(&command);
+        assert!(code == 0 && !log.contains(DIFFERS), "{log}");
+        let (code, _, log) = sim(&format!("{command} --seconds 2"));
+        assert!(code == 0 && log.contains(DIFFERS), "{log}");
+    }
+    std::fs::remove_file(&path).unwrap();
+}
+
 #[test]
 fn printed_options_repeat_the_run() {
     let shape = "--seed 9 --nodes 2 --seconds 1 --only-cluster";
@@ -238,6 +272,8 @@ fn what_is_not_given_is_drawn_by_the_seed() {
         })
         .collect();
     assert!(sizes.len() > 20, "{sizes:?}");
+    let nodes: std::collections::BTreeSet<u16> = sizes.iter().map(|size| size.0).collect();
+    assert!(nodes.into_iter().eq(1..=7), "{sizes:?}");
     let (code, out, _) = sim("run --seed 9 --nodes 2 --seconds 1 --only-cluster --shards 3 --engines 1");
     assert!(
         out.contains("\nseed       9 (2 nodes, 3 shards, 1 engines each, 1 s of faults)"),

@@ -9,8 +9,8 @@ use futures::channel::oneshot;
 use gritmesh_core::{Node, NodeOptions, StoredRecords, incarnation, stored_records};
 use gritmesh_runtime::{Batch, Environment, NodeInfo, TypesDigest};
 
-use super::Sim;
 use super::member::Boot;
+use super::{Sim, StartedNode};
 use crate::world::NodeIndex;
 
 /// Delay before a failed start is retried.
@@ -88,7 +88,8 @@ impl Sim {
             Some(name) => vec![format!("{name}:{}", address.port())],
             None => listed.map(|address| address.to_string()).collect(),
         };
-        let watcher = self.watcher.as_ref().map(|watcher| watcher(node, self.world.notes(node)));
+        let watched = StartedNode::default();
+        let watcher = self.watcher.as_ref().map(|it| it(node, self.world.notes(node), Arc::clone(&watched)));
         let handler_watch = self.handlers.as_ref().map(|handlers| handlers(self.world.notes(node)));
         let own_loader = self.builds.loader.as_ref().map(|loader| loader(node, self.world.notes(node)));
         let build_loader = own_loader.or_else(|| self.options.build_loader.clone());
@@ -105,6 +106,7 @@ impl Sim {
         };
         let started = Node::start(environment, info, stored_records, registry, options);
         let started = started.expect("the options of a simulated node are valid");
+        watched.get_or_init(|| Arc::downgrade(&started));
         self.world.attach(node, Arc::clone(&started) as _);
         self.members[usize::from(node.0)].node = Some(started);
         self.update_clients();

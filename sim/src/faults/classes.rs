@@ -64,6 +64,8 @@ pub struct Classes {
     pub errands: bool,
     #[serde(default)]
     pub swapped_disks: bool,
+    #[serde(default)]
+    pub unreadable_messages: bool,
 }
 
 impl Classes {
@@ -112,6 +114,7 @@ impl Classes {
             guests: on,
             errands: on,
             swapped_disks: on,
+            unreadable_messages: on,
         }
     }
 
@@ -175,6 +178,7 @@ impl Classes {
         classes.inventories = seed.child("inventories").rng().chance(0.4);
         classes.errands = seed.child("errands").rng().chance(0.35);
         classes.swapped_disks = seed.child("swapped disks").rng().chance(0.3);
+        classes.unreadable_messages = seed.child("unreadable messages").rng().chance(0.2);
         // Over slow links, every answer may come too late, so that nodes cannot found a cluster by host name. A run
         // therefore never has both classes.
         classes.slow_links &= !classes.names;

@@ -1,8 +1,8 @@
 //! Records which leases the nodes claim to hold, and which shards they claim to lead.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
-use gritmesh_core::{Mark, ObjectMark, Watcher};
+use gritmesh_core::{Mark, Node, ObjectMark, Watcher};
 use gritmesh_runtime::{ActorAddress, Instant, ShardId};
 use parking_lot::Mutex;
 
@@ -18,6 +18,8 @@ pub(crate) struct Claims {
     history: Arc<Mutex<History>>,
     node: NodeIndex,
     notes: TraceWriter,
+    /// The node of the process, once it has started.
+    started: Arc<OnceLock<Weak<Node>>>,
     /// The function that is called when a rare event happens in the process.
     reached: Box<Reached>,
     /// For each shard, the index of its newest lease in the history.
@@ -28,14 +30,25 @@ impl Claims {
     pub(crate) fn new(
         history: &Arc<Mutex<History>>,
         (node, notes): (NodeIndex, TraceWriter),
+        started: Arc<OnceLock<Weak<Node>>>,
         reached: Box<Reached>,
     ) -> Self {
-        Self { history: Arc::clone(history), node, notes, reached, spans: Mutex::default() }
+        history.lock().fired_unix_ms.remove(&node);
+        Self { history: Arc::clone(history), node, notes, started, reached, spans: Mutex::default() }
     }
 
     fn report_violation(&self, violation: Violation, detail: String) {
         let at = self.notes.note(&detail);
         self.history.lock().violations.push((at, violation, detail));
+    }
+
+    /// Records the node's time at a firing. The clock may be set back before the reminder's handler can read it.
+    fn record_firing(&self) {
+        let Some(node) = self.started.get().and_then(Weak::upgrade) else { return };
+        let now_unix_ms = node.unix_time().0;
+        let fired = &mut self.history.lock().fired_unix_ms;
+        let highest = fired.entry(self.node).or_default();
+        *highest = now_unix_ms.max(*highest);
     }
 
     /// Records that a lease is held until an instant. Returns whether the lease is new and not a renewal.
@@ -71,6 +84,10 @@ impl Watcher for Claims {
         }
     }
 
+    fn commits(&self, shard: ShardId, index: u64) {
+        self.notes.note_commit(shard, index);
+    }
+
     fn refuses_steps(&self, actors: &[ActorAddress]) {
         for actor in actors {
             self.report_violation(Violation::Refused, format!("{} refuses a step of {actor}", self.node));
@@ -85,6 +102,7 @@ impl Watcher for Claims {
             (history.bits_flip, history.answers_kept)
         };
         match mark {
+            Mark::Fires => self.record_firing(),
             Mark::FindsDamage if !bits_flip => {
                 let detail = format!("{} finds damage, although no bit has flipped{shard}", self.node);
                 self.report_violation(Violation::Damage, detail);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -24,6 +24,9 @@ pub(crate) const SECONDS: RangeInclusive<u64> = 1..=86_400;
 /// for each other.
 pub(crate) const LOAD_PERCENT: RangeInclusive<u64> = 1..=1000;
 
+/// The format of the files that this build writes and reads. Increase it when a key changes its meaning or is removed.
+pub(super) const FORMAT: i64 = 1;
+
 /// The first line of a file that the simulator has written.
 pub(super) const FIRST_LINE: &str =
     "# A run of the simulator. The seed determines every value that is missing here.";
@@ -38,6 +41,12 @@ pub enum OptionsFileError {
     /// The text is not valid TOML, has an unknown key, or has a value of the wrong type.
     #[error("{0}")]
     Form(#[from] toml::de::Error),
+    /// The file names a format that this build does not know.
+    #[error(
+        "the file has `format = {0}`, and this build reads only format {FORMAT}: use the build that wrote the file, \
+         or write a new one with `gritmesh sim run --seed SEED --print-options`"
+    )]
+    Format(String),
     /// A key in a table is unknown, or its value has the wrong type.
     #[error("[{table}]: {error}")]
     InTable {
@@ -92,10 +101,21 @@ pub struct Overrides {
     pub limits: Option<Vec<ChosenLimit>>,
 }
 
+/// The keys that tell where a file comes from. A file that is written by hand needs none of them.
+#[derive(Debug, Deserialize)]
+struct Origin {
+    format: Option<Value>,
+    recorded: Option<String>,
+}
+
 /// The contents of a file. All values are optional.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OptionsFile {
+    #[serde(rename = "format")]
+    _format: Option<IgnoredAny>,
+    #[serde(rename = "recorded")]
+    _recorded: Option<IgnoredAny>,
     seed: Option<Value>,
     nodes: Option<u64>,
     shards: Option<u64>,
@@ -119,9 +139,14 @@ struct OptionsFile {
 /// Reads the options of a run. Missing values are drawn from the seed.
 ///
 /// # Errors
-/// If the text is not valid TOML, if there is no seed, if an option is unknown or out of range, or if the
-/// plan cannot be carried out.
+/// If the text is not valid TOML, if it has another format, if there is no seed, if an option is unknown or out of
+/// range, or if the plan cannot be carried out.
 pub fn read(text: &str, overrides: &Overrides) -> Result<RunOptions, OptionsFileError> {
+    // The format comes first, because a file of another format may have unknown keys.
+    let Origin { format, .. } = toml::from_str(text)?;
+    if let Some(format) = format.filter(|format| format.as_integer() != Some(FORMAT)) {
+        return Err(OptionsFileError::Format(format.to_string()));
+    }
     let mut written: OptionsFile = toml::from_str(text)?;
     if text.starts_with(FIRST_LINE) && !text.contains(LAST_LINE) {
         return Err(OptionsFileError::CutShort);
@@ -158,10 +183,15 @@ pub fn read(text: &str, overrides: &Overrides) -> Result<RunOptions, OptionsFile
         limits,
         ..drawn
     };
-    let plan = written.plan(&options)?;
+    let plan = plan_of(written, &options)?;
     plan.check(options.nodes)?;
     options.plan = Some(plan);
     Ok(options)
+}
+
+/// The fingerprint of the run that a file has recorded, if it has one.
+pub(crate) fn recorded(text: &str) -> Option<String> {
+    toml::from_str::<Origin>(text).ok()?.recorded
 }
 
 /// A value as text, without quotes.
@@ -175,36 +205,34 @@ fn chosen(written: &BTreeMap<String, Value>) -> Result<Vec<ChosenLimit>, LimitEr
     limits.iter().try_for_each(ChosenLimit::check).map(|()| limits)
 }
 
-impl OptionsFile {
-    /// The plan that the seed draws, with the values of the file applied.
-    fn plan(self, options: &RunOptions) -> Result<Plan, OptionsFileError> {
-        let drawn = plan(options);
-        let allowed: Classes = merged("classes", Classes::ALL, self.classes.clone())?;
-        let classes: Classes = merged("classes", drawn.classes, self.classes)?;
-        let mut faults = self.schedule.iter().flatten().map(|planned| &planned.intervention);
-        let is_lost = |fault: &&Intervention| {
-            **fault != Intervention::Heal && fault.is_on(allowed) && !fault.is_on(classes)
-        };
-        if let Some(fault) = faults.find(is_lost) {
-            return Err(OptionsFileError::ClassIsOff(fault.clone()));
-        }
-        let seed = parse_seed(&options.seed).child("plan");
-        let drawn = Plan::of_classes(&seed, classes, options.nodes, options.duration);
-        let plan = Plan {
-            duration_micros: drawn.duration_micros,
-            classes,
-            scheduling: merged::<SchedulingFaults>("scheduling", drawn.scheduling, self.scheduling)?,
-            network: merged::<NetworkFaults>("network", drawn.network, self.network)?,
-            disk: merged::<DiskFaults>("disk", drawn.disk, self.disk)?,
-            drift_ppm_max: self.drift_ppm_max.unwrap_or(drawn.drift_ppm_max),
-            schedule: self.schedule.unwrap_or(drawn.schedule),
-            aims: self.aims.unwrap_or(drawn.aims),
-        };
-        let mut plan = plan.restricted_to(classes);
-        // The schedule may be out of order after manual edits.
-        plan.schedule.sort_by_key(|planned| planned.at_micros);
-        Ok(plan)
+/// The plan that the seed draws, with the values of the file applied.
+fn plan_of(written: OptionsFile, options: &RunOptions) -> Result<Plan, OptionsFileError> {
+    let drawn = plan(options);
+    let allowed: Classes = merged("classes", Classes::ALL, written.classes.clone())?;
+    let classes: Classes = merged("classes", drawn.classes, written.classes)?;
+    let mut faults = written.schedule.iter().flatten().map(|planned| &planned.intervention);
+    let is_lost = |fault: &&Intervention| {
+        **fault != Intervention::Heal && fault.is_on(allowed) && !fault.is_on(classes)
+    };
+    if let Some(fault) = faults.find(is_lost) {
+        return Err(OptionsFileError::ClassIsOff(fault.clone()));
     }
+    let seed = parse_seed(&options.seed).child("plan");
+    let drawn = Plan::of_classes(&seed, classes, options.nodes, options.duration);
+    let plan = Plan {
+        duration_micros: drawn.duration_micros,
+        classes,
+        scheduling: merged::<SchedulingFaults>("scheduling", drawn.scheduling, written.scheduling)?,
+        network: merged::<NetworkFaults>("network", drawn.network, written.network)?,
+        disk: merged::<DiskFaults>("disk", drawn.disk, written.disk)?,
+        drift_ppm_max: written.drift_ppm_max.unwrap_or(drawn.drift_ppm_max),
+        schedule: written.schedule.unwrap_or(drawn.schedule),
+        aims: written.aims.unwrap_or(drawn.aims),
+    };
+    let mut plan = plan.restricted_to(classes);
+    // The schedule may be out of order after manual edits.
+    plan.schedule.sort_by_key(|planned| planned.at_micros);
+    Ok(plan)
 }
 
 /// The drawn values, overridden by those of the file.

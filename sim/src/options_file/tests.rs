@@ -97,6 +97,19 @@ fn a_file_that_is_cut_short_is_refused() {
 }
 
 #[test]
+fn a_file_of_another_format_is_refused() {
+    let options = RunOptions::drawn("7");
+    for text in [options.to_toml(), options.to_short_toml()] {
+        // The unknown key does not hide the cause.
+        let newer = text.replace("\nformat = 1\n", "\nformat = 2\nracks = 3\n");
+        let error = read(&newer, &Overrides::default()).unwrap_err();
+        assert!(matches!(&error, OptionsFileError::Format(format) if format == "2"), "{error}");
+        assert!(error.to_string().contains("use the build that wrote the file"), "{error}");
+    }
+    assert!(refusal("format = \"one\"\nseed = 7").contains("`format = \"one\"`"));
+}
+
+#[test]
 fn a_planned_fault_is_ignored_only_if_the_file_says_so() {
     let has_stalls = |seed: &u32| crate::run::plan(&RunOptions::drawn(seed.to_string())).classes.stalls;
     let seed = (0..100).find(|seed| !has_stalls(seed)).unwrap();

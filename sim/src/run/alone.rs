@@ -37,6 +37,7 @@ const WORLDS: &[SmallWorld] = &[
     SmallWorld::new("members", 1, |seed| passed(gritmesh_membership::worlds::play, seed)),
     SmallWorld::new("member-cases", 1, gritmesh_membership::worlds::play_cases),
     SmallWorld::new("replicas", 8, gritmesh_sharding::worlds::play_replicas),
+    SmallWorld::new("distant-replicas", 2, gritmesh_sharding::worlds::play_distant_replicas),
     SmallWorld::new("replica-scripts", 1, |seed| {
         passed(gritmesh_sharding::worlds::play_replica_scripts, seed)
     }),

@@ -109,7 +109,7 @@ impl Phases<'_> {
     }
 
     /// Activates a build, and repeats the request until all carts run on this build. Returns whether they do.
-    fn must_deploy(&mut self, build: u64) -> bool {
+    pub(super) fn must_deploy(&mut self, build: u64) -> bool {
         let mut wrong = String::new();
         for attempt in 0..ACTIVATIONS_MAX {
             let through = attempt as u16 % self.sim.len();
@@ -162,7 +162,7 @@ impl Phases<'_> {
     }
 
     /// Pauses all carts, or resumes them if `reason` is `None`. Returns whether the request succeeded.
-    fn must_set_paused(&mut self, reason: Option<&str>) -> bool {
+    pub(super) fn must_set_paused(&mut self, reason: Option<&str>) -> bool {
         let mut wrong = String::new();
         for _ in 0..ATTEMPTS_MAX {
             let Some(node) = self.sim.node(0).cloned() else { return false };
@@ -185,7 +185,7 @@ impl Phases<'_> {
     }
 
     /// Calls every cart while the type is paused, and records a violation for each cart that answers.
-    fn must_be_paused(&mut self) {
+    pub(super) fn must_be_paused(&mut self) {
         for cart in 0..load::CARTS {
             let through = cart as u16 % self.sim.len();
             let Some(node) = self.sim.node(through).cloned() else { return };

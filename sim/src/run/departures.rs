@@ -46,7 +46,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Phases<'_> {
     /// Makes one node, or each node in turn, leave and return. Does nothing if the plan lacks the class `leaves`, or
-    /// has a class that damages data.
+    /// has a class that damages data. In some runs, shards then move between running nodes.
     pub(super) fn departure(&mut self, plan: &Plan, seed: &Seed) {
         let (nodes, mut rng) = (self.sim.len(), seed.rng());
         if nodes < 2 || !plan.classes.leaves || plan.classes.damages_data() {
@@ -66,6 +66,7 @@ impl Phases<'_> {
             }
             self.leave_and_return(NodeIndex((first + turn) % nodes), drains);
         }
+        self.move_shards(&seed.child("moves"));
     }
 
     fn leave_and_return(&mut self, leaver: NodeIndex, drains: bool) {
@@ -81,16 +82,21 @@ impl Phases<'_> {
             true => self.sim.drain_and_leave(leaver.0),
             false => self.sim.leave(leaver.0),
         }
-        self.call_others(leaver, GONE_LIMIT, &mut calls, |sim| !sim.world().is_running(leaver));
+        self.call_others(Some(leaver), GONE_LIMIT, &mut calls, |sim| !sim.world().is_running(leaver));
         let took = self.sim.now() - from;
         if took < IN_TIME {
             self.check_voters(leaver, keeps_replicas);
         }
-        self.call_others(leaver, AWAY, &mut calls, |_| false);
+        self.call_others(Some(leaver), AWAY, &mut calls, |_| false);
         self.sim.inject_failure(&Intervention::Return(leaver));
-        self.call_others(leaver, WHOLE_LIMIT, &mut calls, Sim::is_ready);
+        self.call_others(Some(leaver), WHOLE_LIMIT, &mut calls, Sim::is_ready);
         let departure = Departure { node: leaver, from, until: self.sim.now(), in_time: took < IN_TIME };
         self.history.lock().departures.push(departure);
+        self.await_calls(&calls);
+    }
+
+    /// Waits until the calls of [`Self::call_others`] have ended.
+    pub(super) fn await_calls(&mut self, calls: &[u64]) {
         let history = self.history.clone();
         let ended = |number: &u64| !history.lock().calls[*number as usize].ends.is_empty();
         self.sim.run_until(2 * TIMEOUT, |_| calls.iter().all(ended));
@@ -116,15 +122,15 @@ impl Phases<'_> {
     }
 
     /// Calls one actor after another through all nodes except `but`, until `is_enough` holds or `limit` has passed.
-    fn call_others(
+    pub(super) fn call_others(
         &mut self,
-        but: NodeIndex,
+        but: Option<NodeIndex>,
         limit: Duration,
         calls: &mut Vec<u64>,
         is_enough: impl Fn(&Sim) -> bool,
     ) {
         let end = self.sim.now() + limit;
-        let others: Vec<u16> = (0..self.sim.len()).filter(|node| *node != but.0).collect();
+        let others: Vec<u16> = (0..self.sim.len()).filter(|node| Some(NodeIndex(*node)) != but).collect();
         let members: Vec<(load::Kind, String)> = load::members().collect();
         while self.sim.now() < end && !is_enough(self.sim) {
             let turn = calls.len();

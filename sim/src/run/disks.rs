@@ -210,7 +210,7 @@ pub(super) fn left_behind(sim: &Sim) -> Option<String> {
 }
 
 /// Lists paused actors, and dead letters that the load does not cause on purpose. There must be none: the load has no
-/// unreadable messages, and no actor that always fails.
+/// actor that always fails.
 pub(super) fn given_up(replicas: &[ReplicaRows]) -> Vec<String> {
     const TABLES: [Table; 3] = [disk_tables::DEAD_LETTER, disk_tables::PAUSED, disk_tables::REMINDER];
     let mut found = Vec::new();

@@ -13,6 +13,7 @@ use gritmesh_runtime::Table;
 use super::disks;
 use super::phases::Phases;
 use super::quiesce::QUIESCE_LIMIT;
+use super::unreadable::is_unreadable;
 use crate::check::outside_messages_kept::complaint_in;
 use crate::cluster::describe::causes;
 use crate::history::ReplicaRows;
@@ -64,6 +65,8 @@ fn under_way(replicas: &[ReplicaRows], tables: &[Table]) -> BTreeSet<Row> {
         // Complaints do not count as pending work. They are messages that inventories refuse on purpose. A refused
         // complaint stays as a dead letter, or waits until its shard has room for another dead letter.
         let rows = rows.filter(|(_, row)| table != disk_tables::REMINDER || complaint_in(row).is_none());
+        // Unreadable messages wait until an operator skips them at the end of the run.
+        let rows = rows.filter(|(_, row)| table != disk_tables::OUTBOX || !is_unreadable(row));
         rows.map(|(key, value)| (replica.shard, table, key.to_vec(), value.to_vec())).collect()
     };
     replicas.iter().flat_map(|replica| tables.iter().flat_map(|table| of_table(replica, *table))).collect()

@@ -124,6 +124,7 @@ impl Phases<'_> {
         }
         self.cancel_reminders();
         self.drop_letters();
+        self.skip_unreadable();
         let until = self.sim.now() + QUIESCE_LIMIT;
         let bits_flip = self.history.lock().bits_flip;
         // If bits flip, a former member of a shard may keep its rows. A node keeps a damaged replica until a leader

@@ -16,6 +16,9 @@ use crate::history::{BuildMark, History};
 use crate::trace::Line;
 use crate::world::{PANIC, RunFinding, SPIN};
 
+/// Number of hexadecimal digits in the fingerprint of a run: short enough for a command line.
+const FINGERPRINT_DIGITS: usize = 12;
+
 /// The result of a run, and the events that led to it.
 #[derive(Debug)]
 pub struct Report {
@@ -117,6 +120,7 @@ impl Report {
             };
             *outcomes.entry(outcome).or_default() += 1;
         }
+        let trace_hash = sim.world().trace_hash();
         Self {
             seed: options.seed.clone(),
             nodes: options.nodes,
@@ -126,7 +130,7 @@ impl Report {
             faults_begin: aiming.begin().unwrap_or(Instant::ZERO),
             limits,
             findings,
-            trace_hash: sim.world().trace_hash(),
+            trace_hash,
             events: sim.world().trace_length(),
             virtual_time: sim.now() - Instant::ZERO,
             outcomes,
@@ -137,8 +141,13 @@ impl Report {
             },
             last_lines: sim.world().recent_lines(),
             captured_states,
-            replay_command: replay_command(options),
+            replay_command: format!("{} --recorded {}", replay_command(options), fingerprint(&trace_hash)),
         }
+    }
+
+    /// The first digits of the trace's hash. They tell this run from the run of the same seed in another build.
+    pub(crate) fn fingerprint(&self) -> String {
+        fingerprint(&self.trace_hash)
     }
 
     /// The kind of the worst finding.
@@ -150,6 +159,10 @@ impl Report {
         };
         self.findings.iter().map(of).max().unwrap_or(Verdict::Clean)
     }
+}
+
+fn fingerprint(trace_hash: &blake3::Hash) -> String {
+    trace_hash.to_hex()[..FINGERPRINT_DIGITS].to_owned()
 }
 
 fn replay_command(options: &RunOptions) -> String {

@@ -64,9 +64,9 @@ function namesIn(text) {
   return [...new Set(names)].slice(0, 8);
 }
 
-function follow_text(text) {
+function follow(text) {
   byId("text").value = text;
-  follow(text);
+  chosen.text = text.toLowerCase();
   requestAnimationFrame(draw);
 }
 
@@ -82,13 +82,16 @@ function fillFindings() {
   if (findings.length > FINDINGS_MAX) place.append(element("p", `and ${findings.length - FINDINGS_MAX} more, in the report`));
   const names = namesIn(findings.map((finding) => finding.text).join(" "));
   if (names.length) place.append("Follow: ");
-  for (const text of names) place.append(element("button", text, { className: "follow", onclick: () => follow_text(text) }));
+  for (const text of names) place.append(element("button", text, { className: "follow", onclick: () => follow(text) }));
 }
 
 function fillLegend() {
   const rows = [
-    ["→", "ink", "a message, from its sender to its receiver"], ["✖", "wrong", "a message that had not arrived by then"],
+    ["→", "ink", "a message, from its sender to its receiver"], ["✖", "wrong", "on an arrow: the message did not arrive"],
     ["●", "ink", "what clients and actors do"], ["◆", "mark", "a node leads a shard, holds a lease, or reaches something rare"],
+    ["■", "commit", "a commit: a replica applies an entry of its shard's log"],
+    ["✖", "wrong", "on a lane: a crash, a stall or a panic"], ["▲", "ink", "a process starts or resumes"],
+    ["⚡", "cut", "a fault of a disk, a clock or a link"],
     [" ", "down", "the node is down"], [" ", "stalled", "the node is stalled"],
     ["▌", "cut", "the node cannot reach some others"],
   ];
@@ -160,7 +163,7 @@ const KEYS = {
   Home: () => moveTo(0), End: () => moveTo(shown.length),
   "+": () => zoom(1.3), "=": () => zoom(1.3), "-": () => zoom(1 / 1.3),
   f: () => goTo(findings[0]?.at ?? data.until), n: () => findNext(1), N: () => findNext(-1),
-  "/": () => byId("text").focus(), Escape: () => follow_text(""),
+  "/": () => byId("text").focus(), Escape: () => follow(""),
 };
 
 function listen() {
@@ -190,7 +193,7 @@ function listen() {
     else moveTo(view.top + event.deltaY / view.row);
   };
   overview.onclick = (event) => moveTo((event.offsetY / overview.clientHeight) * shown.length - canvas.clientHeight / view.row / 2);
-  byId("text").oninput = (event) => follow_text(event.target.value);
+  byId("text").oninput = (event) => follow(event.target.value);
   byId("text").onkeydown = (event) => event.key === "Enter" && findNext(event.shiftKey ? -1 : 1);
   byId("scale").onchange = (event) => setScale(event.target.checked);
   byId("theme").onclick = () => setTheme(document.documentElement.dataset.theme === "dark" ? "light" : "dark");
@@ -212,5 +215,5 @@ fillPage();
 listen();
 arrange();
 // At first, the page follows a call, shard or operation that the first finding names.
-follow_text(namesIn(findings[0]?.text ?? "").find((name) => /^(call|shard|operation) /.test(name)) ?? "");
+follow(namesIn(findings[0]?.text ?? "").find((name) => /^(call|shard|operation) /.test(name)) ?? "");
 KEYS.f();

@@ -131,7 +131,11 @@ fn messages(lines: &[Line]) -> Vec<Message> {
 fn events(lines: &[Line]) -> Vec<Event> {
     let event = |line: &Line| {
         let kind = kind(line)?;
-        let text = line.note.as_deref().map_or_else(|| What(line).to_string(), str::to_owned);
+        let text = match (line.record.kind, line.record.numbers) {
+            // The square says that it is a commit, so the numbers fit next to a narrow lane.
+            (Kind::Committed, [shard, index]) => format!("shard {shard}, entry {index}"),
+            _ => line.note.as_deref().map_or_else(|| What(line).to_string(), str::to_owned),
+        };
         Some(Event(micros(line.record.at), line.record.node.map(|node| node.0), kind, text))
     };
     lines.iter().filter_map(event).collect()
@@ -154,6 +158,7 @@ fn kind(line: &Line) -> Option<&'static str> {
         }
         Kind::Vanished | Kind::Duplicated | Kind::Overtaken | Kind::Retransmitted => "network",
         Kind::Written | Kind::WriteDone => "disk",
+        Kind::Committed => "commit",
         Kind::Noted => of_note(line.note.as_deref().unwrap_or_default())?,
         Kind::LinkBlocked
         | Kind::Healed

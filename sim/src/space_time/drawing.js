@@ -10,8 +10,15 @@ const MARGIN = 14;
 const FONT = '12px system-ui, "DejaVu Sans", sans-serif';
 const SIGNS = { panic: "✖", down: "✖", up: "▲", mark: "◆", fault: "⚡" };
 
+// The height of a text next to a lane.
+const LINE = 14;
+
+// Each place has room for one text. The text with the lowest rank gets it.
+const RANKS = { marked: 0, fault: 1, span: 2, event: 3, message: 4 };
+
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 const y = (place) => HEAD + (place - view.top) * view.row;
+const isMarked = (item) => item === view.pointed || item === view.kept || isFound(item);
 
 // The lanes of the visible nodes, from left to right.
 function lanes(width) {
@@ -35,20 +42,22 @@ function prepared(element) {
 
 function draw() {
   const { pen, width, height } = prepared(canvas);
-  const all = { pen, width, height, ...lanes(width), hits: [], taken: new Set(), titles: [] };
-  const colours = ["ink", "paper", "faint", "edge", "lane", "wrong", "focus", "down", "stalled", "cut", "mark", "accent"];
+  const all = { pen, width, height, ...lanes(width), hits: [], labels: [] };
+  const colours = ["ink", "paper", "faint", "edge", "lane", "wrong", "focus", "down", "stalled", "cut", "mark", "commit", "accent"];
   all.colours = Object.fromEntries(colours.concat(data.classes).map((name) => [name, colour(name)]));
   pen.font = FONT;
   pen.textBaseline = "middle";
   const isVisible = (...places) => Math.max(...places) >= view.top - 3 && Math.min(...places) <= view.top + height / view.row + 3;
+  const messages = shown.messages.filter((message) => isVisible(...ends(message)));
+  const visible = shown.events.filter((event) => isVisible(event.place));
+  const events = visible.filter((event) => event.kind !== "finding");
+  // The arrows are faint only while the reader sees something that has the search text.
+  all.isFollowing = messages.some(isFound) || events.some(isFound);
   drawLanes(all);
-  // The texts of lasting conditions come first, because each place has room for only one text.
-  for (const { node, at, text, ink } of all.titles) label(all, node, at, text, ink, false);
-  for (const message of shown.messages) {
-    const [sent, arrived] = ends(message);
-    if (isVisible(sent, arrived)) drawMessage(all, message, sent, arrived);
-  }
-  for (const event of shown.events) if (isVisible(event.place)) drawEvent(all, event);
+  for (const message of messages) drawMessage(all, message, ...ends(message));
+  for (const event of events) drawEvent(all, event);
+  drawLabels(all);
+  for (const event of visible) if (event.kind === "finding") drawFinding(all, event);
   drawAxis(all);
   view.hits = all.hits;
   drawOverview(height);
@@ -72,13 +81,14 @@ function drawLanes(all) {
       const isCut = span.kind === "cut";
       pen.fillStyle = colours[span.kind];
       pen.fillRect(at - (isCut ? 7 : 10), from, isCut ? 3 : step - 4, until - from);
-      if (until - from > 20) all.titles.push({ node, at: from + 10, text: titleOf(span), ink: isCut ? colours.cut : colours.ink });
+      const ink = isCut ? colours.cut : colours.ink;
+      all.labels.push({ node, at: from + 10, until: until - LINE / 2, text: titleOf(span), ink, rank: RANKS.span });
     }
   }
 }
 
 function titleOf(span) {
-  if (span.kind === "cut") return `does not reach ${span.whom.map(name).join(", ")}`;
+  if (span.kind === "cut") return `no link to ${span.whom.map(name).join(", ")}`;
   return `${name(span.node)} is ${span.kind}`;
 }
 
@@ -94,18 +104,19 @@ function drawMessage(all, message, sent, arrived) {
   const wasLost = isLost(message);
   const [x1, y1, y2] = [x.get(message.from), y(sent), y(arrived)];
   const x2 = wasLost ? x1 + (x.get(message.to) - x1) * 0.4 : x.get(message.to);
-  const isMarked = message === view.pointed || message === view.kept || isFound(message);
   pen.strokeStyle = pen.fillStyle = wasLost ? colours.wrong : colours[data.classes[message.kind]];
-  pen.lineWidth = isMarked ? 3 : 1.2;
-  pen.globalAlpha = isFollowing && !isMarked ? 0.35 : 1;
+  pen.lineWidth = isMarked(message) ? 3 : 1.2;
+  pen.globalAlpha = all.isFollowing && !isMarked(message) ? 0.45 : 1;
   pen.setLineDash(wasLost || message.sent === null ? [5, 4] : []);
   line(pen, x1, y1, x2, y2);
   pen.setLineDash([]);
   if (wasLost) sign(pen, "✖", x2, y2);
   else arrowHead(pen, x1, y1, x2, y2);
   all.hits.push({ item: message, x1, y1, x2, y2 });
-  label(all, wasLost ? message.from : message.to, wasLost ? y1 : y2, describe(message), colours.faint, isMarked);
   pen.globalAlpha = 1;
+  const [node, at] = wasLost ? [message.from, y1] : [message.to, y2];
+  const rank = isMarked(message) ? RANKS.marked : RANKS.message;
+  all.labels.push({ node, at, text: describe(message), ink: colours.faint, rank });
 }
 
 function arrowHead(pen, x1, y1, x2, y2) {
@@ -123,29 +134,20 @@ function sign(pen, text, x, y) {
 }
 
 function drawEvent(all, event) {
-  const { pen, x, width, colours } = all;
-  const at = y(event.place);
-  const isMarked = event === view.pointed || event === view.kept || isFound(event);
-  const inks = { panic: "wrong", finding: "wrong", down: "wrong", mark: "mark", fault: "cut" };
+  const { pen, x, colours } = all;
+  const [node, at] = [event.node ?? [...x.keys()][0], y(event.place)];
+  if (node === undefined) return;
+  const place = x.get(node);
+  const inks = { panic: "wrong", down: "wrong", mark: "mark", commit: "commit", fault: "cut" };
   const ink = colours[inks[event.kind] ?? "ink"];
-  pen.fillStyle = pen.strokeStyle = ink;
-  if (event.kind === "finding") {
-    pen.lineWidth = 2;
-    line(pen, AXIS, at, width, at);
-  }
-  const node = event.node ?? [...x.keys()][0];
-  const place = x.get(node) ?? AXIS + MARGIN;
-  all.hits.push({ item: event, x1: place - 6, y1: at, x2: place + 60, y2: at });
-  if (event.kind === "finding") {
-    banner(all, event, at);
-    return;
-  }
-  pen.globalAlpha = isFollowing && !isMarked ? 0.45 : 1;
+  pen.fillStyle = ink;
   if (SIGNS[event.kind]) sign(pen, SIGNS[event.kind], place, at);
+  else if (event.kind === "commit") pen.fillRect(place - 4, at - 4, 8, 8);
   else dot(pen, place, at);
-  const text = event.node === null ? `the world: ${event.text}` : event.text;
-  label(all, node, at, text, ink, isMarked);
-  pen.globalAlpha = 1;
+  all.hits.push({ item: event, x1: place - 6, y1: at, x2: place + 60, y2: at });
+  const isFault = ["panic", "down", "up", "fault"].includes(event.kind);
+  const rank = isMarked(event) ? RANKS.marked : isFault ? RANKS.fault : RANKS.event;
+  all.labels.push({ node, at, text: event.node === null ? `the world: ${event.text}` : event.text, ink, rank });
 }
 
 function dot(pen, x, y) {
@@ -155,28 +157,34 @@ function dot(pen, x, y) {
 }
 
 // The text of a finding, across all lanes.
-function banner({ pen, width, colours }, finding, at) {
+function drawFinding({ pen, width, colours, hits }, finding) {
+  const at = y(finding.place);
   const text = shortened(pen, `✖ ${finding.code}: ${finding.text}`, width - AXIS - 2 * MARGIN);
   pen.fillStyle = colours.wrong;
   pen.fillRect(AXIS, at - 9, width, 18);
   pen.fillStyle = colours.paper;
   pen.fillText(text, AXIS + MARGIN, at);
+  hits.push({ item: finding, x1: AXIS, y1: at, x2: width, y2: at });
 }
 
-// Writes a text next to a lane, unless another text is already there.
-function label(all, node, at, text, ink, isMarked) {
-  const { pen, x, step, colours, taken } = all;
-  const [row, left] = [Math.round(at / 7), x.get(node) + 9];
-  const isTaken = [row - 1, row, row + 1].some((row) => taken.has(`${node} ${row}`));
-  if (left === undefined || at < HEAD || (isTaken && !isMarked)) return;
-  taken.add(`${node} ${row}`);
-  const short = shortened(pen, text, step - 22);
-  pen.fillStyle = isMarked ? colours.focus : colours.paper;
-  pen.globalAlpha *= isMarked ? 1 : 0.8;
-  pen.fillRect(left - 1, at - 7, pen.measureText(short).width + 3, 14);
-  pen.globalAlpha = Math.min(1, pen.globalAlpha / (isMarked ? 1 : 0.8));
-  pen.fillStyle = isMarked ? colours.ink : ink;
-  pen.fillText(short, left, at);
+// Writes the texts next to the lanes, on top of the arrows. A text with `until` may move down to a free place.
+function drawLabels({ pen, x, step, height, colours, labels }) {
+  const taken = new Map([...x.keys()].map((node) => [node, []]));
+  pen.strokeStyle = colours.paper;
+  pen.lineWidth = 4;
+  pen.lineJoin = "round";
+  for (let { node, at, until = at, text, ink, rank } of labels.sort((one, other) => one.rank - other.rank)) {
+    const isTaken = () => taken.get(node).some((other) => Math.abs(other - at) < LINE);
+    while (at <= until && isTaken()) at += 2;
+    if (at > until || at < HEAD || at > height) continue;
+    taken.get(node).push(at);
+    const [short, left] = [shortened(pen, text, step - 26), x.get(node) + 12];
+    pen.fillStyle = colours.focus;
+    if (rank === RANKS.marked) pen.fillRect(left - 2, at - LINE / 2, pen.measureText(short).width + 4, LINE);
+    else pen.strokeText(short, left, at);
+    pen.fillStyle = rank === RANKS.marked ? colours.ink : ink;
+    pen.fillText(short, left, at);
+  }
 }
 
 function shortened(pen, text, width) {

@@ -6,7 +6,8 @@
 const data = JSON.parse(document.getElementById("data").textContent);
 
 const KINDS = {
-  call: "calls", note: "actors", mark: "marks", fault: "faults", link: "connections", network: "losses", disk: "disks",
+  call: "calls", note: "actors", commit: "commits", mark: "marks", fault: "faults", link: "connections",
+  network: "losses", disk: "disks",
 };
 
 // The height of an arrow's start, in rows. It has no text, so it needs less room than the arrow's end.
@@ -17,7 +18,7 @@ const MICROS_PER_ROW = 100;
 
 const chosen = {
   classes: new Set(data.classes.keys()),
-  kinds: new Set(["call", "note", "mark", "fault"]),
+  kinds: new Set(["call", "note", "commit", "mark", "fault"]),
   nodes: new Set(Array.from({ length: data.nodes }, (_, node) => node)),
   text: "",
   trueTime: false,
@@ -68,14 +69,6 @@ function isShown(item) {
   }
   const always = item.kind === "panic" || item.kind === "down" || item.kind === "up";
   return (always || chosen.kinds.has(item.kind)) && (item.node === null || chosen.nodes.has(item.node));
-}
-
-// While the reader follows a text, all other items are faint.
-let isFollowing = false;
-
-function follow(text) {
-  chosen.text = text.toLowerCase();
-  isFollowing = events.some(isFound) || messages.some(isFound);
 }
 
 // Computes the position of every visible item.

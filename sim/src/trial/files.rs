@@ -23,7 +23,7 @@ pub(super) fn path(trial: &Trial, seed: &str, extension: &str) -> PathBuf {
 /// Writes the options of a run.
 pub(super) fn write_options(path: &Path, options: &RunOptions) -> io::Result<()> {
     create_folder(path)?;
-    save(options, path)
+    save(options, None, path)
 }
 
 /// Writes the HTML page that shows a failed run. Returns its path.

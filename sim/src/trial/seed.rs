@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_actor::HandlerWatch;
-use gritmesh_core::{Catalog, NodeOptions};
+use gritmesh_core::{Catalog, NodeOptions, Watcher};
 use gritmesh_runtime::{Instant, TrafficClass, panic_message};
 
+use super::commits::Commits;
 use super::definition::Trial;
 use super::handlers::{Handlers, NodeHandlers};
 use crate::cluster::Sim;
@@ -207,6 +208,7 @@ fn start(trial: &Trial, options: &RunOptions, trace: TraceOptions, handlers: &Ar
         .nodes(options.nodes)
         .builds(builds)
         .node_options(node_options)
+        .watched(|_, notes, _| Arc::new(Commits(notes)) as Arc<dyn Watcher>)
         .handlers_watched(Some(Arc::new(handler_watch)))
         .world(world)
         .start();

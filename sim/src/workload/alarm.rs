@@ -78,6 +78,7 @@ impl Alarm {
     async fn ring(&mut self, number: u64, ctx: &mut Context<'_>) -> Result<(), Refusal> {
         let now = ctx.unix_time().0;
         if let Some(ring) = self.rings.get_mut(&number) {
+            check_firing(number, ring, ctx)?;
             ring.count += 1;
             ring.last_unix_ms = now;
             ring.early += u32::from(ring.count > ring.times_due(now));
@@ -161,5 +162,103 @@ impl Alarm {
             ring.cancelled_unix_ms.get_or_insert_with(|| ctx.unix_time().0);
         }
         Ok(())
+    }
+}
+
+/// Reports a firing whose due time is not on the reminder's grid, or has not come yet by the node's own clock. Both
+/// rules also hold if clocks jump.
+fn check_firing(number: u64, ring: &ReminderRecord, ctx: &Context<'_>) -> Result<(), Refusal> {
+    let Some(observer) = ctx.resource::<Observer>() else { return Ok(()) };
+    // A recurring reminder is listed with the due time of this firing. Any other reminder has only one due time.
+    let name = number.to_string();
+    let listed = ctx.reminders()?.into_iter().find(|info| info.name == name);
+    let due = listed.map_or(ring.due_unix_ms, |info| info.due_unix_ms);
+    // The clock may have been set back while the firing waited in the mailbox.
+    let shown = ctx.unix_time().0.max(observer.fired_unix_ms());
+    let wrong = if !ring.is_on_grid(due) {
+        format!("for {due} ms, which is not one of its due times")
+    } else if shown < due {
+        format!("{} ms early by the clock of its node", due - shown)
+    } else {
+        return Ok(());
+    };
+    let detail = format!("reminder {number} of {} fires {wrong}: {ring:?}", ctx.address());
+    observer.report_violation(Violation::Early, detail);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+
+    use super::super::registry;
+    use super::*;
+    use crate::cluster::Sim;
+    use crate::history::History;
+    use crate::world::NodeIndex;
+
+    /// A reminder that neither fails, nor calls another actor, nor cancels itself.
+    const NUMBER: u64 = 1;
+
+    /// One node in a run whose clocks jump.
+    fn start() -> (Sim, Arc<Mutex<History>>) {
+        let history = Arc::new(Mutex::new(History { clocks_jump: true, ..History::new(1) }));
+        let shared = Arc::clone(&history);
+        let of_node = move |node, notes| registry(&shared, (node, 0), notes);
+        (Sim::new(1).nodes(1).register::<Shifted>().registry(of_node).start(), history)
+    }
+
+    fn violations(history: &Mutex<History>) -> String {
+        let found = std::mem::take(&mut history.lock().violations);
+        found.into_iter().map(|(_, kind, detail)| format!("{kind:?}: {detail}")).collect()
+    }
+
+    #[test]
+    fn an_early_firing_is_found_unless_the_clock_was_set_back_after_it() {
+        let (mut sim, history) = start();
+        let alarm = sim.actor::<Alarm>("a0");
+        let ring = ReminderRecord::new(1_000, Some(60_000), MisfirePolicy::Once);
+        let (_, due) = sim.block_on(async { alarm.set(NUMBER, ring).await }).unwrap().unwrap();
+        sim.advance(Duration::from_secs(2));
+        assert_eq!(violations(&history), "");
+        sim.block_on(async { alarm.ring(NUMBER).await }).unwrap().unwrap();
+        let found = violations(&history);
+        assert!(found.starts_with("Early") && found.contains("early by the clock of its node"), "{found}");
+        history.lock().fired_unix_ms.insert(NodeIndex(0), due + 60_000);
+        sim.block_on(async { alarm.ring(NUMBER).await }).unwrap().unwrap();
+        assert_eq!(violations(&history), "");
+    }
+
+    /// Checks its firings against a grid that differs from its schedule by a millisecond.
+    #[actor(crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    struct Shifted {
+        due_unix_ms: u64,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Shifted {
+        async fn begin(&mut self, ctx: &mut Context<'_>) -> Result<(), Refusal> {
+            self.due_unix_ms = ctx.unix_time().0;
+            let schedule = Schedule::at(UnixTime(self.due_unix_ms + 1)).every(Duration::from_secs(1));
+            Ok(ctx.remind(&NUMBER.to_string(), schedule, ctx.this::<Self>().fire())?)
+        }
+
+        async fn fire(&mut self, ctx: &mut Context<'_>) -> Result<(), Refusal> {
+            let ring = ReminderRecord::new(self.due_unix_ms, Some(1_000), MisfirePolicy::Once);
+            check_firing(NUMBER, &ring, ctx)
+        }
+    }
+
+    #[test]
+    fn a_firing_beside_the_grid_is_found() {
+        let (mut sim, history) = start();
+        let shifted = sim.actor::<Shifted>("s");
+        sim.block_on(async { shifted.begin().await }).unwrap().unwrap();
+        sim.advance(Duration::from_secs(1));
+        let found = violations(&history);
+        assert!(found.contains("which is not one of its due times"), "{found}");
     }
 }

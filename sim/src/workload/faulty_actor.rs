@@ -21,6 +21,12 @@ pub(crate) const SENDS_REFUSED_EVERY: u64 = 5;
 /// The method that refuses every message.
 pub(crate) const REFUSES: &str = "refuse";
 
+/// In some runs, every n-th call of the method `attempt` sends a message that its receiver cannot decode.
+pub(crate) const SENDS_UNREADABLE_EVERY: u64 = 7;
+
+/// The method whose messages cannot be decoded.
+pub(crate) const UNREADABLE: &str = "parse";
+
 /// The delay of the reminder that the method `attempt` sets.
 const LATER: Duration = Duration::from_millis(300);
 
@@ -56,6 +62,12 @@ impl FaultyActor {
         if number.is_multiple_of(SENDS_REFUSED_EVERY) {
             ctx.actor::<Self>("f1").refuse().send()?;
         }
+        if number.is_multiple_of(SENDS_UNREADABLE_EVERY)
+            && ctx.resource::<Observer>().is_some_and(|observer| observer.has_unreadable_messages())
+        {
+            // The receiver gets no other messages, because they would wait behind this one.
+            ctx.actor::<misfit::Misfit>("f2").parse(number.to_string()).send()?;
+        }
         if millis > 0 {
             ctx.sleep(Duration::from_millis(millis)).await;
         }
@@ -83,6 +95,11 @@ impl FaultyActor {
         Err(Refusal::Requested)
     }
 
+    /// Never runs, because its senders pass a text instead of the number.
+    async fn parse(&mut self, number: u64) {
+        count(&mut self.ran, number);
+    }
+
     /// Counts the calls that one reminder of an alarm makes.
     async fn tally(&mut self, alarm: String, reminder: u64) -> u64 {
         let tally = self.tallies.entry((alarm, reminder)).or_default();
@@ -93,5 +110,24 @@ impl FaultyActor {
     #[query]
     fn ran(&self) -> Ran {
         self.ran.clone()
+    }
+}
+
+mod misfit {
+    use gritmesh_actor::{actor, handlers};
+    use serde::{Deserialize, Serialize};
+
+    /// A faulty actor as the senders of unreadable messages declare it. No node registers this type.
+    #[actor(name = "fickle", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(crate) struct Misfit {
+        text: String,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Misfit {
+        async fn parse(&mut self, text: String) {
+            self.text = text;
+        }
     }
 }

@@ -59,6 +59,16 @@ impl Observer {
         self.notes.now() - Instant::ZERO >= self.history.lock().answers_kept
     }
 
+    /// The highest time that the clock of this process has shown when it fired a reminder.
+    pub(super) fn fired_unix_ms(&self) -> u64 {
+        self.history.lock().fired_unix_ms.get(&self.node).copied().unwrap_or(0)
+    }
+
+    /// Whether the run has messages whose arguments no build can decode.
+    pub(super) fn has_unreadable_messages(&self) -> bool {
+        self.history.lock().has_unreadable_messages
+    }
+
     /// Counts a rare event.
     pub(super) fn reach(&self, mark: BuildMark) {
         self.history.lock().reach(mark);

@@ -187,3 +187,34 @@ impl Shelf {
         Ok(())
     }
 }
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A shelf whose collections can lose what it has stored.
+    #[actor(volatile, crate = gritmesh_actor)]
+    #[derive(Default)]
+    pub(crate) struct CarelessShelf {
+        shelf: Shelf,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl CarelessShelf {
+        /// Writes to each collection. With `loses`, only the models keep the data.
+        async fn fill(&mut self, loses: bool) -> Result<(), Refusal> {
+            self.shelf.change(6)?;
+            if loses {
+                self.shelf.map.clear()?;
+                self.shelf.list.clear()?;
+                self.shelf.blob.clear()?;
+                self.shelf.index.clear()?;
+            }
+            Ok(())
+        }
+
+        async fn compare(&mut self, ctx: &mut Context<'_>) -> Result<(), Refusal> {
+            Ok(self.shelf.compare(ctx)?)
+        }
+    }
+}

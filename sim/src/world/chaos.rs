@@ -241,6 +241,7 @@ impl World {
         state.record(Kind::Killed, Some(node), None, [u64::from(reason == LossReason::Closed), 0]);
         let host = state.host_mut(node);
         (host.running, host.stalled) = (false, false);
+        host.resources.end_process();
         let handler = host.handler.take();
         let futures = host.tasks.take_futures();
         let mut held = std::mem::take(&mut host.held);

@@ -194,6 +194,8 @@ impl Reads for Handle {
 struct Fixed {
     handle: Handle,
     records: Arc<Records>,
+    /// Counts the open snapshots of the process.
+    _count: Arc<()>,
 }
 
 impl Reads for Fixed {
@@ -254,7 +256,8 @@ impl Disk for Handle {
         if !state.is_current(self.process) {
             return Err(DiskError::Closed);
         }
-        let records = Arc::clone(state.host(self.process.node).disk.tables.now());
-        Ok(Arc::new(Fixed { handle: self.clone(), records }))
+        let host = state.host(self.process.node);
+        let (records, count) = (Arc::clone(host.disk.tables.now()), Arc::clone(&host.resources.snapshots));
+        Ok(Arc::new(Fixed { handle: self.clone(), records, _count: count }))
     }
 }

@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use gritmesh_runtime::Instant;
 
-use super::node::Process;
+use super::node::{NodeIndex, Process};
 use crate::network::occurrence::NetworkOccurrence;
 
 /// An event at a point of virtual time.
@@ -67,6 +67,12 @@ impl Queue {
         (entry.key().0 <= now).then(|| entry.remove())
     }
 
+    /// The number of pending ends of sleeps on a node.
+    pub(crate) fn timers(&self, node: NodeIndex) -> usize {
+        let is_timer = |event: &&Event| matches!(event, Event::Wake { process, .. } if process.node == node);
+        self.events.values().filter(is_timer).count()
+    }
+
     /// Removes all events of one process, in order.
     #[must_use]
     pub(crate) fn remove_owned_by(&mut self, process: Process) -> Vec<Event> {
@@ -80,7 +86,6 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::node::NodeIndex;
 
     fn done(node: u16) -> Event {
         Event::DiskDone { process: Process { node: NodeIndex(node), life: 0 } }

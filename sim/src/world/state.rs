@@ -13,6 +13,7 @@ use super::executor::{ExecutorState, HostTasks, TaskKey, Woken};
 use super::finding::RunFinding;
 use super::node::{NodeIndex, Process};
 use super::queue::{Event, Queue};
+use super::resources::HostResources;
 use crate::network::endpoint::Endpoint;
 use crate::network::report::Report;
 use crate::network::state::NetworkState;
@@ -45,6 +46,8 @@ impl Shared {
 pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
     pub(crate) process: Process,
+    /// Counts the handles of the process.
+    pub(super) _count: Arc<()>,
 }
 
 impl Handle {
@@ -79,6 +82,7 @@ pub(crate) struct Host {
     pub(crate) disk: HostDisk,
     pub(crate) endpoint: Endpoint,
     pub(crate) handler: Option<Arc<dyn NetworkHandler>>,
+    pub(crate) resources: HostResources,
     pub(crate) seed: Seed,
     /// How many of a million gossip frames from this node are false.
     pub(crate) lies_per_million: u32,

@@ -3,11 +3,12 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use gritmesh_runtime::{ActorAddress, Instant, Table};
+use gritmesh_runtime::{ActorAddress, Instant, ShardId, Table};
 
 use super::finding::PANIC;
 use super::node::NodeIndex;
 use super::state::Shared;
+use crate::trace::Kind;
 
 /// Writes notes about one node into the trace, for the clients and actors of a test that report what they saw. The
 /// production code of a node has no access to it.
@@ -32,6 +33,12 @@ impl TraceWriter {
         let now = state.now;
         state.trace.note(now, Some(self.node), text);
         now
+    }
+
+    /// Adds a line to the trace: the node has applied a committed entry of a shard's log.
+    pub(crate) fn note_commit(&self, shard: ShardId, index: u64) {
+        let Some(world) = self.world.upgrade() else { return };
+        world.lock().record(Kind::Committed, Some(self.node), None, [u64::from(shard.0), index]);
     }
 
     /// Adds the panic of an actor's handler to the findings.

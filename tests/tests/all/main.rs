@@ -2,11 +2,13 @@
 //!
 //! * `tidy`: rules about the source that no compiler checks
 //! * `docs`: the commands in the documents exist and work
+//! * `browser`: the page that shows a simulated run, in Chromium
 //! * `conformance`: the contract of a network, over sockets and in the simulator
 //! * `real`: real processes, with signals, ports and files
 
 #![expect(clippy::unwrap_used, reason = "tests fail by panicking, also in shared functions")]
 
+mod browser;
 mod conformance;
 mod docs;
 mod process;

@@ -178,8 +178,15 @@ pub(crate) enum Metric {
     Damaged,
     /// A damaged object was restored from a peer.
     Repaired,
-    /// This many commands of the log were applied. Refused ones are not counted.
-    Committed(u64),
+    /// A replica has applied a committed entry of its log.
+    Committed {
+        /// The shard whose log has the entry.
+        shard: ShardId,
+        /// The index of the entry.
+        index: u64,
+        /// The number of its commands. Refused ones are not counted.
+        commands: u64,
+    },
     /// The replicas refused steps of these actors, because each step was not based on its actor's current head.
     Refused(Vec<ActorAddress>),
     /// Expired answers of calls with idempotency keys were removed.

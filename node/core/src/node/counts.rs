@@ -43,8 +43,9 @@ pub(super) fn count(node: &Node, counted: Metric) {
         Metric::MalformedConsensus => &metrics.malformed,
         Metric::BadTransfer => &metrics.bad_transfers,
         Metric::Led => &metrics.leaderships_won,
-        Metric::Committed(steps) => {
-            metrics.committed.inc_by(steps);
+        Metric::Committed { shard, index, commands } => {
+            node.options.watcher.iter().for_each(|watcher| watcher.commits(shard, index));
+            metrics.committed.inc_by(commands);
             return;
         }
         Metric::Forgotten(answers) => {

@@ -165,7 +165,8 @@ impl Shard {
         }
         self.outputs.iter_mut().for_each(|outputs| outputs.handle_applied(index));
         let committed = applied.outcomes.iter().filter(|outcome| !matches!(outcome, Outcome::Refused { .. }));
-        context.out.push(Effect::Count(Metric::Committed(committed.count() as u64)));
+        let commands = committed.count() as u64;
+        context.out.push(Effect::Count(Metric::Committed { shard: self.id, index, commands }));
         if !refused.is_empty() {
             context.out.push(Effect::Count(Metric::Refused(refused)));
         }

@@ -14,7 +14,9 @@ use gritmesh_shard::{
 };
 
 use crate::engine::context::Context;
+use crate::engine::effect::Effect;
 use crate::engine::recovery::rows_worth;
+use crate::watcher::Mark;
 use cuts::PlannedCuts;
 
 /// The pending messages and reminders of a shard that is served here.
@@ -163,7 +165,10 @@ impl Outputs {
                 shared.recovery.spend(pairs.len());
                 self.delivery.add_backlog(now, pairs, &mut shared.deliveries);
             }
-            UnreadPage::Reminders { rows, are_last } => {
+            UnreadPage::Reminders { rows, are_last, follows_prefix } => {
+                if follows_prefix {
+                    context.out.push(Effect::Reach(shard, Mark::ReadsPastPrefix));
+                }
                 shared.recovery.spend(rows.iter().map(|it| rows_worth(it.row.arguments.len())).sum());
                 if !rows.is_empty() {
                     shared.recovery.read_reminders(shard);

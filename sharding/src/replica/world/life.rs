@@ -11,9 +11,16 @@ use super::recovery::recover;
 use super::{Plan, World};
 use crate::replica::ReplicaLimits;
 
+/// The greatest latency of one direction of a link at which a shard must make progress.
+const LIVE_LATENCY_MAX: Duration = Duration::from_millis(90);
+
+/// The greatest latency of one direction of a link during faults. A round trip can then take as long as the election
+/// timeout, so that no leader can hold a lease.
+const LATENCY_MAX: Duration = Duration::from_millis(300);
+
 /// Maximum additional latency of messages, by seed. Half of the seeds simulate a local network.
 pub(in crate::replica) fn latency_of(seed: u64) -> Duration {
-    Duration::from_millis([0, 0, 20, 90][(seed % 4) as usize])
+    [Duration::ZERO, Duration::ZERO, Duration::from_millis(20), LIVE_LATENCY_MAX][(seed % 4) as usize]
 }
 
 /// Simulates one shard on five nodes.
@@ -22,10 +29,38 @@ pub(in crate::replica) fn latency_of(seed: u64) -> Duration {
 /// Describes the violation: two leaders in one term, two leases at once, a lost acknowledged command, or replicas
 /// that do not converge.
 pub fn play(seed: u64) -> Result<(), String> {
-    let draw = |place: u32, of: u64| (seed >> (4 * place)) % of;
+    let mut world = simulate_drawn(seed, latency_of(seed), None);
+    if world.timeline.violations.is_empty() {
+        match digit(seed, 10, 4) {
+            1 => world = simulate_outdated_voter(seed),
+            2 => world = simulate_calm(seed),
+            3 => world = simulate_leaving_leader(seed),
+            _ => world = simulate_idle(seed),
+        }
+    }
+    world.timeline.result().map_err(|wrong| format!("{wrong}; {}", world.describe()))
+}
+
+/// Simulates one shard on five nodes whose links take up to 300 ms in each direction during the faults.
+///
+/// # Errors
+/// Describes the violation, as [`play`] does.
+pub fn play_distant(seed: u64) -> Result<(), String> {
+    let world = simulate_drawn(seed, LIVE_LATENCY_MAX, Some(LATENCY_MAX));
+    world.timeline.result().map_err(|wrong| format!("{wrong}; {}", world.describe()))
+}
+
+/// A number below `of`, which follows from the seed's hexadecimal digits from `place` on.
+const fn digit(seed: u64, place: u32, of: u64) -> u64 {
+    (seed >> (4 * place)) % of
+}
+
+/// Simulates a shard with the limits and faults that the seed draws.
+fn simulate_drawn(seed: u64, latency: Duration, latency_in_chaos: Option<Duration>) -> World {
+    let draw = |place: u32, of: u64| digit(seed, place, of);
     let kept_entries = [40, 40, 1000][draw(1, 3) as usize];
     let limits = ReplicaLimits { kept_entries, ..Plan::default().limits };
-    let (latency, is_narrow) = (latency_of(seed), draw(6, 3) == 2);
+    let is_narrow = draw(6, 3) == 2;
     let limits = match is_narrow {
         // With these limits a follower needs many messages to catch up.
         true => ReplicaLimits { message_bytes: 500, inflight: 2, caught_up_entries: 40, ..limits },
@@ -52,6 +87,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         },
         limits,
         latency,
+        latency_in_chaos,
         // A follower falls many entries behind during a fetch of one second, and the log must still have them
         // afterwards. So only runs with a high `kept_entries` have such slow fetches.
         fetch: match is_narrow && kept_entries >= 1000 {
@@ -70,15 +106,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     if world.timeline.violations.is_empty() {
         check_transfer(&mut world);
     }
-    if world.timeline.violations.is_empty() {
-        match draw(10, 4) {
-            1 => world = simulate_outdated_voter(seed),
-            2 => world = simulate_calm(seed),
-            3 => world = simulate_leaving_leader(seed),
-            _ => world = simulate_idle(seed),
-        }
-    }
-    world.timeline.result().map_err(|wrong| format!("{wrong}; {}", world.describe()))
+    world
 }
 
 /// Lets the shard grow to three replicas, causes faults, and checks that it recovers.

@@ -30,6 +30,8 @@ pub(in crate::replica) struct Plan {
     /// Maximum latency of a link, in addition to that of a local network. Each direction of a link has its
     /// own random latency.
     pub(in crate::replica) latency: Duration,
+    /// If set, it replaces `latency` while there are faults.
+    pub(in crate::replica) latency_in_chaos: Option<Duration>,
     /// Maximum time that a replica takes to fetch a snapshot.
     pub(in crate::replica) fetch: Duration,
     /// The only node whose disk damages records. If it is set, the run never shrinks the shard to a single
@@ -54,6 +56,7 @@ impl Default for Plan {
             drift_ppm: 500,
             loss: 0.01,
             latency: Duration::ZERO,
+            latency_in_chaos: None,
             fetch: Duration::from_millis(200),
             bad_disk: None,
         }

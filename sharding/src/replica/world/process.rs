@@ -264,7 +264,8 @@ impl World {
 
     /// The constant part of a link's latency.
     pub(super) fn latency(&self, from: usize, to: usize) -> u64 {
-        let most = u64::try_from(self.plan.latency.as_nanos()).expect("the latency fits into 64 bits");
+        let most = self.plan.latency_in_chaos.filter(|_| self.plan.chaos).unwrap_or(self.plan.latency);
+        let most = u64::try_from(most.as_nanos()).expect("the latency fits into 64 bits");
         self.seed.child(&format!("latency {from} {to}")).rng().below(most + 1)
     }
 

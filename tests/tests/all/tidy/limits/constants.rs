@@ -162,6 +162,8 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("sharding/src/placement/world/episodes.rs", "AWAY_MAX_MS"),
             ("sharding/src/placement/world/episodes.rs", "MOVE_TIME"),
             ("sharding/src/replica/world/calm.rs", "PATIENCE"),
+            ("sharding/src/replica/world/life.rs", "LIVE_LATENCY_MAX"),
+            ("sharding/src/replica/world/life.rs", "LATENCY_MAX"),
         ],
     },
     Constants {

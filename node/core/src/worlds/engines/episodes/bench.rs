@@ -281,7 +281,7 @@ impl Bench {
             {
                 panic!("node {node} cannot use a chunk")
             }
-            Effect::Count(Metric::Committed(_)) | Effect::Reach(..) | Effect::Lease { .. } => {}
+            Effect::Count(Metric::Committed { .. }) | Effect::Reach(..) | Effect::Lease { .. } => {}
             other => self.sites[node].effects.push(other),
         }
     }
