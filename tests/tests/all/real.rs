@@ -9,6 +9,7 @@ mod bad_starts;
 mod bank;
 mod clock;
 mod command_line;
+mod copying;
 mod damage;
 mod demo;
 mod deployments;
