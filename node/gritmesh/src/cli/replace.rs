@@ -107,10 +107,11 @@ fn missing_copies(status: &RedundancyStatus) -> ApiError {
     error
 }
 
+/// The nodes find missing copies while they work, so the size is not that of the whole repair.
 fn progress(status: &RedundancyStatus) -> String {
     let waits_for = one_row(&status.waits_for.join("; "));
     match status.left_bytes {
         0 => format!("waiting for {waits_for}"),
-        bytes => format!("waiting for {waits_for}; about {} left", size(bytes)),
+        bytes => format!("waiting for {waits_for}; about {} known to be missing so far", size(bytes)),
     }
 }
