@@ -44,6 +44,9 @@ use loads::SnapshotWrites;
 use receiver::SnapshotReceiver;
 pub(crate) use receiver::{Checked, Offer, Received};
 
+/// The low bits of a stream's id count the streams of one process. The other bits have the node's incarnation.
+const STREAM_COUNT_BITS: u32 = 40;
+
 /// The snapshots that the shards of one engine are receiving.
 #[derive(Default)]
 pub(crate) struct SnapshotReceivers {
@@ -208,7 +211,10 @@ impl SnapshotReceivers {
             return;
         }
         self.streams += 1;
-        receiver.ask(self.streams, request, context);
+        // A chunk for the process before a restart may still arrive. With the same id, it would replace a chunk of this
+        // stream, and the snapshot could lack rows.
+        let first = context.shared.options.incarnation.0 << STREAM_COUNT_BITS;
+        receiver.ask(first | self.streams, request, context);
     }
 
     /// Requests as many more chunks as there is room for.
