@@ -27,6 +27,8 @@
 
 mod loads;
 mod receiver;
+#[cfg(test)]
+mod tests;
 #[cfg(any(test, feature = "worlds"))]
 pub(crate) mod world;
 
