@@ -14,7 +14,7 @@ use super::outputs::Outputs;
 use super::placement::{TargetPlacement, marks_of};
 use super::rebalance::{rebalance, wake_if_unlisted};
 use super::serving::ActivationCheck;
-use super::snapshots::take_snapshot;
+use super::snapshots::{followers_in_need, take_snapshot};
 use super::{Shard, ShardError, outcome};
 use crate::engine::context::Context;
 use crate::engine::effect::{Effect, Metric, Report, Run};
@@ -308,10 +308,7 @@ impl Shard {
         };
         let options = &context.shared.options;
         let until = context.now + options.limits.pulls.kept;
-        let needing = || {
-            let followers = self.replica.status().followers.into_iter();
-            followers.filter(|follower| follower.needs_snapshot).map(|follower| follower.node).collect()
-        };
+        let needing = || followers_in_need(&self.replica);
         if !is_readable || !self.snapshots.make_room(to, options.limits.pulls.views, needing) {
             self.replica.handle_snapshot_failed(to);
             return Ok(());

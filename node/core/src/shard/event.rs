@@ -10,6 +10,7 @@ use gritmesh_shard::{
     letters_full,
 };
 
+use super::snapshots::followers_in_need;
 use super::{Commit, Outputs, Shard, ShardError, Shards, not_led, notify};
 use crate::engine::context::Context;
 use crate::engine::effect::{BulkTask, Effect, Effects, Metric, Outbound, Run, StreamId};
@@ -89,7 +90,9 @@ impl ShardEvent {
             Self::Evicted => shard.handle_evicted(context),
             Self::CheckLeadership => shard.wake(context),
             Self::SnapshotRequested { from, stream_id, up_to, request } => {
-                let number = context.shared.next_number();
+                let (number, room) =
+                    (context.shared.next_number(), context.shared.options.limits.pulls.views);
+                shard.snapshots.make_room_to_send(from, room, || followers_in_need(&shard.replica));
                 shard.snapshots.request(from, stream_id, (request, up_to), number, context);
             }
             Self::ChunksRequested { from, stream_id, up_to } => {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{Disk, Instant, NodeId, ShardId, Snapshot, Table, Token};
 use gritmesh_shard::{Cursor, ShardStateError, TransferRequest};
-use gritmesh_sharding::{FollowerStatus, RestoreError, SnapshotMeta};
+use gritmesh_sharding::{FollowerStatus, Replica, RestoreError, SnapshotMeta};
 
 use crate::disk_tables;
 use crate::engine::context::Context;
@@ -145,6 +145,21 @@ impl Snapshots {
         let verify = self.objects_damaged || self.views.contains_key(&to);
         self.views.insert(to, SnapshotView { index, snapshot, until, begun: None, verify });
         self.unsent.remove(&to);
+    }
+
+    /// Makes room for a stream to the follower `to`. A follower does not report that it ends its transfer early, for
+    /// example because it has caught up from the log. So if `senders_max` streams exist already, this ends those whose
+    /// followers no longer need a snapshot.
+    pub(super) fn make_room_to_send(
+        &mut self,
+        to: NodeId,
+        senders_max: usize,
+        followers_in_need: impl FnOnce() -> Vec<NodeId>,
+    ) {
+        if self.senders.len() >= senders_max && !self.senders.contains_key(&to) {
+            let needing = followers_in_need();
+            self.senders.retain(|node, _| needing.contains(node));
+        }
     }
 
     /// Starts to send an offered snapshot from the requested position. `number` identifies the sender in this
@@ -287,6 +302,12 @@ impl Follower {
     pub(crate) const NOTHING_SENT: (Table, Token) = (disk_tables::OBJECT, Token(0));
 }
 
+/// The followers that need a snapshot.
+pub(super) fn followers_in_need(replica: &Replica) -> Vec<NodeId> {
+    let followers = replica.status().followers.into_iter();
+    followers.filter(|follower| follower.needs_snapshot).map(|follower| follower.node).collect()
+}
+
 /// Takes a snapshot of the disk, with the metadata of the shard's state if there is one.
 pub(super) fn take_snapshot(
     disk: &dyn Disk,
@@ -298,4 +319,34 @@ pub(super) fn take_snapshot(
         _ => ShardStateError::Malformed { what: "the configuration of a shard" },
     })?;
     Ok((snapshot, meta))
+}
+
+#[cfg(test)]
+mod tests {
+    use gritmesh_testkit::MemoryDisk;
+
+    use super::*;
+    use crate::engine::context::world::shared_with;
+    use crate::limits::NodeLimits;
+
+    #[test]
+    fn a_stream_gives_way_only_if_its_follower_no_longer_needs_a_snapshot() {
+        let (mut limits, shard) = (NodeLimits::default(), ShardId(0));
+        limits.pulls.views = 1;
+        let (mut shared, mut out, mut snapshots) =
+            (shared_with(&limits), Effects::new(), Snapshots::new(shard));
+        let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
+        let (first, second, tokens) = (NodeId([2; 32]), NodeId([3; 32]), (Token(0), Token(u64::MAX)));
+        snapshots.keep(first, 7, Arc::new(MemoryDisk::default()), context.now + limits.pulls.kept);
+        let mut is_served = |from, needing: &[NodeId]| {
+            let request =
+                TransferRequest { tokens, cursor: Cursor::first(tokens), heads: Vec::new(), end: None };
+            snapshots.make_room_to_send(from, limits.pulls.views, || needing.to_vec());
+            snapshots.request(from, StreamId { shard, index: 7, stream: 1 }, (request, 1), 1, context);
+            context.out.take_others().any(|effect| matches!(effect, Effect::Run(Run::Bulk(_))))
+        };
+        assert!(is_served(first, &[first, second]));
+        assert!(!is_served(second, &[first, second]));
+        assert!(is_served(second, &[second]));
+    }
 }
