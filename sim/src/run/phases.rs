@@ -43,9 +43,10 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
 /// How often the time limit of the recovery may be extended, and by how much each time. Small limits make a snapshot
-/// slow, for example two chunks of 1,000 bytes for each round trip. The time limit is extended only while nodes still
-/// send chunks.
-const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (12, Duration::from_secs(5));
+/// slow: with two chunks of 1,000 bytes for each round trip, it takes up to a minute. If a leader serves only one
+/// follower at a time, the snapshots of three new replicas take three minutes. The time limit is extended only while
+/// nodes still send chunks.
+const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (36, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.
 pub(super) const LAST_CALLS: Duration = Duration::from_secs(6);
