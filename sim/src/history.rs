@@ -69,7 +69,7 @@ pub struct History {
     pub leads: Vec<Lead>,
     /// Planned departures of nodes while no other fault was active.
     pub departures: Vec<Departure>,
-    /// Periods in which shards moved between running nodes as planned, while no fault was active.
+    /// Periods in which shards moved as planned, between running nodes or to a new machine, while no fault was active.
     pub moves: Vec<Range<Instant>>,
     /// Periods in which a node sent false gossip while no other fault was active.
     pub lies: Vec<Lies>,

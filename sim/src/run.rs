@@ -8,8 +8,8 @@
 //!    break, but calls may fail.
 //! 3. *Recovery*: all faults have ended, and the nodes must find each other again.
 //! 4. *Single faults*, each only in some runs and while nothing else is wrong: a cut between two nodes, false
-//!    gossip, a planned departure, short stalls, a crash of one node, a deployment, and a power failure of all
-//!    nodes. Each has its own module, which says what must still work.
+//!    gossip, a planned departure, a new machine, short stalls, a crash of one node, a deployment, and a power
+//!    failure of all nodes. Each has its own module, which says what must still work.
 //! 5. *Late repetitions*, in some runs: after minutes, calls are repeated under the same idempotency keys.
 //! 6. *Liveness*: every call must succeed, and all work must complete.
 //! 7. *Repair*, in runs with large objects or rotting data: all copies must be restored.
@@ -46,6 +46,7 @@ mod phases;
 #[cfg(test)]
 mod proofs;
 mod quiesce;
+mod replacement;
 mod report;
 mod sessions;
 mod short_stalls;

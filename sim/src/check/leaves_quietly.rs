@@ -1,5 +1,5 @@
 //! During a planned departure and return of one node, with no other fault active, no call through another node
-//! ends as `Unknown`. During planned moves of shards between running nodes, no call at all does.
+//! ends as `Unknown`. During planned moves of shards between running nodes or to a new machine, no call at all does.
 //!
 //! After an unknown outcome, a client must find out whether its call ran. Nodes are replaced at every
 //! deployment, so a planned departure must not force clients to do that. A call may still be refused,

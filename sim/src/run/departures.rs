@@ -46,7 +46,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Phases<'_> {
     /// Makes one node, or each node in turn, leave and return. Does nothing if the plan lacks the class `leaves`, or
-    /// has a class that damages data. In some runs, shards then move between running nodes.
+    /// has a class that damages data. In some runs, shards then move between running nodes, or a machine is replaced.
     pub(super) fn departure(&mut self, plan: &Plan, seed: &Seed) {
         let (nodes, mut rng) = (self.sim.len(), seed.rng());
         if nodes < 2 || !plan.classes.leaves || plan.classes.damages_data() {
@@ -67,6 +67,7 @@ impl Phases<'_> {
             self.leave_and_return(NodeIndex((first + turn) % nodes), drains);
         }
         self.move_shards(&seed.child("moves"));
+        self.replace_some_machine(&seed.child("replacement"));
     }
 
     fn leave_and_return(&mut self, leaver: NodeIndex, drains: bool) {

@@ -13,7 +13,7 @@ use super::phases::Phases;
 use super::timings::clock_believed_after;
 use super::{LimitChoice, RunOptions, load, parse_seed, partitions, run_script};
 use crate::cluster::{Sim, SimBuilder};
-use crate::faults::{Classes, Plan};
+use crate::faults::{Classes, Intervention, Plan, PlannedIntervention};
 use crate::history::ReminderRecord;
 use crate::workload::{Alarm, CarelessShelf, FaultyActor, Vault};
 use crate::world::NodeIndex;
@@ -176,6 +176,34 @@ fn a_stop_that_leaves_a_shard_without_a_majority_is_caught() {
         misconfigure: |options| options.sabotage = Sabotage::LeaveAtOnce,
     };
     proof.breaks("restarts_in_place", |phases, plan, _| phases.departure(plan, &parse_seed("departure")));
+}
+
+#[test]
+fn an_unknown_outcome_during_the_replacement_of_a_machine_is_caught() {
+    let details = THREE_NODES.breaks("leaves_quietly", |phases, plan, is_faulty| {
+        let replaced = NodeIndex(follower(phases.sim));
+        let old_id = phases.sim.world().node_id(replaced);
+        if is_faulty {
+            let (leader, _) = phases.sim.running().find(|(_, node)| node.report().shards_led > 0).unwrap();
+            let crash =
+                PlannedIntervention { at_micros: 400_000, intervention: Intervention::Reboot(leader) };
+            phases.sim.begin_faults(&Plan {
+                schedule: vec![crash],
+                duration_micros: 400_000,
+                ..plan.clone()
+            });
+        }
+        phases.replace_machine(replaced);
+        assert_ne!(phases.sim.world().node_id(replaced), old_id);
+    });
+    assert!(details.iter().all(|detail| detail.ends_with("in a planned move")), "{details:?}");
+}
+
+#[test]
+fn a_drain_that_is_given_up_is_caught() {
+    let proof = Proof { misconfigure: |options| options.sabotage = Sabotage::LeaveAtOnce, ..THREE_NODES };
+    let details = proof.breaks("serves_again", |phases, _, _| phases.replace_machine(NodeIndex(0)));
+    assert!(details.iter().any(|detail| detail.contains("n0 gives up its drain")), "{details:?}");
 }
 
 #[test]
