@@ -1,5 +1,7 @@
 //! Converts code addresses to source locations.
 
+use std::path::Path;
+
 use crate::uses::{Noted, Use};
 
 /// Name prefixes of functions whose system calls do not affect the result of a handler: loggers read
@@ -32,7 +34,7 @@ pub(crate) fn name(noted: &Noted) -> Option<Use> {
             is_harmless |= HARMLESS.iter().any(|harmless| name.trim_start_matches('<').starts_with(harmless));
             let file = symbol.filename().map(|file| file.to_string_lossy().into_owned());
             if let (None, Some(file)) = (&place, file)
-                && !FOREIGN.iter().any(|foreign| file.contains(foreign))
+                && is_own(&file)
             {
                 let line = symbol.lineno().unwrap_or_default();
                 place = Some(format!("{}:{line}", shortened(&file)));
@@ -45,9 +47,28 @@ pub(crate) fn name(noted: &Noted) -> Option<Use> {
     Some(Use { handler: noted.handler, source: noted.source, place })
 }
 
+/// Whether a source file belongs to the user's package. The C library may have debug information when the user's code
+/// has none, so only Rust files count.
+fn is_own(file: &str) -> bool {
+    Path::new(file).extension().is_some_and(|extension| extension == "rs")
+        && !FOREIGN.iter().any(|foreign| file.contains(foreign))
+}
+
 /// The path relative to the working directory of the test, which is the folder of its package.
 fn shortened(file: &str) -> &str {
     let folder = std::env::current_dir().unwrap_or_default();
     let below = file.strip_prefix(&*folder.to_string_lossy());
     below.map_or(file, |below| below.trim_start_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_of_libraries_are_not_the_users_own() {
+        assert!(is_own("tests/watchmaker.rs"));
+        assert!(!is_own("/rustc/0123/library/std/src/time.rs"));
+        assert!(!is_own("./nptl/pthread_create.c"));
+    }
 }
