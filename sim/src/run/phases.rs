@@ -43,9 +43,9 @@ const AGREED_FOR: Duration = Duration::from_millis(4_500);
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 
 /// How often the time limit of the recovery may be extended, and by how much each time. Small limits make a snapshot
-/// slow: with two chunks of 1,000 bytes for each round trip, it takes up to a minute. If a leader serves only one
-/// follower at a time, the snapshots of three new replicas take three minutes. The time limit is extended only while
-/// nodes still send chunks.
+/// slow: with two chunks of 1,000 bytes for each round trip, one has taken about a minute. The extensions leave room
+/// for three of them in a row, because a leader may serve only one follower at a time. The time limit is extended only
+/// while nodes still send chunks.
 const SLOW_SNAPSHOT_EXTENSIONS: (u32, Duration) = (36, Duration::from_secs(5));
 
 /// Time limit for the last calls to end: longer than any client waits.

@@ -1,8 +1,9 @@
 //! An operator replaces a machine while no fault is active. The old node drains and leaves, and its disk is thrown
 //! away. Then a node with an empty disk and a new identity joins. Clients call all the time.
 //!
-//! The run does not count the disk as lost. So the checkers still demand everything that was acknowledged, and notice
-//! a drain that ends too early.
+//! The run does not count the disk as lost. So the checkers still demand everything that was acknowledged.
+//!
+//! [`Sim::drain_and_leave`] does not serve here, because it does not tell whether the drain was complete.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
