@@ -98,6 +98,10 @@ pub struct History {
     pub clocks_jump: bool,
     /// For each node, the highest time that the clock of its current process has shown when it fired a reminder.
     pub fired_unix_ms: BTreeMap<NodeIndex, u64>,
+    /// How often each reminder has fired so far, by its number. A firing counts once the next one begins.
+    pub firings: BTreeMap<u64, u64>,
+    /// The value of `firings` when the cluster had recovered from all faults.
+    pub firings_in_faults: BTreeMap<u64, u64>,
     /// Whether actors send messages whose arguments no build can decode.
     pub has_unreadable_messages: bool,
     /// Whether the new build of the application was rolled out while no other fault was active.
@@ -156,7 +160,7 @@ pub enum Violation {
     RolledBack,
     /// A handler started after its deadline.
     Deadline,
-    /// A reminder fired before it was due, or for a time that is not one of its due times.
+    /// A reminder fired before it was due, or for another time than its next due time.
     Early,
     /// The calls of a reminder did not run exactly once for each due time.
     ReminderCalls,
@@ -280,6 +284,8 @@ impl History {
             limits_are_small: false,
             clocks_jump: false,
             fired_unix_ms: BTreeMap::new(),
+            firings: BTreeMap::new(),
+            firings_in_faults: BTreeMap::new(),
             has_unreadable_messages: false,
             is_updated: false,
             dropped: BTreeSet::new(),

@@ -3,7 +3,8 @@
 //!
 //! If a wall clock jumps, it may never show the due time of a reminder. In such a run, the check reports only
 //! what no clock jump can explain, for example a one-shot reminder that fired twice. The alarms check each
-//! firing themselves, in all runs: it must lie on the reminder's grid, and must not be early by its node's clock.
+//! firing themselves, in all runs: it must lie on the reminder's grid, must not be early by its node's clock, and
+//! must not leave out a due time if the policy is `CatchUp`.
 
 use gritmesh_actor::MisfirePolicy;
 
@@ -15,6 +16,10 @@ const CODE: &str = "reminders_kept";
 /// How late a reminder may fire if there was no fault recently, in milliseconds. The time covers the interval
 /// between two searches for due reminders, a commit, and the difference between two clocks.
 const LATE_MS: u64 = 2_500;
+
+/// How long a firing may take without faults, in milliseconds. A reminder makes up for missed due times one after
+/// another, and on slow links each firing takes a third of a second.
+const FIRING_MS: u64 = 350;
 
 pub(crate) fn check(history: &History, found: Found<'_>) {
     let Some(final_state) = &history.final_state else { return };
@@ -32,7 +37,7 @@ pub(crate) fn check(history: &History, found: Found<'_>) {
             }
             match alarm.pending.get(number) {
                 Some(_) if ring.cancelled_unix_ms.is_some() => wrong("was cancelled but is still set".into()),
-                pending => kept(history, final_state, alarm, ring, pending.copied(), &mut wrong),
+                pending => kept(history, final_state, alarm, (*number, ring), pending.copied(), &mut wrong),
             }
         }
         for number in alarm.pending.keys().filter(|number| !alarm.rings.contains_key(number)) {
@@ -62,7 +67,7 @@ fn kept(
     history: &History,
     final_state: &FinalState,
     alarm: &AlarmState,
-    ring: &ReminderRecord,
+    (number, ring): (u64, &ReminderRecord),
     pending: Option<u64>,
     wrong: &mut dyn FnMut(String),
 ) {
@@ -91,6 +96,8 @@ fn kept(
     let fault_free_ms = final_state.fault_free_for.as_millis() as u64;
     let silenced_late = fault_free_ms > LATE_MS + ring.every_ms.unwrap_or(0);
     let rang_lately = ring.last_unix_ms + LATE_MS + ring.every_ms.unwrap_or(0) >= until;
+    let catch_up_ms = (until + fault_free_ms).saturating_sub(alarm.now_unix_ms + LATE_MS);
+    let possible = history.firings_in_faults.get(&number).copied().unwrap_or(0) + catch_up_ms / FIRING_MS;
     match ring.every_ms {
         // A cancelled one-shot reminder is not reported: faults may have delayed it until its cancellation.
         None if !is_over && !is_skipped && certain > 0 => wrong("did not ring".into()),
@@ -99,11 +106,7 @@ fn kept(
         {
             wrong("has stopped".into());
         }
-        Some(_)
-            if ring.late == MisfirePolicy::CatchUp
-                && ring.count < certain
-                && is_fault_free(final_state, alarm, until) =>
-        {
+        Some(_) if ring.late == MisfirePolicy::CatchUp && ring.count < certain.min(possible) => {
             wrong(format!("rang {} times and was due {certain} times", ring.count));
         }
         _ => {}
@@ -195,6 +198,16 @@ mod tests {
         alarm(again(MisfirePolicy::Once, 51), None).is_broken(check, "rang 51 times and was due 50 times");
         let stopped = ReminderRecord { last_unix_ms: 60_000, ..again(MisfirePolicy::Skip, 3) };
         alarm(stopped, None).is_broken(check, "has stopped");
+    }
+
+    #[test]
+    fn a_reminder_has_time_to_make_up_for_what_it_missed() {
+        let frequent = |count| ReminderRecord { every_ms: Some(200), ..again(MisfirePolicy::CatchUp, count) };
+        alarm(frequent(47), None).is_clean(check);
+        alarm(frequent(46), None).is_broken(check, "rang 46 times and was due 233 times");
+        let mut story = alarm(frequent(146), None);
+        story.history.firings_in_faults.insert(7, 100);
+        story.is_broken(check, "rang 146 times and was due 233 times");
     }
 
     #[test]

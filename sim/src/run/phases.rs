@@ -256,6 +256,8 @@ impl<'a> Phases<'a> {
     /// work is in flight, and records the final state.
     pub(super) fn liveness(&mut self) {
         let begin = self.sim.now();
+        let firings = self.history.lock().firings.clone();
+        self.history.lock().firings_in_faults = firings;
         for _ in 0..(2 * AGREED_FOR.as_millis() / CHECK_EVERY.as_millis()) {
             self.sim.advance(CHECK_EVERY);
             self.check();

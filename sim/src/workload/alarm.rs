@@ -165,10 +165,11 @@ impl Alarm {
     }
 }
 
-/// Reports a firing whose due time is not on the reminder's grid, or has not come yet by the node's own clock. Both
-/// rules also hold if clocks jump.
+/// Reports a firing whose due time is not on the reminder's grid, or has not come yet by the node's own clock. With the
+/// policy `CatchUp`, the due time must also follow that of the last firing. All rules also hold if clocks jump.
 fn check_firing(number: u64, ring: &ReminderRecord, ctx: &Context<'_>) -> Result<(), Refusal> {
     let Some(observer) = ctx.resource::<Observer>() else { return Ok(()) };
+    observer.record_firings(number, ring.count);
     // A recurring reminder is listed with the due time of this firing. Any other reminder has only one due time.
     let name = number.to_string();
     let listed = ctx.reminders()?.into_iter().find(|info| info.name == name);
@@ -179,6 +180,8 @@ fn check_firing(number: u64, ring: &ReminderRecord, ctx: &Context<'_>) -> Result
         format!("for {due} ms, which is not one of its due times")
     } else if shown < due {
         format!("{} ms early by the clock of its node", due - shown)
+    } else if ring.late == MisfirePolicy::CatchUp && ring.times_due(due) != ring.count + 1 {
+        format!("for its due time number {} after {} firings", ring.times_due(due), ring.count)
     } else {
         return Ok(());
     };
@@ -231,7 +234,7 @@ mod tests {
         assert_eq!(violations(&history), "");
     }
 
-    /// Checks its firings against a grid that differs from its schedule by a millisecond.
+    /// Checks its firings against a grid that begins earlier than its schedule.
     #[actor(crate = gritmesh_actor)]
     #[derive(Default, Serialize, Deserialize)]
     struct Shifted {
@@ -240,23 +243,33 @@ mod tests {
 
     #[handlers(crate = gritmesh_actor)]
     impl Shifted {
-        async fn begin(&mut self, ctx: &mut Context<'_>) -> Result<(), Refusal> {
+        async fn begin(&mut self, shift_ms: u64, ctx: &mut Context<'_>) -> Result<(), Refusal> {
             self.due_unix_ms = ctx.unix_time().0;
-            let schedule = Schedule::at(UnixTime(self.due_unix_ms + 1)).every(Duration::from_secs(1));
+            let schedule = Schedule::at(UnixTime(self.due_unix_ms + shift_ms)).every(Duration::from_secs(1));
             Ok(ctx.remind(&NUMBER.to_string(), schedule, ctx.this::<Self>().fire())?)
         }
 
         async fn fire(&mut self, ctx: &mut Context<'_>) -> Result<(), Refusal> {
-            let ring = ReminderRecord::new(self.due_unix_ms, Some(1_000), MisfirePolicy::Once);
+            let ring = ReminderRecord::new(self.due_unix_ms, Some(1_000), MisfirePolicy::CatchUp);
             check_firing(NUMBER, &ring, ctx)
         }
+    }
+
+    #[test]
+    fn a_due_time_that_is_left_out_is_found() {
+        let (mut sim, history) = start();
+        let shifted = sim.actor::<Shifted>("s");
+        sim.block_on(async { shifted.begin(1_000).await }).unwrap().unwrap();
+        sim.advance(Duration::from_millis(1_500));
+        let found = violations(&history);
+        assert!(found.contains("for its due time number 2 after 0 firings"), "{found}");
     }
 
     #[test]
     fn a_firing_beside_the_grid_is_found() {
         let (mut sim, history) = start();
         let shifted = sim.actor::<Shifted>("s");
-        sim.block_on(async { shifted.begin().await }).unwrap().unwrap();
+        sim.block_on(async { shifted.begin(1).await }).unwrap().unwrap();
         sim.advance(Duration::from_secs(1));
         let found = violations(&history);
         assert!(found.contains("which is not one of its due times"), "{found}");

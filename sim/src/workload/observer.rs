@@ -64,6 +64,11 @@ impl Observer {
         self.history.lock().fired_unix_ms.get(&self.node).copied().unwrap_or(0)
     }
 
+    /// Records how often a reminder has fired before the firing that begins now.
+    pub(super) fn record_firings(&self, reminder: u64, count: u64) {
+        self.history.lock().firings.insert(reminder, count);
+    }
+
     /// Whether the run has messages whose arguments no build can decode.
     pub(super) fn has_unreadable_messages(&self) -> bool {
         self.history.lock().has_unreadable_messages
