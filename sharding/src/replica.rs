@@ -190,6 +190,7 @@ impl Replica {
         }
         self.leave_joint();
         self.offers.handle_tick(self.now, &mut self.consensus);
+        self.proposals.handle_tick(self.now, &self.consensus, &self.lease);
         self.hibernate_if_idle();
         self.removal.query_if_leaderless(self.now, &self.consensus, &mut self.outbox);
     }
@@ -383,8 +384,7 @@ impl Replica {
         !self.removal.is_removed() && self.consensus.leads() && self.announced == (Role::Leader { term })
     }
 
-    /// Whether the whole log is durable. The `raft` library requires that when the replica starts an
-    /// election.
+    /// Whether the whole log is durable. The `raft` library requires that when the replica starts an election.
     fn is_persisted(&self) -> bool {
         self.consensus.is_log_persisted() && !self.installation.is_writing()
     }

@@ -231,7 +231,11 @@ impl Consensus {
     pub(super) fn truncate_log(&mut self, index: u64, is_fetched: bool) -> Option<(u64, u64)> {
         let limits = self.setup.limits;
         let index = index.min(self.applied.0);
-        let (entries_max, bytes_max) = limits.kept(is_fetched);
+        // If the entries after a snapshot were truncated, the follower would need a new snapshot.
+        let (entries_max, bytes_max) = match is_fetched {
+            true => (usize::MAX, limits.kept_bytes * limits.kept_while_pulling),
+            false => (limits.kept_entries, limits.kept_bytes),
+        };
         let limit = self.log().truncation_for(index, entries_max, bytes_max);
         let (cut, base) = (index.min(self.min_matched()).max(limit), self.log().base().0);
         if cut < base + limits.cut_entries {

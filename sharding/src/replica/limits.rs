@@ -34,6 +34,12 @@ limits! {
         /// A learner that lacks at most this many entries may become a voter. Under load, a healthy learner lags
         /// that far because of the entries in flight.
         caught_up_entries: u64 = 256, small ["30"];
+        /// A sole voter slows down for its learners only if their current speed lets them catch up within this many
+        /// election timeouts. That is a minute by default. The shard refuses some commands meanwhile.
+        throttle_elections: u64 = 100, small ["50"];
+        /// A sole voter stops slowing down once its learners were too slow for this many election timeouts in a row.
+        /// One lost message can stall a learner for a whole timeout, and the lag would then grow back.
+        throttle_failed_checks: u32 = 3, small ["2"];
         /// Maximum number of messages that wait for the disk. Above this limit new messages are dropped, which
         /// Raft tolerates like a loss on the network. Even the small values for tests leave room for one vote
         /// request to each voter. With less room, every election would drop the same requests, and some voters
@@ -54,18 +60,5 @@ limits! {
         offer_again_elections: u32 = 2, small ["1"];
         /// A shard hibernates after this long without a proposal. [`Duration::MAX`] disables hibernation.
         hibernate_after: Duration = Duration::from_secs(5), small ["200ms", "1s"];
-    }
-}
-
-impl ReplicaLimits {
-    /// The most entries and bytes that a log keeps for followers. While a follower fetches a snapshot
-    /// (`is_fetched`), only a larger byte limit applies. Otherwise the entries after the snapshot could be
-    /// truncated, and the follower would need a new snapshot.
-    pub(super) const fn kept(&self, is_fetched: bool) -> (usize, usize) {
-        if is_fetched {
-            (usize::MAX, self.kept_bytes * self.kept_while_pulling)
-        } else {
-            (self.kept_entries, self.kept_bytes)
-        }
     }
 }

@@ -100,8 +100,8 @@ pub enum ProposeError {
     /// This replica is transferring leadership. Until the transfer ends, it accepts no commands.
     #[error("leadership is being transferred")]
     Transferring,
-    /// Too many bytes of commands are uncommitted.
-    #[error("too many commands are not committed yet")]
+    /// Too many bytes of commands are uncommitted, or the learners of a sole voter must catch up first.
+    #[error("too many commands are not replicated yet")]
     Full,
     /// The command is empty or too large.
     #[error("a command has {bytes} bytes; at least one and at most {COMMAND_BYTES_MAX} are allowed")]

@@ -13,10 +13,11 @@ mod peers;
 mod records;
 mod refusing;
 mod subject;
+mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 28] = [
+const SCRIPTS: [fn(Rng); 29] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -45,6 +46,7 @@ const SCRIPTS: [fn(Rng); 28] = [
     electing::outdated_rival,
     electing::death_during_hibernation,
     moving::stalled_learner,
+    throttling::outrun_learners,
 ];
 
 /// Plays each script once.

@@ -12,7 +12,7 @@ use crate::replica::world::node;
 use crate::replica::{MemberRole, Reconfigured};
 
 /// Takes steps towards the voters until the result is the expected one.
-fn reconfigure_until(led: &mut Led, target: &[NodeId], expected: &Reconfigured) {
+pub(super) fn reconfigure_until(led: &mut Led, target: &[NodeId], expected: &Reconfigured) {
     led.until(&format!("a move to {target:?} never is {expected:?}"), |led| {
         led.it.replica.reconfigure(led.it.now, target).as_ref() == Ok(expected)
     });
