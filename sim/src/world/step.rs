@@ -12,6 +12,10 @@ use gritmesh_runtime::Instant;
 use super::World;
 use super::state::Action;
 
+/// How often in a row the future of [`World::block_on`] may yield before time passes. A future that yields more often
+/// probably polls for something that needs time.
+const TIMELESS_YIELDS_MAX: u32 = 1_000;
+
 /// An error of [`World::block_on`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
@@ -84,7 +88,7 @@ impl World {
     }
 
     /// Runs the world until a future completes, for at most `limit` of virtual time. The future belongs to no
-    /// node: it is the client or the test.
+    /// node: it is the client or the test. Time passes while the future waits, and not when it only yields.
     ///
     /// # Errors
     /// If the future has not completed by then, or can never complete.
@@ -92,14 +96,16 @@ impl World {
         let deadline = self.now() + limit;
         let flag = Arc::new(Flag(AtomicBool::new(true)));
         let waker = Waker::from(Arc::clone(&flag));
-        let mut future = pin!(future);
+        let (mut future, mut yields) = (pin!(future), 0_u32);
         loop {
             if flag.0.swap(false, Ordering::Relaxed)
                 && let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker))
             {
                 return Ok(output);
             }
-            if self.step_until(deadline) {
+            yields = if flag.0.load(Ordering::Relaxed) { yields.saturating_add(1) } else { 0 };
+            let is_timeless = (1..=TIMELESS_YIELDS_MAX).contains(&yields);
+            if self.step_until(if is_timeless { self.now() } else { deadline }) {
                 continue;
             }
             let mut state = self.shared.lock();

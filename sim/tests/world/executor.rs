@@ -252,6 +252,24 @@ fn blocking_ends_with_the_future_the_deadline_or_the_world() {
 }
 
 #[test]
+fn a_yield_takes_no_time_unless_the_future_polls_for_the_time() {
+    let (mut cluster, environment) = cluster(6, SchedulingFaults::default());
+    let (start, due) = (cluster.world.now(), environment.clock.now() + SECOND);
+    environment.spawn.spawn(environment.spawn.sleep_until(due));
+    let mut yield_until = |is_done: &mut dyn FnMut() -> bool| {
+        let yielding = poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            if is_done() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        assert_eq!(cluster.world.block_on(yielding, SECOND * 2), Ok(()));
+        cluster.world.now()
+    };
+    let mut yields = 0..100;
+    assert_eq!(yield_until(&mut || yields.next().is_none()), start);
+    assert!(yield_until(&mut || environment.clock.now() >= due) > start);
+}
+
+#[test]
 fn advancing_to_the_next_event_stops_there() {
     let (mut cluster, environment) = cluster(7, SchedulingFaults::default());
     for seconds in [1, 2] {
