@@ -13,8 +13,8 @@ use crate::proposal::propose_replicas;
 use crate::ring::{Ring, RingMember};
 use crate::routing::{Hosting, Route, Routing, RoutingMember};
 use crate::table::{
-    Descriptor, EPOCH_JUMP_MAX, EPOCH_MAX, REPLICAS_MAX, Shard, ShardTable, TERM_JUMP_MAX, TERM_MAX,
-    UpdateResult, Version,
+    Descriptor, EPOCH_JUMP_MAX, EPOCH_MAX, REPLICAS_MAX, SHARDS_MAX, Shard, ShardTable, TERM_JUMP_MAX,
+    TERM_MAX, UpdateResult, Version,
 };
 
 type Proposal = BTreeMap<ShardId, Vec<NodeId>>;
@@ -232,6 +232,9 @@ fn ranges(rng: &mut Rng) {
     assert_eq!(Descriptor::decode(&shards[1].descriptor().encode()), Ok(shards[1].descriptor()));
     assert_eq!([table.shard(ShardId(70)), Some(table.shard_of(Token(border - 1)))], [Some(&shards[0]); 2]);
     assert!(!table.has_ranges_of(&empty_table(3)), "other ranges count as equal");
+    let count = pick(rng, &[0, 1, SHARDS_MAX, SHARDS_MAX + 1]);
+    let founded = ShardTable::initial(count as u32).ok().map(|table| table.shards().len());
+    assert_eq!(founded, (1..=SHARDS_MAX).contains(&count).then_some(count), "a table of {count} shards");
     let damages: [fn(&mut Vec<Shard>); 9] = [
         |shards| shards.truncate(2),
         |shards| drop(shards.remove(0)),

@@ -23,6 +23,7 @@ cases! {
     an_unknown_suspect_is_added_only_after_its_refutation,
     unknown_dead_members_are_ignored,
     a_connected_member_is_declared_down_only_if_it_does_not_answer,
+    a_reported_leave_of_a_member_that_answers_is_not_believed,
     a_node_renews_its_identity_beyond_false_reports,
     the_only_connected_peer_cannot_stop_a_node_whose_only_member_is_another_one,
     a_report_with_very_many_renewals_is_rejected,
@@ -185,6 +186,24 @@ fn a_connected_member_is_declared_down_only_if_it_does_not_answer(seed: &Seed) {
         bench.receive(2, &Message::Observation { members: vec![claim] });
         bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Closed });
         assert_ne!(bench.state(3), Some(MemberState::Alive), "the connection was lost too");
+    }
+}
+
+/// A leaving identity says that the member is gone, whatever state the report gives it.
+fn a_reported_leave_of_a_member_that_answers_is_not_believed(seed: &Seed) {
+    let (node, leaving) = (info(3).node_id, Identity::new(info(3)).leaving());
+    for state in [State::Alive, State::Suspect, State::Down] {
+        for message in in_both_messages(&SwimMember::new(leaving.clone(), 0, state)) {
+            let mut bench = Bench::without_probes(seed, 3);
+            let effects = bench.receive(2, &message);
+            let asks = |(to, message): &(NodeId, Message<'_>)| {
+                *to == node && matches!(message, Message::Introduce { asks: true, .. })
+            };
+            assert!(sent(&effects).iter().any(asks), "the member is not asked after {message:?}");
+            bench.receive(3, &introduce(info(3)));
+            bench.advance(millis(400));
+            assert_eq!(bench.machine.context.known(node), Some(alive(info(3))), "{message:?}");
+        }
     }
 }
 

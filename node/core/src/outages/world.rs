@@ -262,14 +262,14 @@ fn the_death_and_the_return_of_a_member_are_logged(rng: &mut Rng) {
 
 fn flapping_members_do_not_fill_the_log(rng: &mut Rng) {
     let mut watch = Watch::new(rng);
-    let mut logged = Vec::new();
-    for _ in 0..100 {
-        logged.extend(watch.member(&ClusterEvent::NodeUnreachable(info(TWO))));
-        logged.extend(watch.member(&ClusterEvent::NodeReachable(info(TWO))));
+    let events = [ClusterEvent::NodeUnreachable(info(TWO)), ClusterEvent::NodeReachable(info(TWO))];
+    // Each change is either logged or counted, and only in its own period.
+    for count in [200, pick(rng, &[1, 16]), 17, 1] {
+        let lines = events.iter().cycle().take(count).flat_map(|event| watch.member(event)).count();
+        assert_eq!(lines, count.min(16), "the lines for {count} changes");
+        let summary = (count > lines).then_some(Record::MembersSuppressed { changes: count - lines });
+        assert_eq!(watch.seconds(15), Vec::from_iter(summary), "the end of a period with {count} changes");
     }
-    assert_eq!(logged.len(), 16);
-    assert_eq!(watch.seconds(15), [Record::MembersSuppressed { changes: 184 }]);
-    assert_eq!(watch.member(&ClusterEvent::NodeReachable(info(TWO))).len(), 1);
 }
 
 fn random_events_do_not_fill_the_log(rng: &mut Rng) {

@@ -55,9 +55,10 @@ pub fn forged_answers(incarnation: u64, redirects: bool) -> Vec<u8> {
 }
 
 /// A frame with a message that has this number among the calls of a node's incarnation. It names an engine that no node
-/// has, so it does not disturb the numbers of real calls.
+/// has, so it does not disturb the numbers of real calls. It has been sent `hops` times.
 pub fn forged_message(
     (incarnation, number): (u64, u64),
+    hops: u8,
     to: &ActorAddress,
     method: &str,
     arguments: &[u8],
@@ -78,7 +79,7 @@ pub fn forged_message(
         chain: Vec::new(),
         timeout_us: 10_000_000,
         one_way: true,
-        hops: 1,
+        hops,
         relayed: false,
         origin: (&origin).into(),
     };

@@ -32,7 +32,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 33] = [
+const EPISODES: [(&str, Episode); 34] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -66,6 +66,7 @@ const EPISODES: [(&str, Episode); 33] = [
     ("late firings", room::play_late),
     ("a damaged head", stored_objects::play_damaged_head),
     ("repair of a large pack", stored_objects::play_large_pack),
+    ("room for pages of letters", room::play_pages),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

@@ -22,6 +22,7 @@ mod build_pruning;
 mod build_ramps;
 mod build_rolling;
 mod build_searches;
+mod build_silence;
 mod build_surveys;
 mod call_rules;
 mod cluster_commands;
@@ -63,6 +64,7 @@ mod skips;
 mod stuck_work;
 mod turn_rules;
 mod unread_backlog;
+mod warnings;
 mod worker;
 mod worker_cluster;
 
@@ -83,6 +85,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("build-ramps", build_ramps::play),
     drill("build-rolling", build_rolling::play),
     drill("build-searches", build_searches::play),
+    drill("build-silence", build_silence::play),
     drill("build-surveys", build_surveys::play),
     drill("call-rules", call_rules::play),
     drill("cluster-commands", cluster_commands::play),

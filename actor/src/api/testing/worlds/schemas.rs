@@ -1,9 +1,11 @@
 //! Compares the schemas of two builds. A type changes at random in a state or an argument, and the findings must say
 //! what that does to the data. All other changes come from a list.
 
+use std::panic::resume_unwind;
+
 use gritmesh_actor_macros::{actor, handlers};
 use gritmesh_runtime::{Rng, Seed};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::builds;
 use super::shape_change::{self, Side};
@@ -41,6 +43,17 @@ impl TextShelf {
     }
 }
 
+/// A number whose `Deserialize` code expects only real values, and panics on each sample.
+struct Fragile;
+
+impl<'de> Deserialize<'de> for Fragile {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        u8::deserialize(deserializer)?;
+        // Unlike `panic!`, this prints nothing.
+        resume_unwind(Box::new("the panic of a parameter's type escapes from the schema"))
+    }
+}
+
 /// Checks the comparison of schemas, and panics at the first wrong finding.
 pub fn play_schemas(seed: u64) {
     let mut rng = Seed::from_number(seed).rng();
@@ -54,6 +67,15 @@ pub fn play_schemas(seed: u64) {
     change_types(&mut rng);
     CHANGES.split("\n\n").for_each(check_listed);
     check_rust_collections();
+    check_fragile_parameters();
+}
+
+/// If the code of a parameter's type panics on a sample, the parameter is still listed, with an unknown shape.
+fn check_fragile_parameters() {
+    // Only a part that another one follows gets a sample.
+    for of in [Parameter::of::<(Fragile, u64)>, Parameter::of::<Vec<(u64, Fragile, u64)>>] {
+        assert_eq!(of("price", true), Parameter { name: "price".into(), shape: Shape::Any, optional: true });
+    }
 }
 
 /// The schema of a Rust type describes the values and the migrations of its collections, although they begin empty.
@@ -136,18 +158,22 @@ fn change_state(rng: &mut Rng) {
 
 fn change_argument(rng: &mut Rng) {
     let ([was, is], is_renamed) = (shape_change::draw(rng, false), rng.chance(0.3));
-    let of = |side: &Side, is_renamed: bool| {
+    // The old build may have the new name as an alias, for example if a renaming is taken back.
+    let knows_new_name = rng.chance(0.5);
+    let of = |side: &Side, name: &str, alias: Option<&str>| {
         let parameters = vec![Parameter { name: "p".into(), shape: side.shape.clone(), optional: false }];
-        let (name, aliases) = if is_renamed { ("new", vec!["part".into()]) } else { ("part", Vec::new()) };
+        let aliases = alias.into_iter().map(str::to_owned).collect();
         let method = MethodSchema { aliases, parameters, ..MethodSchema::default() };
         TypeSchema { methods: [(name.to_owned(), method)].into(), ..TypeSchema::default() }
     };
-    // The old build never runs the messages to a renamed method.
-    let goes_back = was.is_readable && !is_renamed;
+    let old = of(&was, "part", (is_renamed && knows_new_name).then_some("new"));
+    let new = if is_renamed { of(&is, "new", Some("part")) } else { of(&is, "part", None) };
+    // The old build runs the messages of the new one only if it knows their name.
+    let goes_back = was.is_readable && (!is_renamed || knows_new_name);
     let breaks = !was.is_readable || (goes_back && is.extra.is_some());
     let waits = goes_back && !is.is_readable;
     let expected = [(breaks, Impact::Breaks), (waits, Impact::Waits), (was.loses_field(), Impact::Note)];
-    check_part(&of(&was, false), &of(&is, is_renamed), &expected);
+    check_part(&old, &new, &expected);
 }
 
 fn change_older_form(rng: &mut Rng) {

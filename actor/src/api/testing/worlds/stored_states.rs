@@ -56,6 +56,7 @@ pub fn play_stored_states(seed: u64) -> Result<(), String> {
     check_wrappers(rng);
     check_field_names(rng);
     check_failed_visits();
+    check_first_save(rng).map_err(|error| error.to_string())?;
     let parts: [Part; 4] = [upgrade, migrate_entries, move_list, remind];
     parts.repeat(4).iter().try_for_each(|play| play(rng)).map_err(|error| error.to_string())
 }
@@ -148,7 +149,13 @@ fn move_list(rng: &mut Rng) -> Result<(), StateError> {
         assert_eq!(migrated as u64, entries, "the migrated values of a moved list");
         return Ok(());
     }
-    save(&build, &mut cell).expect("the state is valid");
+    // The list is taken in the first turn after the load, in a later turn, or in the first turn after a rollback.
+    if rng.chance(0.6) {
+        save(&build, &mut cell).expect("the state is valid");
+        if rng.chance(0.5) {
+            cell.state = cell.durable().restore(&build)?;
+        }
+    }
     let taken = std::mem::take(&mut cell.state.items);
     match kind {
         1 | 2 => {
@@ -160,6 +167,18 @@ fn move_list(rng: &mut Rng) -> Result<(), StateError> {
         _ => cell.state.spare = Some(taken),
     }
     assert!(save(&build, &mut cell).is_none(), "the misplaced list {kind} is saved");
+    Ok(())
+}
+
+/// The first change of a collection stores the plain fields too, because a later build may have other defaults.
+fn check_first_save(rng: &mut Rng) -> Result<(), StateError> {
+    let build = if rng.chance(0.5) { shelf() } else { shelf().versioned(1, 0) };
+    let mut store = TestStore::default();
+    let mut cell = load(&build, &store)?;
+    cell.state.items.push(&Item { count: 1 })?;
+    commit(&mut store, save(&build, &mut cell).expect("the state is valid"));
+    let state = store.load().expect("the first change of a collection stores the plain fields");
+    assert_eq!(codec::to_json(&Version::take(&state).1)?["count"], 0, "a field with its default value");
     Ok(())
 }
 

@@ -90,6 +90,7 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("hibernation", hand_overs::after_hibernation),
     ("no reserve", disks::leader_without_reserve),
     ("deposed", leaders::deposed_while_committing),
+    ("overtaken", transfers::overtaken),
 ];
 
 /// Runs the episodes of one seed.

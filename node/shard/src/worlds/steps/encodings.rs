@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use gritmesh_actor::{Draft, MisfirePolicy, Outgoing};
+use gritmesh_actor::{Draft, KEY_BYTES_MAX, MisfirePolicy, Outgoing};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, NAME_BYTES_MAX, Rng};
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{MemoryDisk, pick};
@@ -14,8 +14,8 @@ use crate::worlds::simple_shard::{SimpleShard, address, message, refusal};
 use crate::worlds::violation::{Checked, demand, same};
 use crate::{
     ActorKey, COMMANDS_BYTES_MAX, Command, Commands, DETAIL_BYTES_MAX, DeadLetterRow, EXPIRED_RECORDS_MAX,
-    FORMAT_LEVEL, Fence, FenceCommand, IdempotencyRow, OutboxRow, PausedRow, PurgeCommand, ReminderRow,
-    ShardStateError, attach_packs, detach_packs,
+    FORMAT_LEVEL, Fence, FenceCommand, IdempotencyRow, OutboxRow, OutsideMessage, PausedRow, PurgeCommand,
+    ReminderRow, ShardStateError, attach_packs, detach_packs, key_with_principal,
 };
 
 /// The position of the first command's length in an entry: after the version and the tag.
@@ -31,6 +31,7 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
     let name = "n".repeat(pick(rng, &[1, NAME_BYTES_MAX]));
     let actor = ActorKey::of(&ActorAddress::new("vault", &name)?);
     other_commands(rng, &actor).iter().try_for_each(|command| check_command(rng, command))?;
+    outside_commands(&actor)?.iter().try_for_each(|command| check_command(rng, command))?;
     let excess = usize::from(rng.chance(0.5));
     let keys = vec![Bytes::from(actor.with(b"key")); EXPIRED_RECORDS_MAX + excess];
     let read = Commands::decode(&Commands::encode(&[Command::ExpireIdempotencyRecords { keys }]).into());
@@ -84,6 +85,19 @@ fn other_commands(rng: &mut Rng, actor: &ActorKey) -> Vec<Command> {
             fences,
         })),
     ]
+}
+
+/// The commands about a message from outside. Its row is named after its client and its key, which are very long here.
+fn outside_commands(actor: &ActorKey) -> Checked<[Command; 3]> {
+    let client = "c".repeat(NAME_BYTES_MAX).parse().ok();
+    let key = key_with_principal(client.as_ref(), "k".repeat(KEY_BYTES_MAX));
+    let (method, arguments) = ("pay".to_owned(), vec![0x90_u8].into());
+    let kept = OutsideMessage { arrived_ns: 1, key, delay_ms: 0, method, arguments }.keep(actor.clone());
+    let Command::OutsideMessage { message, .. } = &kept else { return Err("no message is stored".into()) };
+    let row = message.pending(actor)?.ok_or("a new message is deleted")?;
+    demand(row.name.len() > NAME_BYTES_MAX, || "the name is no longer than that of a reminder".into())?;
+    let removal = row.removal_of_outside_message().ok_or("the message is not from outside")?;
+    Ok([kept, row.to_dead_letter(&refusal(), 2), removal])
 }
 
 fn check_command(rng: &mut Rng, command: &Command) -> Checked {

@@ -66,6 +66,28 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
     check_lists(rng, &shard, &kept.into_keys().collect::<Vec<_>>())
 }
 
+/// The limit of the size applies to all letters together, also if a count must read them in several pages.
+pub(super) fn play_pages(rng: &mut Rng) -> Checked {
+    let letters_bytes = pick(rng, &[2, 3]) * ReadLimits::PRODUCTION.portion_bytes;
+    let mut shard = SimpleShard::new(HistoryLimits { letters_bytes, ..HistoryLimits::PRODUCTION });
+    let (actor, arguments) = (address("a"), vec![7_u8; 45_000]);
+    let origin = |sequence: usize| message(&address("b"), sequence as u64, &arguments);
+    let (mut history, fitting) = (shard.open(&actor)?, letters_bytes.div_ceil(arguments.len()));
+    for sequence in 1..=fitting {
+        same("the lack of room below the limit", history.why_no_letter(&origin(sequence)), None)?;
+        let draft = Draft { dead_letter: Some(refusal()), ..Draft::new("pay".into(), origin(sequence)) };
+        shard.step(&mut *history, draft)?;
+    }
+    demand(dead_letters_page(shard.reads(), ALL, None)?.1.is_some(), || "the letters fit in a page".into())?;
+    // Both the old activation and a new one count the letters on disk now.
+    shard.pass_ms(NOTICED_MS);
+    for mut history in [history, shard.open(&actor)?] {
+        let code = history.why_no_letter(&origin(fitting + 1)).map(|full| full.code);
+        same("the lack of room at the limit", code, Some(FailureCode::Overloaded))?;
+    }
+    Ok(())
+}
+
 /// Checks that all lists have the letters with these numbers.
 fn check_lists(rng: &mut Rng, shard: &SimpleShard, expected: &[u64]) -> Checked {
     let numbers = |letters: &[StoredDeadLetter]| letters.iter().map(|it| it.sequence).collect::<Vec<_>>();

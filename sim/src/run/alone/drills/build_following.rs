@@ -16,7 +16,9 @@ use crate::world::NodeIndex;
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
-    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    // A round of pruning fetches the table too, which would hide that a node does not ask for it when it must.
+    let mut options =
+        NodeOptions { shards: 1, prune_every: Duration::from_secs(3600), ..NodeOptions::default() };
     options.limits.deployments.answer = Duration::from_millis(10);
     options.limits.deployments.fetches = 5;
     let native = carts(4).filter(|_| rng.chance(0.5)).unwrap_or_default();
@@ -76,10 +78,15 @@ fn stay_behind(cluster: &mut BuildCluster, rng: &mut Rng, behind: u16) {
             assert_eq!(build, before, "a node that has missed a deployment runs a cart on the old build");
         }
     }
-    // Either source of the decision is enough.
+    // Either source of the decision is enough, although the node has asked both without success before.
     let resumes_first = rng.chance(0.5);
     if resumes_first {
         command_decider(cluster, other, ActorCommand::Resume);
+        cluster.sim.advance(Duration::from_millis(1500));
+        let known = cluster.sim.node(behind).expect("all nodes run").deployments().known();
+        let must_ask =
+            leader(&cluster.sim, behind) == Some(behind) && known.iter().all(|it| it.version != "2");
+        assert!(must_ask, "the drill needs a leader that only a call makes ask for the decision");
     } else {
         cluster.sim.heal();
     }

@@ -6,7 +6,8 @@ use gritmesh_core::{Build, BuildState, DeploymentRequest, NodeOptions};
 use gritmesh_runtime::{FailureCode, Rng};
 
 use super::bounds::{choices, finish};
-use super::build_cluster::{BuildCluster, Defect, ask, leader, share_of, tolerate_stalls};
+use super::build_cluster::{BuildCluster, Defect, SOON, ask, leader, share_of, tolerate_stalls};
+use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
 const DEFECTS: [Defect; 3] = [
@@ -43,7 +44,34 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     drill.check_carts(|_| current);
     drill.ramp(current);
-    finish(&drill.cluster.sim)
+    finish(&drill.cluster.sim)?;
+    fetch_without_holders(seed)
+}
+
+/// A bundle whose holders are unreachable is not invalid. The node loads it when they are back.
+fn fetch_without_holders(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    options.limits.deployments.fetches = 1;
+    let mut cluster = BuildCluster::start(seed, 4, options);
+    // The founder gives up a replica that it must not keep. Then one of the four nodes gets no copy of the bundle.
+    cluster.sim.advance(Duration::from_secs(5));
+    cluster.deploy(0, 1, None);
+    // The record of the builds reaches the disks.
+    cluster.sim.advance(Duration::from_millis(100));
+    cluster.sim.partition(&[&[0], &[1], &[2], &[3]]);
+    cluster.loads.lock().attempts.clear();
+    (0..4).for_each(|node| cluster.sim.restart(node));
+    let has_failed = |sim: &Sim| {
+        let mut notes = sim.running().flat_map(|(_, node)| node.readiness().notes);
+        notes.any(|note| note.contains("its bundle cannot be fetched"))
+    };
+    assert!(cluster.sim.run_until(SOON, has_failed), "no node says that it cannot fetch a bundle for now");
+    assert!(cluster.attempts(1).len() < 4, "the drill needs a node without the bundle");
+    cluster.sim.heal();
+    cluster.expect_soon("all nodes load a bundle whose holders are back", |cluster| {
+        (0..4).all(|node| cluster.attempts(1).contains(&node))
+    });
+    finish(&cluster.sim)
 }
 
 impl Drill {

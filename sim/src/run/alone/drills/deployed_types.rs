@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use gritmesh_actor::codec;
 use gritmesh_core::admin::ActorCommand;
-use gritmesh_core::{Build, DEPLOYMENT_TENANT, DynamicCall, NodeOptions};
+use gritmesh_core::{Build, DEPLOYMENT_TENANT, DeploymentRequest, DynamicCall, NodeOptions};
 use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
-use super::build_cluster::{BuildCluster, Defect, ask, call, call_of};
+use super::build_cluster::{BuildCluster, Defect, ask, call, call_of, share_of};
 use super::build_lockers::{EXPIRING, LockerBuild, RELEASING, RENAMED, THIRD};
 
 /// The answer of a kiosk: its visits, its build, and the build of a locker.
@@ -70,10 +70,14 @@ impl Drill {
         self.rng.below(3) as u16
     }
 
-    fn promote(&mut self, build: LockerBuild) {
-        let (node, version) = (self.node(), build.number.to_string());
+    fn deployed(&self, build: LockerBuild) -> Build {
         let mut deployed = [&self.releasing, &self.expiring, &self.renamed].into_iter();
-        self.cluster.promote(node, deployed.find(|it| it.version == version).expect("the build is deployed"));
+        deployed.find(|it| it.version == build.number.to_string()).expect("the build is deployed").clone()
+    }
+
+    fn promote(&mut self, build: LockerBuild) {
+        let (node, build) = (self.node(), self.deployed(build));
+        self.cluster.promote(node, &build);
     }
 
     /// The failure of a call, if it fails.
@@ -154,20 +158,43 @@ impl Drill {
         assert_eq!(refusal, Some(FailureCode::BadAddress), "a call in the tenant that stores the pauses");
     }
 
-    /// A method stays paused under each of its names, and each name resumes it.
+    /// Lets a build run half of the lockers. Returns a locker of that half, and one of the other half.
+    fn ramp(&mut self, build: LockerBuild) -> [String; 2] {
+        let (node, build, percent) = (self.node(), self.deployed(build).build_id, 50);
+        let ramped = self.cluster.decide(node, DeploymentRequest::Ramp { build, percent });
+        ramped.expect("a loaded build can be ramped up");
+        self.cluster.agree();
+        let (share, first) = (share_of(percent), self.rng.below(1_000));
+        [true, false].map(|is_inside| {
+            let id = (first..).map(|id| id.to_string()).find(|id| share.is_in_ramp(id) == is_inside);
+            format!("locker/{}", id.expect("both shares have actors"))
+        })
+    }
+
+    /// `build` runs the locker, and refuses only the paused method, under each name that it has there.
+    fn check_paused(&mut self, locker: &str, build: LockerBuild, paused: &str) {
+        for name in build.names {
+            let refusal = self.refusal(call_of(locker, name));
+            assert_eq!(refusal, Some(FailureCode::Paused), "`{name}` of {locker} while `{paused}` is paused");
+        }
+        let node = self.node();
+        let answer = call(&mut self.cluster.sim, node, call_of(locker, "put"));
+        let ran = answer.map(|answer| codec::decode::<u64>(&answer).ok());
+        assert_eq!(ran, Ok(Some(build.number)), "the build that runs a method that is not paused");
+    }
+
+    /// A method stays paused under each of its names, also during a ramp, and each name resumes it.
     fn pause_renamed_method(&mut self, before: LockerBuild, after: LockerBuild) {
         let [paused, resumed] =
             [before, after].map(|build| build.names[self.rng.below(build.names.len() as u64) as usize]);
         self.promote(before);
         assert_eq!(self.pause("locker", Some(paused), "a drill"), Ok(()), "the pause of `{paused}`");
-        for build in [before, after] {
-            self.promote(build);
-            for name in build.names {
-                let refusal = self.refusal(call_of("locker/a", name));
-                assert_eq!(refusal, Some(FailureCode::Paused), "`{name}` while `{paused}` is paused");
-            }
-            assert_eq!(self.refusal(call_of("locker/a", "put")), None, "a method that is not paused");
-        }
+        self.check_paused("locker/a", before, paused);
+        let [inside, outside] = self.ramp(after);
+        self.check_paused(&inside, after, paused);
+        self.check_paused(&outside, before, paused);
+        self.promote(after);
+        self.check_paused("locker/a", after, paused);
         let node = self.node();
         let was_paused = ask(&mut self.cluster.sim, node, |node| async move {
             node.resume_type("locker", Some(resumed)).await

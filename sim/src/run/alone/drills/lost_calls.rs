@@ -155,7 +155,7 @@ fn repeat_high_numbers(cluster: &mut WorkerCluster, host: u16) {
     let (from, incarnation) = (sender.info().node_id, sender.info().incarnation.0);
     let numbers: Vec<u64> = [1_u64 << 16, 1 << 31, 1 << 32].iter().flat_map(|at| at - 1..=at + 1).collect();
     for &number in &numbers {
-        let bytes = forged_message((incarnation, number), &porter(), "carry", &encoded(&(number, "")));
+        let bytes = forged_message((incarnation, number), 1, &porter(), "carry", &encoded(&(number, "")));
         for _ in 0..2 {
             let (frames, _) = Frames::split(&bytes).expect("the frame is small");
             receiver.handle(NetworkEvent::Received { from, class: TrafficClass::Calls, frames });

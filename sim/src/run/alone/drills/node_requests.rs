@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::FutureExt;
 use futures::future::join_all;
 use gritmesh_actor::codec;
-use gritmesh_core::worlds::{forged_answers, with_older_member};
+use gritmesh_core::worlds::{forged_answers, forged_message, with_older_member};
 use gritmesh_core::{Client, DynamicCall, Node, NodeOptions, NodeRefusal, NodeRequestError};
 use gritmesh_runtime::frame::{FRAME_BYTES_MAX, Frames};
-use gritmesh_runtime::{ActorAddress, FailureCode, NetworkEvent, NetworkHandler, NodeId, TrafficClass};
+use gritmesh_runtime::{
+    ActorAddress, FailureCode, NAME_BYTES_MAX, NetworkEvent, NetworkHandler, NodeId, TrafficClass,
+};
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{call_of, encoded};
@@ -37,6 +39,10 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     refuse_calls(&mut cluster, &pair);
     flood(&mut cluster, &pair);
     run_client(&mut cluster, &pair);
+    forward_messages(&mut cluster, &pair);
+    if choices(seed).chance(0.3) {
+        list_long_addresses(&mut cluster, &pair);
+    }
     if cluster.rng.chance(0.4) {
         ask_isolated_leader(&mut cluster, &pair);
     } else {
@@ -182,6 +188,43 @@ fn run_client(cluster: &mut WorkerCluster, Pair { asker, .. }: &Pair) {
     }
     cluster.sim.advance(SECOND / 4);
     assert_eq!(ticks.load(Ordering::Relaxed), 3, "the rounds of a client's tasks");
+}
+
+/// A node forwards a peer's message only below the limit of hops. So no message circles until its deadline.
+fn forward_messages(cluster: &mut WorkerCluster, Pair { host, through, asker, .. }: &Pair) {
+    let (sender, limit) = (cluster.node(3 - *host - *through), NodeOptions::default().limits.calls.hops);
+    let (from, incarnation) = (sender.info().node_id, sender.info().incarnation.0);
+    let number_of = |hops: u8| 100 + u64::from(hops);
+    for hops in 1..=limit + 1 {
+        let arguments = encoded(&(number_of(hops), ""));
+        let bytes = forged_message((incarnation, number_of(hops)), hops, &porter(), "carry", &arguments);
+        let (frames, _) = Frames::split(&bytes).expect("the frame is small");
+        asker.handle(NetworkEvent::Received { from, class: TrafficClass::Calls, frames });
+    }
+    cluster.sim.advance(SECOND / 2);
+    for hops in 1..=limit + 1 {
+        let runs = cluster.journal.runs(number_of(hops));
+        assert_eq!(runs, usize::from(hops < limit), "the runs of a message after {hops} of {limit} hops");
+    }
+}
+
+/// If the addresses of all actors in memory fit into no frame, the list is shortened, and does not fail.
+fn list_long_addresses(cluster: &mut WorkerCluster, Pair { host, asked, asker, .. }: &Pair) {
+    let (node, tenant) = (cluster.node(*host), "t".repeat(NAME_BYTES_MAX));
+    let numbers: Vec<usize> = (0..=FRAME_BYTES_MAX / (2 * NAME_BYTES_MAX)).collect();
+    for numbers in numbers.chunks(500) {
+        let calls = numbers.iter().map(|number| {
+            let actor = ActorAddress::in_tenant(&tenant, "porter", &format!("{number:0NAME_BYTES_MAX$}"));
+            node.call_dynamic(call_of(&actor.expect("the names are valid"), "fetch", encoded(&(0,))))
+        });
+        let answers = cluster.wait("many calls", join_all(calls));
+        assert_eq!(answers.into_iter().find_map(Result::err), None, "a call to a long address");
+    }
+    let (actors, total) =
+        cluster.succeed("a long list", asker.actors_of(*asked, None, usize::MAX, 10 * SECOND));
+    let (listed, called) = (actors.len(), numbers.len());
+    assert!(total >= called as u64, "only {total} of {called} actors are in memory");
+    assert!((called / 2..called).contains(&listed), "a list has {listed} of {called} long addresses");
 }
 
 /// A leader that cannot commit does not say that an outbox is empty, because another node may lead the shard by now.

@@ -11,8 +11,8 @@ use gritmesh_store::{LEAF_BYTES, Object, blob_of};
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, claims, copies, damage, erase, eventually, has, metric, objects, roles, seconds, set_full,
-    store, take_down,
+    are_whole, claims, copies, damage, draw_pieces, erase, eventually, has, metric, objects, roles, running,
+    seconds, set_full, store, take_down,
 };
 use crate::cluster::Sim;
 use crate::options::DiskFaults;
@@ -61,7 +61,36 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     } else {
         drill.verify_with_failing_reads();
     }
-    finish(&drill.sim)
+    finish(&drill.sim)?;
+    if drill.rng.chance(0.5) { repair_from_former_holder(seed, &mut drill.rng) } else { Ok(()) }
+}
+
+/// A shard has moved, and its pieces have not followed yet. Only the former holder has an intact copy.
+fn repair_from_former_holder(seed: u64, rng: &mut Rng) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, scrub_bytes_per_second: None, ..NodeOptions::default() };
+    // No round begins, because it would restore the copies, too.
+    options.limits.objects.check_every = seconds(3_600);
+    let mut sim = Sim::new(seed).nodes(4).large_objects().node_options(options).start();
+    sim.advance(seconds(5));
+    let pieces = draw_pieces(rng, 1, 1_000);
+    store(&mut sim, 0, &pieces);
+    assert!(eventually(&mut sim, seconds(20), |sim| are_whole(sim, &pieces)), "copies are missing");
+    let (piece, mut holders) = (&pieces[0], copies(&sim, &pieces[0]));
+    let former = holders.remove(rng.below(3) as usize);
+    let (node, name) = (running(&sim, former), format!("n{former}"));
+    let drain = node.drain_node(node.info().node_id, false, seconds(5));
+    sim.block_on(drain).expect("a request ends").expect("the drain begins");
+    let has_moved = |sim: &Sim| sim.running().all(|(_, it)| !it.shard_statuses()[0].replicas.contains(&name));
+    assert!(sim.run_until(seconds(60), has_moved), "the shard does not leave the drained {name}");
+    holders.iter().for_each(|holder| damage(&mut sim, rng, *holder, piece));
+    assert_eq!(copies(&sim, piece), [former], "the nodes with an intact copy");
+    // An offer makes the holders read their copies, and sends them none.
+    let client = objects(&sim, holders[0]);
+    let offer = client.missing(client.new_upload(), vec![piece.id()]);
+    sim.block_on(offer).expect("an offer ends").expect("the holders answer");
+    let is_repaired = eventually(&mut sim, seconds(20), |sim| holders.iter().all(|it| has(sim, *it, piece)));
+    assert!(is_repaired, "the holders {holders:?} do not repair a piece with the copy of {name}");
+    finish(&sim)
 }
 
 impl Drill {

@@ -1,18 +1,19 @@
 //! A holder lacks pieces, because it was down, was full, has missed them unnoticed, or has a new disk.
 //!
 //! It must get them with all their claims, and the cluster must not report complete redundancy before that. A round
-//! that sees the holders change deletes no more pieces.
+//! that sees the holders change deletes no more pieces. A catalog that does not answer does not hold a round up.
 
 use std::time::Duration;
 
-use gritmesh_core::{CopyRate, NodeOptions, disk_tables};
-use gritmesh_runtime::Rng;
+use gritmesh_core::admin::ActorCommand;
+use gritmesh_core::{CATALOG_ID, CopyRate, NodeOptions, disk_tables};
+use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
 use gritmesh_store::Object;
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, bring_back, claims, copies, draw_pieces, erase, eventually, has, is_redundant, metric, roles,
-    running, seconds, set_full, store, take_down, usage,
+    TENANT, are_whole, bring_back, claims, copies, draw_pieces, erase, eventually, has, is_redundant, metric,
+    roles, running, seconds, set_full, store, take_down, usage,
 };
 use crate::cluster::Sim;
 use crate::faults::Intervention;
@@ -56,7 +57,34 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         miss_unreadable_claims(&mut sim, &pieces[rng.below(PIECES as u64) as usize], [leader, victim, other]);
     }
     finish(&sim)?;
-    if rng.chance(0.5) { change_during_round(seed, &mut rng) } else { Ok(()) }
+    if rng.chance(0.5) { change_during_round(seed, &mut rng) } else { ask_failing_catalog(seed, &mut rng) }
+}
+
+/// A round asks a catalog that fails only once, and not for each page, because each question may last until its timeout.
+fn ask_failing_catalog(seed: u64, rng: &mut Rng) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let limits = &mut options.limits.objects;
+    (limits.kept, limits.round_every, limits.settled_after) = (seconds(2), seconds(10), Duration::ZERO);
+    limits.offered = 1 + rng.below(2) as usize;
+    let mut sim = Sim::new(seed).large_objects().node_options(options).start();
+    // A node counts the outcomes of its calls to other nodes, so the asker must not host the catalog.
+    let [_, asker, _] = roles(&mut sim, rng);
+    let pieces = draw_pieces(rng, 16, 100);
+    store(&mut sim, asker, &pieces);
+    assert!(eventually(&mut sim, seconds(20), |sim| are_whole(sim, &pieces)), "copies are missing");
+    let catalog =
+        ActorAddress::in_tenant(TENANT, "gritmesh.catalog", CATALOG_ID).expect("the names are valid");
+    let (node, pause) = (running(&sim, 0), ActorCommand::Pause { reason: "a drill".to_owned() });
+    sim.block_on(node.administer(&catalog, pause)).expect("a command ends").expect("a catalog can be paused");
+    sim.advance(seconds(3));
+    let refused = format!("gritmesh_routed_calls_total{{outcome=\"{}\"}}", FailureCode::Paused.as_str());
+    let before = metric(&sim, asker, &refused);
+    sim.advance(seconds(19));
+    // One or two rounds have run. Each may also begin a review of the attachments, which asks once.
+    let asked = metric(&sim, asker, &refused) - before;
+    assert!((1..=4).contains(&asked), "two rounds ask a catalog that fails {asked} times");
+    assert!(are_whole(&sim, &pieces), "a piece is deleted without its catalog's answer");
+    finish(&sim)
 }
 
 /// A cluster grows, and its first node slowly gives its pieces away. Another node restarts during that round.

@@ -11,7 +11,7 @@ use gritmesh_store::{Blob, Object, ObjectId, ObjectKind};
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
-const TENANT: &str = "North.Co_1-a";
+pub(super) const TENANT: &str = "North.Co_1-a";
 
 /// The first bytes of the keys of pieces and of claims.
 const PIECE: u8 = 0;

@@ -1,13 +1,16 @@
 //! A node ends and starts again. The work of its old process does not overlap with what follows it.
 
+use std::time::Duration;
+
 use futures::FutureExt;
 use futures::future::join_all;
 use gritmesh_core::{Node, NodeOptions, NodeRequestError};
 use gritmesh_runtime::{ActorAddress, NodeId};
 
 use super::bounds::{choices, finish};
+use super::letter_cluster::{call_of, encoded};
 use super::worker::Porter;
-use super::worker_cluster::{SECOND, WorkerCluster};
+use super::worker_cluster::{SECOND, WorkerCluster, address};
 use crate::cluster::Sim;
 use crate::options::SchedulingFaults;
 
@@ -16,6 +19,30 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = WorkerCluster::start(seed, choices(seed), 3, options);
     leave_during_volatile_handler(&mut cluster);
     restart_during_requests(&mut cluster);
+    finish(&cluster.sim)?;
+    start_with_due_work(seed)
+}
+
+/// A single node runs due reminders and messages from outside as soon as it serves their shard.
+fn start_with_due_work(seed: u64) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let worker = cluster.worker("reminded");
+    cluster.succeed("a call that sets a reminder", async { worker.add_later("due".to_owned(), 1_000).await });
+    cluster.sim.crash(0);
+    cluster.sim.advance(2 * SECOND);
+    assert_eq!(cluster.journal.all_runs(), 0, "the runs of a reminder before its time");
+    let begun = cluster.sim.now();
+    cluster.sim.restart(0);
+    assert!(cluster.sim.run_until(10 * SECOND, |sim| sim.node(0).is_some()), "a single node does not start");
+    let (node, message) = (cluster.node(0), call_of(&address("told"), "add", encoded(&(1,))));
+    cluster.succeed("a message from outside", node.send_durably(message, Duration::ZERO));
+    // The work must not wait for the first of the tasks that a node runs once a second.
+    let took = cluster.sim.now() - begun;
+    assert!(took < SECOND / 2, "a single node takes its first message {took:?} after its start");
+    cluster.sim.advance(SECOND / 4);
+    let runs = [0, 1].map(|number| cluster.journal.runs(number));
+    assert_eq!(runs, [1, 1], "the runs of a due reminder and of a message from outside, just after a start");
     finish(&cluster.sim)
 }
 

@@ -84,6 +84,33 @@ pub(super) fn disturbed(bench: &mut Bench) {
     finish(bench, &[0, 1, 2]);
 }
 
+/// A new leader still has the entries that a follower lacks. They end its transfer, whose rows no longer fit.
+pub(super) fn overtaken(bench: &mut Bench) {
+    let long_log = bench.limits.replica;
+    (bench.limits.replica.kept_entries, bench.limits.replica.cut_entries) = (2, 1);
+    bench.found(3);
+    let follower = pick(&mut bench.rng, &[1, 2]);
+    let (other, chunks) = (3 - follower, bench.rng.below(4));
+    bench.limits.replica = long_log;
+    bench.crash(other);
+    bench.start(other);
+    bench.advance(ms(1_500));
+    bench.crash(follower);
+    fill(bench, 0, 12);
+    fetch(bench, follower, chunks);
+    bench.hold(follower, Queue::Transfer);
+    bench.run();
+    let applied = |bench: &Bench| bench.replica(follower).map(|replica| replica.status.applied);
+    let is_fetching = |bench: &Bench| bench.replica(follower).is_some_and(|replica| replica.pull.is_some());
+    let before = applied(bench);
+    assert!(is_fetching(bench), "the episode needs a transfer that runs");
+    bench.set_target(&[other, 0, follower]);
+    bench.wait("a follower applies the log of a new leader", 10_000, |bench| applied(bench) > before);
+    assert!(!is_fetching(bench), "a transfer continues although its follower has applied further entries");
+    bench.release(follower, Queue::Transfer);
+    finish(bench, &[0, 1, 2]);
+}
+
 /// Plans the removal of unreachable packs, as the scrubber does.
 fn plan_removal(bench: &Bench, node: usize) -> PackRemoval {
     let (disk, (first, last)) = (bench.disk(node), bench.tokens());
