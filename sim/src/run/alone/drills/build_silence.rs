@@ -1,16 +1,16 @@
 //! The only node with a new build is silent for a while. The others conclude nothing from that, and ask it again.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use gritmesh_core::{Node, NodeOptions};
+use gritmesh_core::NodeOptions;
 
 use super::bounds::{choices, finish};
 use super::build_actors::rolled;
 use super::build_cluster::{SOON, call_of, leader, stop, tolerate_stalls};
 use super::build_lockers::{FIRST, lockers};
+use super::repair_cluster::running;
 use super::warnings::Warnings;
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
@@ -37,10 +37,6 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         check_warnings(warnings);
         finish(&sim)
     })
-}
-
-fn running(sim: &Sim, node: u16) -> Arc<Node> {
-    Arc::clone(sim.node(node).expect("the node runs"))
 }
 
 /// A node falls silent as soon as `asking` has heard of its new build. Its schema becomes known all the same.
