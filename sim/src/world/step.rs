@@ -16,6 +16,10 @@ use super::state::Action;
 /// probably polls for something that needs time.
 const TIMELESS_YIELDS_MAX: u32 = 1_000;
 
+/// How much time each further yield takes if no event is due before the deadline. A future that never stops yielding
+/// thus reaches a deadline of a minute after 600,000 polls.
+const YIELD_TIME: Duration = Duration::from_micros(100);
+
 /// An error of [`World::block_on`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
@@ -88,7 +92,8 @@ impl World {
     }
 
     /// Runs the world until a future completes, for at most `limit` of virtual time. The future belongs to no
-    /// node: it is the client or the test. Time passes while the future waits, and not when it only yields.
+    /// node: it is the client or the test. Time passes while the future waits, and when it has yielded
+    /// a thousand times in a row.
     ///
     /// # Errors
     /// If the future has not completed by then, or can never complete.
@@ -113,6 +118,13 @@ impl World {
                 // The future may have yielded because the last task has used up the budget for `poll_proceed`.
                 // No task is left to renew the budget, so this code renews it.
                 state.executor.budget = state.executor.budget.max(1);
+                if !is_timeless && yields > 0 {
+                    if state.now >= deadline {
+                        return Err(BlockError::Deadline { deadline });
+                    }
+                    let next = deadline.min(state.now + YIELD_TIME);
+                    state.advance_to(next);
+                }
                 continue;
             }
             return match state.queue.next_due() {

@@ -270,6 +270,18 @@ fn a_yield_takes_no_time_unless_the_future_polls_for_the_time() {
 }
 
 #[test]
+fn a_future_that_never_stops_yielding_misses_its_deadline() {
+    let (mut cluster, _) = cluster(6, SchedulingFaults::default());
+    let deadline = cluster.world.now() + SECOND;
+    let yielding = poll_fn(|cx| {
+        cx.waker().wake_by_ref();
+        Poll::<()>::Pending
+    });
+    assert_eq!(cluster.world.block_on(yielding, SECOND), Err(BlockError::Deadline { deadline }));
+    assert_eq!(cluster.world.now(), deadline);
+}
+
+#[test]
 fn advancing_to_the_next_event_stops_there() {
     let (mut cluster, environment) = cluster(7, SchedulingFaults::default());
     for seconds in [1, 2] {
