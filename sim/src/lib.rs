@@ -42,6 +42,7 @@ mod space_time;
 mod trace;
 #[cfg(feature = "test")]
 mod trial;
+mod warnings;
 mod workload;
 mod world;
 
@@ -60,6 +61,7 @@ pub use space_time::SpaceTime;
 pub use trace::{Kind, Line, Record};
 #[cfg(feature = "test")]
 pub use trial::Trial;
+pub use warnings::Warnings;
 pub use world::{BlockError, NodeIndex, NodeSlot, PANIC, Partition, RunFinding, SPIN, TraceWriter, World};
 
 // Types that tests need, in addition to those that an application needs.

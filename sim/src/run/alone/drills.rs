@@ -64,7 +64,6 @@ mod skips;
 mod stuck_work;
 mod turn_rules;
 mod unread_backlog;
-mod warnings;
 mod worker;
 mod worker_cluster;
 

@@ -11,8 +11,8 @@ use super::build_actors::rolled;
 use super::build_cluster::{SOON, call_of, leader, stop, tolerate_stalls};
 use super::build_lockers::{FIRST, lockers};
 use super::repair_cluster::running;
-use super::warnings::Warnings;
 use crate::cluster::Sim;
+use crate::warnings::Warnings;
 use crate::world::NodeIndex;
 
 /// Longer than a node needs to send a request and to give it up.

@@ -1,4 +1,4 @@
-//! Collects the warnings that the nodes of a drill write to their logs.
+//! Collects the warnings that simulated nodes write to their logs.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -11,25 +11,38 @@ use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 /// The warnings of all nodes. Each is a text with all its fields, in the form `name=value`.
-#[derive(Clone, Default)]
-pub(super) struct Warnings(Arc<Mutex<Vec<String>>>);
+///
+/// ```
+/// use gritmesh_sim::Warnings;
+///
+/// Warnings::during(|warnings| {
+///     // A test starts its cluster here.
+///     tracing::warn!(free = 0, "the disk is full");
+///     assert_eq!(warnings.with("disk"), ["message=the disk is full free=0"]);
+/// });
+/// ```
+#[derive(Debug)]
+pub struct Warnings(Collector);
+
+#[derive(Clone, Debug, Default)]
+struct Collector(Arc<Mutex<Vec<String>>>);
 
 impl Warnings {
-    /// Runs `drill`, and collects the warnings of this thread meanwhile.
-    pub(super) fn during<T>(drill: impl FnOnce(&Self) -> T) -> T {
+    /// Runs `test`, and collects the warnings of this thread meanwhile.
+    pub fn during<T>(test: impl FnOnce(&Self) -> T) -> T {
         // With only one subscriber, `tracing` disables a log line for all threads if another thread reaches it first.
         let _second = Dispatch::new(NoSubscriber::new());
-        let warnings = Self::default();
-        tracing::subscriber::with_default(warnings.clone(), || drill(&warnings))
+        let collector = Collector::default();
+        tracing::subscriber::with_default(collector.clone(), || test(&Self(collector)))
     }
 
     /// The warnings that contain a text.
-    pub(super) fn with(&self, text: &str) -> Vec<String> {
-        self.0.lock().iter().filter(|warning| warning.contains(text)).cloned().collect()
+    pub fn with(&self, text: &str) -> Vec<String> {
+        self.0.0.lock().iter().filter(|warning| warning.contains(text)).cloned().collect()
     }
 }
 
-impl Subscriber for Warnings {
+impl Subscriber for Collector {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         *metadata.level() == Level::WARN
     }
