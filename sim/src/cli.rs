@@ -30,6 +30,7 @@ pub struct SimArgs {
 
 const EXIT_CODES: &str = "Exit codes:
    0  clean
+   1  the reader of the output has closed it
    2  the command or its options are invalid
   10  liveness: the cluster did not recover, or did not serve again
   11  safety: an invariant broke
@@ -41,16 +42,16 @@ const EXIT_CODES: &str = "Exit codes:
 enum Command {
     /// Runs one simulation
     #[command(
-        after_help = "Examples:\n  gritmesh sim run --seed 7\n  gritmesh sim run --seed $(git rev-parse HEAD) --nodes 7\n  gritmesh sim run --seed 7 --print-options > run.toml"
+        after_help = "Examples:\n  gritmesh sim run --seed 3\n  gritmesh sim run --seed $(git rev-parse HEAD) --nodes 7\n  gritmesh sim run --seed 3 --print-options > run.toml"
     )]
     Run(run::Arguments),
     /// Repeats a run, with its planned faults and its trace as text
     #[command(
-        after_help = "Examples:\n  gritmesh sim replay --seed 7 --trace trace.txt\n  gritmesh sim replay --options run.toml\n  gritmesh sim replay --seed 7 --html run.html\n  gritmesh sim replay --seed 7 --break finding --node 2\n  gritmesh sim replay --seed 7 --between 12 12.5\n  gritmesh sim replay --seed 7 --step"
+        after_help = "Examples:\n  gritmesh sim replay --seed 3 --trace trace.txt\n  gritmesh sim replay --options run.toml\n  gritmesh sim replay --seed 3 --html run.html\n  gritmesh sim replay --seed 3 --break finding --node 2\n  gritmesh sim replay --seed 3 --between 12 12.5\n  gritmesh sim replay --seed 3 --step"
     )]
     Replay(replay::Arguments),
     /// Removes from a failing run all faults that the failure does not need
-    #[command(after_help = "Example:\n  gritmesh sim shrink --seed 7 --minutes 5 --output shrunk.toml")]
+    #[command(after_help = "Example:\n  gritmesh sim shrink --seed 3 --minutes 5 --output shrunk.toml")]
     Shrink(shrink::Arguments),
     /// Runs many simulations, one for each seed
     #[command(

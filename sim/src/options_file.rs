@@ -88,11 +88,15 @@ impl RunOptions {
 }
 
 /// Writes the options of a run into a file, with the fingerprint of the run if it is known. The file is complete at any
-/// time, even if the process is interrupted.
+/// time, even if the process is interrupted. A link, a pipe or a device is written in place, because a rename would replace it.
 pub(crate) fn save(options: &RunOptions, recorded: Option<&str>, path: &Path) -> io::Result<()> {
+    let text = options.to_recorded_toml(recorded);
+    if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
+        return fs::write(path, text);
+    }
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".new");
-    fs::write(&unfinished, options.to_recorded_toml(recorded))?;
+    fs::write(&unfinished, text)?;
     fs::rename(&unfinished, path)
 }
 

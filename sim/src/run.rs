@@ -66,6 +66,7 @@ use parking_lot::Mutex;
 pub use limits::{ChosenLimit, LimitChoice, LimitError, limits_with};
 #[cfg(feature = "test")]
 pub(crate) use report::quoted;
+pub(crate) use report::{FINGERPRINT_DIGITS, flag};
 pub use report::{Marks, Report, Verdict};
 
 use aiming::Aiming;

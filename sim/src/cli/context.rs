@@ -1,7 +1,10 @@
 //! What every command gets: its input, its outputs and a clock.
 
 use std::io::{self, BufRead, Write};
+use std::path::{self, Path};
 use std::time::Duration;
+
+use crate::run::Verdict;
 
 /// The exit code for invalid commands.
 pub(super) const USAGE: u8 = 2;
@@ -28,4 +31,31 @@ impl std::fmt::Debug for CliContext<'_> {
 pub(super) fn refused(error: impl std::fmt::Display, context: &mut CliContext<'_>) -> io::Result<u8> {
     writeln!(context.log, "error: {error}")?;
     Ok(USAGE)
+}
+
+/// The exit code of a run after its files are written. A file that cannot be written must not hide a failure of the run.
+pub(super) fn exit_code(
+    verdict: Verdict,
+    written: io::Result<()>,
+    context: &mut CliContext<'_>,
+) -> io::Result<u8> {
+    let Err(error) = written else { return Ok(verdict.exit_code()) };
+    let code = refused(error, context)?;
+    Ok(if verdict == Verdict::Clean { code } else { verdict.exit_code() })
+}
+
+/// Fails if a command names one file twice, because one use would overwrite the other.
+pub(super) fn check_distinct(files: &[Option<&Path>]) -> io::Result<()> {
+    let mut seen = Vec::new();
+    for file in files.iter().flatten() {
+        let whole = path::absolute(file)?;
+        if seen.contains(&whole) {
+            return Err(io::Error::other(format!(
+                "{} is named twice: choose different files",
+                file.display()
+            )));
+        }
+        seen.push(whole);
+    }
+    Ok(())
 }

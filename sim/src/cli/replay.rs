@@ -11,12 +11,12 @@ use std::time::Duration;
 use clap::Args;
 use gritmesh_runtime::Instant;
 
-use super::context::{CliContext, USAGE, refused};
+use super::context::{CliContext, USAGE, check_distinct, exit_code, refused};
 use super::edn::Edn;
 use super::shape::OneRun;
 use super::show;
 use crate::options::TraceOptions;
-use crate::run::{Report, RunOptions, UNWRITTEN_TRACE, plan, run, run_and_inspect};
+use crate::run::{FINGERPRINT_DIGITS, Report, RunOptions, UNWRITTEN_TRACE, plan, run, run_and_inspect};
 use crate::space_time::{LINES_MAX, SpaceTime};
 
 /// How long the trace continues after the last event on the HTML page, so that the page can show which of the last
@@ -34,7 +34,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     run: OneRun,
     /// The first 12 digits of the trace's hash, as in the report of a failure. Warns if this run has others
-    #[arg(long, value_name = "DIGITS")]
+    #[arg(long, value_name = "DIGITS", value_parser = fingerprint)]
     recorded: Option<String>,
     /// File for all events as text
     #[arg(long, value_name = "FILE", conflicts_with_all = MOMENTS)]
@@ -53,6 +53,13 @@ pub(super) struct Arguments {
     moments: moment::Moments,
 }
 
+fn fingerprint(text: &str) -> Result<String, String> {
+    let is_valid = text.len() == FINGERPRINT_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_valid
+        .then(|| text.to_ascii_lowercase())
+        .ok_or_else(|| format!("{FINGERPRINT_DIGITS} hexadecimal digits are needed"))
+}
+
 pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io::Result<u8> {
     let (mut options, in_file) = match arguments.run.options() {
         Ok(options) => options,
@@ -68,7 +75,10 @@ pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io:
     if arguments.moments.is_any() {
         return arguments.moments.show(&options, context);
     }
-    if let Some(path) = &arguments.trace {
+    let [trace, edn, html] = [&arguments.trace, &arguments.edn, &arguments.html].map(Option::as_deref);
+    check_distinct(&[options.file.as_deref().map(Path::new), trace, edn, html])?;
+    let page = html.map(Page::create).transpose()?;
+    if let Some(path) = trace {
         match File::create(path) {
             Ok(file) => {
                 options.trace =
@@ -80,27 +90,22 @@ pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io:
             }
         }
     }
-    let Some(mut edn) = Edn::create(arguments.edn.as_deref(), context.log)? else { return Ok(USAGE) };
+    let Some(mut edn) = Edn::create(edn, context.log)? else { return Ok(USAGE) };
     write!(context.out, "{}", plan(&options))?;
     let again = options.again(TraceOptions::default());
     let (report, took) = timed(options, &mut edn, context);
     if let Some(unwritten) = report.findings.iter().find(|finding| finding.code == UNWRITTEN_TRACE) {
         return refused(&unwritten.detail, context);
     }
-    if let Some(path) = &arguments.html {
-        if let Err(error) = write_page(path, &report, &again) {
-            return refused(format!("the page cannot be written to {}: {error}", path.display()), context);
-        }
-        writeln!(context.log, "open {} in a browser", path.display())?;
-    }
     show::report(&report, &again, context.out)?;
-    if let Some(path) = &arguments.trace {
+    if let Some(path) = trace {
         writeln!(context.log, "{} events are in {}", report.events, path.display())?;
     }
-    edn.finish(context.log)?;
+    let drawn = page.map_or(Ok(()), |page| page.write(&report, &again, context.log));
+    let written = edn.finish(context.log).and(drawn);
     show::speed(report.virtual_time, took, context.log)?;
     show::difference(&report, recorded, context.log)?;
-    Ok(report.verdict().exit_code())
+    exit_code(report.verdict(), written, context)
 }
 
 /// Performs a run and measures its real time.
@@ -110,13 +115,30 @@ fn timed(options: RunOptions, edn: &mut Edn, context: &CliContext<'_>) -> (Repor
     (report, (context.elapsed)() - begun)
 }
 
-/// Writes an HTML page with the events before the first violation, or before the end of the run if there is none.
-fn write_page(path: &Path, report: &Report, options: &RunOptions) -> io::Result<()> {
-    let mut file = BufWriter::new(File::create(path)?);
-    let until = report.findings.first().map_or(Instant::MAX, |finding| finding.at + AFTERMATH);
-    let keep_until = until + ARRIVALS;
-    let trace = TraceOptions { lines_kept: LINES_MAX, keep_until, ..TraceOptions::default() };
-    let again = run(options.again(trace));
-    SpaceTime { report, lines: &again.last_lines, until }.write(&mut file)?;
-    file.flush()
+/// The file for an HTML page. It is created before the run, so that a wrong path costs no time.
+struct Page<'a> {
+    path: &'a Path,
+    file: BufWriter<File>,
+}
+
+impl<'a> Page<'a> {
+    fn create(path: &'a Path) -> io::Result<Self> {
+        let file = File::create(path).map_err(|error| Self::unwritten(path, &error))?;
+        Ok(Self { path, file: BufWriter::new(file) })
+    }
+
+    /// Writes the events before the first violation, or before the end of the run if there is none.
+    fn write(mut self, report: &Report, options: &RunOptions, log: &mut dyn Write) -> io::Result<()> {
+        let until = report.findings.first().map_or(Instant::MAX, |finding| finding.at + AFTERMATH);
+        let keep_until = until + ARRIVALS;
+        let trace = TraceOptions { lines_kept: LINES_MAX, keep_until, ..TraceOptions::default() };
+        let again = run(options.again(trace));
+        let written = SpaceTime { report, lines: &again.last_lines, until }.write(&mut self.file);
+        written.and_then(|()| self.file.flush()).map_err(|error| Self::unwritten(self.path, &error))?;
+        writeln!(log, "open {} in a browser", self.path.display())
+    }
+
+    fn unwritten(path: &Path, error: &io::Error) -> io::Error {
+        io::Error::other(format!("the page cannot be written to {}: {error}", path.display()))
+    }
 }

@@ -3,11 +3,11 @@
 mod twice;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::context::{CliContext, USAGE, refused};
+use super::context::{CliContext, USAGE, check_distinct, exit_code, refused};
 use super::edn::Edn;
 use super::shape::OneRun;
 use super::show;
@@ -22,7 +22,7 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "FILE")]
     edn: Option<PathBuf>,
     /// Prints the options of the run as TOML, including all values that the seed draws, and does not run it
-    #[arg(long)]
+    #[arg(long, conflicts_with = "edn")]
     print_options: bool,
     /// Runs the simulation twice in parallel, and compares the two traces line by line
     #[arg(long, conflicts_with_all = ["print_options", "edn"])]
@@ -41,6 +41,7 @@ pub(super) fn run_once(arguments: &Arguments, context: &mut CliContext<'_>) -> i
         write!(context.out, "{}", options.to_toml())?;
         return Ok(Verdict::Clean.exit_code());
     }
+    check_distinct(&[options.file.as_deref().map(Path::new), arguments.edn.as_deref()])?;
     let Some(mut edn) = Edn::create(arguments.edn.as_deref(), context.log)? else { return Ok(USAGE) };
     show::options(&options, context.out)?;
     let again = options.again(TraceOptions::default());
@@ -61,8 +62,8 @@ pub(super) fn run_once(arguments: &Arguments, context: &mut CliContext<'_>) -> i
         write!(context.out, "{}", report.plan)?;
     }
     show::report(&report, &again, context.out)?;
-    edn.finish(context.log)?;
+    let written = edn.finish(context.log);
     show::speed(report.virtual_time, took, context.log)?;
     show::difference(&report, recorded.as_deref(), context.log)?;
-    Ok(report.verdict().exit_code())
+    exit_code(report.verdict(), written, context)
 }

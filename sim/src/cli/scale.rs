@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use clap::Args;
 use gritmesh_membership::measure;
 
-use super::context::{CliContext, USAGE};
+use super::context::{CliContext, USAGE, check_distinct};
 
 #[derive(Debug, Args)]
 #[command(
@@ -42,6 +42,8 @@ pub(super) fn scale(arguments: &ScaleArgs, context: &mut CliContext<'_>) -> io::
         writeln!(context.log, "error: --nodes must name each size once, the smallest first")?;
         return Ok(USAGE);
     }
+    let picture = arguments.report.as_ref().map(|path| path.with_extension("svg"));
+    check_distinct(&[arguments.report.as_deref(), picture.as_deref()])?;
     // The measurement takes minutes, so the command first checks that it can write the file.
     if let Some(path) = &arguments.report
         && let Err(error) = fs::OpenOptions::new().create(true).append(true).open(path)
@@ -56,9 +58,8 @@ pub(super) fn scale(arguments: &ScaleArgs, context: &mut CliContext<'_>) -> io::
         let took = (context.elapsed)() - begun;
         writeln!(context.log, "{nodes} members measured in {:.1} s", took.as_secs_f64())?;
     }
-    match &arguments.report {
-        Some(path) => {
-            let picture = path.with_extension("svg");
+    match arguments.report.as_ref().zip(picture) {
+        Some((path, picture)) => {
             let name = picture.file_name().unwrap_or_default().to_string_lossy().into_owned();
             fs::write(&picture, plot::svg(&measured))?;
             fs::write(path, page::markdown(&measured, Some(&name)))?;

@@ -69,7 +69,13 @@ impl Shape {
     }
 
     fn chosen(&self) -> Option<Vec<ChosenLimit>> {
-        (self.production_limits || !self.limits.is_empty()).then(|| self.limits.clone())
+        // The last value of a limit counts.
+        let mut chosen: Vec<ChosenLimit> = Vec::new();
+        for limit in &self.limits {
+            chosen.retain(|earlier| earlier.name != limit.name);
+            chosen.push(limit.clone());
+        }
+        (self.production_limits || !chosen.is_empty()).then_some(chosen)
     }
 }
 

@@ -14,7 +14,7 @@ use super::context::{CliContext, refused};
 use super::shape::OneRun;
 use crate::options::TraceOptions;
 use crate::options_file::save;
-use crate::run::{LimitChoice, RunOptions, Verdict, plan, run};
+use crate::run::{LimitChoice, RunOptions, Verdict, flag, plan, run};
 use crate::shrink::{ShrinkProgress, shrink};
 
 #[derive(Debug, Args)]
@@ -63,7 +63,7 @@ pub(super) fn shrink_run(arguments: &Arguments, context: &mut CliContext<'_>) ->
     };
     writeln!(context.out, "from       {}\nto         {}", size(&options), size(&smallest))?;
     write!(context.out, "{}", plan(&smallest))?;
-    writeln!(context.out, "replay     gritmesh sim replay --options {file}")?;
+    writeln!(context.out, "replay     gritmesh sim replay {}", flag("options", &file.to_string()))?;
     Ok(Verdict::Clean.exit_code())
 }
 

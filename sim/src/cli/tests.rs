@@ -5,7 +5,7 @@ use clap::Parser;
 
 use super::context::USAGE;
 use super::*;
-use crate::run::RunOptions;
+use crate::run::{RunOptions, Verdict, flag};
 
 #[derive(Debug, Parser)]
 struct Program {
@@ -80,6 +80,27 @@ fn a_full_disk_is_an_error_and_no_verdict() {
 }
 
 #[test]
+fn a_file_that_cannot_be_written_does_not_hide_a_failure() {
+    let (mut out, mut log) = (Vec::new(), Vec::new());
+    let mut context =
+        CliContext { input: &mut io::empty(), out: &mut out, log: &mut log, elapsed: &|| Duration::ZERO };
+    let code = context::exit_code(Verdict::Safety, Err(io::Error::other("no room")), &mut context);
+    assert_eq!((code.unwrap(), &log[..]), (11, &b"error: no room\n"[..]));
+}
+
+#[test]
+fn wrong_files_are_refused_before_the_run() {
+    for (words, said) in [
+        ("replay --seed 9 --html /nowhere/at/all", "the page cannot be written"),
+        ("replay --seed 9 --html /nowhere/same --trace /nowhere/./same", "is named twice"),
+        ("scale --nodes 10 --report /nowhere/page.svg", "is named twice"),
+    ] {
+        let (code, out, log) = sim(words);
+        assert!(code == USAGE && out.is_empty() && log.contains(said), "{words}: {log}");
+    }
+}
+
+#[test]
 fn arguments_that_would_be_ignored_are_refused() {
     let replay = "replay --seed 9 --nodes 2 --seconds 1 --only-cluster";
     assert!(sim(&format!("{replay} --node n1")).2.contains("--node needs"));
@@ -94,6 +115,7 @@ fn the_command_that_repeats_a_run_quotes_its_seed() {
     let options = RunOptions { nodes: 1, duration: Duration::from_secs(1), ..RunOptions::of_seed("it's") };
     let report = crate::run::run_cluster(options);
     assert!(report.replay_command.contains(r"--seed 'it'\''s' "), "{}", report.replay_command);
+    assert_eq!([flag("seed", "-1"), flag("options", "-")], ["--seed=-1", "--options -"]);
 }
 
 /// The start of the warning about a run that differs from the recorded one.
@@ -284,7 +306,8 @@ fn what_is_not_given_is_drawn_by_the_seed() {
 #[test]
 fn limits_are_set_by_name_and_a_wrong_one_is_refused() {
     let run = "run --seed 9 --nodes 2 --seconds 1 --only-cluster";
-    let (code, out, _) = sim(&format!("{run} --limit delivery.window=1 --limit backoff.min=5ms"));
+    let (code, out, _) =
+        sim(&format!("{run} --limit delivery.window=2 --limit delivery.window=1 --limit backoff.min=5ms"));
     assert_eq!(code, 0, "{out}");
     assert!(out.contains("limits     delivery.window=1 backoff.min=5ms"), "{out}");
     assert!(!sim(&format!("{run} --production-limits")).1.contains("limits     "));
@@ -314,6 +337,8 @@ fn bad_arguments_are_refused_with_their_name() {
         ("run --seed 1 --engines x", "--engines"),
         ("run --seed 1 --shards 0", "--shards"),
         ("run --seed 1 --shards 4097", "--shards"),
+        ("run --seed 1 --print-options --edn a.edn", "--edn"),
+        ("replay --seed 1 --recorded zz", "--recorded"),
         ("sweep --seeds 0", "--seeds"),
         ("sweep --jobs 0", "--jobs"),
         ("sweep --from 18446744073709551615", "--from"),

@@ -7,10 +7,17 @@ use super::{Intervention, Plan, PlannedIntervention};
 use crate::world::{NodeIndex, Partition};
 
 /// The greatest drift of a clock. Leases tolerate a difference of one percent between two clocks.
-const DRIFT_PPM_MAX: u32 = 5_000;
+const DRIFT_PPM_MAX: u64 = 5_000;
 
 /// The greatest delay of each task and timer. These delays apply during the whole run. Use a stall for a longer pause.
-const LATE_MICROS_MAX: u32 = 100_000;
+const LATE_MICROS_MAX: u64 = 100_000;
+
+/// The greatest latency of links and disks. Operations that began under faults must end long before the cluster has to be
+/// well again. Jitter may grow 32-fold, so its limit is [`LATE_MICROS_MAX`].
+const LATENCY_MICROS_MAX: u64 = 1_000_000;
+
+/// The greatest delay and duration of an aimed fault: a day, like the longest run.
+const AIM_MICROS_MAX: u64 = 86_400_000_000;
 
 /// Why a plan cannot be carried out, or would test nothing.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -85,9 +92,15 @@ pub enum PlanError {
         /// The name of the option.
         name: &'static str,
         /// The value that is too large.
-        value: u32,
+        value: u64,
         /// The largest allowed value.
-        most: u32,
+        most: u64,
+    },
+    /// A fault that must be limited to one disk is set for all of them.
+    #[error("`{name}` would affect all disks at once: plan this fault for one node in `schedule`")]
+    AllDisks {
+        /// The name of the option.
+        name: &'static str,
     },
     /// The least latency is greater than the greatest latency.
     #[error("`{name}.latency_micros_min` is more than `{name}.latency_micros_max`")]
@@ -141,14 +154,12 @@ impl Plan {
         if let Some((name, value)) = chances.into_iter().find(|(_, chance)| !(0.0..=1.0).contains(chance)) {
             return Err(PlanError::Chance { name, value });
         }
-        let bounded = [
-            ("drift_ppm_max", self.drift_ppm_max, DRIFT_PPM_MAX),
-            ("scheduling.late_micros_max", self.scheduling.late_micros_max, LATE_MICROS_MAX),
-            ("scheduling.timers_late_micros_max", self.scheduling.timers_late_micros_max, LATE_MICROS_MAX),
-        ];
-        if let Some((name, value, most)) = bounded.into_iter().find(|(_, value, most)| value > most) {
-            return Err(PlanError::TooLarge { name, value, most });
+        if self.disk.full || self.disk.flipped_bits > 0.0 {
+            return Err(PlanError::AllDisks {
+                name: if self.disk.full { "disk.full" } else { "disk.flipped_bits" },
+            });
         }
+        self.check_bounds()?;
         let latencies = [
             ("network", self.network.latency_micros_min, self.network.latency_micros_max),
             ("disk", self.disk.latency_micros_min, self.disk.latency_micros_max),
@@ -159,6 +170,31 @@ impl Plan {
         let last = gritmesh_core::Mark::ALL.len() - 1;
         match self.aims.iter().find(|aim| aim.mark().is_none()) {
             Some(aim) => Err(PlanError::NoSuchMark { mark: aim.mark, last }),
+            None => Ok(()),
+        }
+    }
+
+    fn check_bounds(&self) -> Result<(), PlanError> {
+        let Self { scheduling, network, disk, .. } = self;
+        let of_run = [
+            ("drift_ppm_max", self.drift_ppm_max, DRIFT_PPM_MAX),
+            ("scheduling.late_micros_max", scheduling.late_micros_max, LATE_MICROS_MAX),
+            ("scheduling.timers_late_micros_max", scheduling.timers_late_micros_max, LATE_MICROS_MAX),
+            ("network.latency_micros_max", network.latency_micros_max, LATENCY_MICROS_MAX),
+            ("network.jitter_micros", network.jitter_micros, LATE_MICROS_MAX),
+            ("disk.latency_micros_max", disk.latency_micros_max, LATENCY_MICROS_MAX),
+            ("disk.slow_micros_max", disk.slow_micros_max, LATENCY_MICROS_MAX),
+        ];
+        let of_aims = self.aims.iter().flat_map(|aim| {
+            [
+                ("aims.per_million", aim.per_million.into(), 1_000_000),
+                ("aims.delay_micros_max", aim.delay_micros_max, AIM_MICROS_MAX),
+                ("aims.lasts_micros_max", aim.lasts_micros_max, AIM_MICROS_MAX),
+            ]
+        });
+        let mut all = of_run.into_iter().map(|(name, value, most)| (name, value.into(), most)).chain(of_aims);
+        match all.find(|(_, value, most)| value > most) {
+            Some((name, value, most)) => Err(PlanError::TooLarge { name, value, most }),
             None => Ok(()),
         }
     }

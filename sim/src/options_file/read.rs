@@ -66,6 +66,11 @@ pub enum OptionsFileError {
         "the seed has switched off the class of the fault \"{0}\": set that class to true under [classes]"
     )]
     ClassIsOff(Intervention),
+    /// The file sets a value that has no effect, because the seed has switched off its class.
+    #[error(
+        "the seed has switched off the class of a fault in `{0}`: set that class to true under [classes]"
+    )]
+    ClassOfValueIsOff(&'static str),
     /// A number is too small or too large.
     #[error("`{name}` is {value}, and must be {} to {}", range.start(), range.end())]
     Range {
@@ -229,7 +234,17 @@ fn plan_of(written: OptionsFile, options: &RunOptions) -> Result<Plan, OptionsFi
         schedule: written.schedule.unwrap_or(drawn.schedule),
         aims: written.aims.unwrap_or(drawn.aims),
     };
-    let mut plan = plan.restricted_to(classes);
+    let (wanted, mut plan) = (plan.clone().restricted_to(allowed), plan.restricted_to(classes));
+    let lost = [
+        ("scheduling", wanted.scheduling != plan.scheduling),
+        ("network", wanted.network != plan.network),
+        ("disk", wanted.disk != plan.disk),
+        ("drift_ppm_max", wanted.drift_ppm_max != plan.drift_ppm_max),
+        ("aims", wanted.aims != plan.aims),
+    ];
+    if let Some((name, _)) = lost.into_iter().find(|(_, is_lost)| *is_lost) {
+        return Err(OptionsFileError::ClassOfValueIsOff(name));
+    }
     // The schedule may be out of order after manual edits.
     plan.schedule.sort_by_key(|planned| planned.at_micros);
     Ok(plan)

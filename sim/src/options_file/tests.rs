@@ -75,6 +75,15 @@ fn what_cannot_be_run_is_refused_with_its_name() {
         ),
         ("seed = 1\n[limits]\n\"driver.batch_events\" = 0".to_owned(), "is out of range"),
         ("seed = 1\ndrift_ppm_max = 2000000\nclasses.drift = true".to_owned(), "`drift_ppm_max` is 2000000"),
+        ("seed = 1\ndisk.flipped_bits = 0.05".to_owned(), "`disk.flipped_bits` would affect all disks"),
+        ("seed = 1\ndisk.full = true".to_owned(), "`disk.full` would affect all disks"),
+        ("seed = 1\nnetwork.jitter_micros = 4000000\nclasses.jitter = true".to_owned(), "`network.jitter_micros` is"),
+        (
+            "seed = 1\nclasses.aims = true\naims = [{ mark = 0, shot = \"Crash\", per_million = 1, times = 1, \
+             delay_micros_max = 9223372036854775807, lasts_micros_max = 1 }]"
+                .to_owned(),
+            "`aims.delay_micros_max` is",
+        ),
         (fault("{ at_micros = 1, intervention = { Crash = 3 } }"), "n3, but the run has 3 nodes, n0 to n2"),
         (fault("{ at_micros = 9000001, intervention = { Crash = 1 } }"), "after the end of the faults at 9s"),
         (fault("{ at_micros = 1, intervention = { Crush = 1 } }"), "unknown variant `Crush`"),
@@ -119,6 +128,35 @@ fn a_planned_fault_is_ignored_only_if_the_file_says_so() {
     assert!(refusal(&text).contains("set that class to true"));
     let options = read(&format!("{text}\nclasses.stalls = false"), &Overrides::default()).unwrap();
     assert_eq!(options.plan.unwrap().schedule, []);
+}
+
+#[test]
+fn a_value_is_ignored_only_if_the_file_says_so() {
+    for seed in 0..100 {
+        let bare = format!("seed = {seed}");
+        let plan = read(&bare, &Overrides::default()).unwrap().plan.unwrap();
+        let text = format!("{bare}\nnetwork.vanish = 0.5");
+        if !plan.classes.vanish {
+            assert!(refusal(&text).contains("a fault in `network`: set that class to true"));
+        }
+        for (is_on, vanish) in [(true, 0.5), (false, 0.0)] {
+            let options = read(&format!("{text}\nclasses.vanish = {is_on}"), &Overrides::default()).unwrap();
+            assert_eq!(options.plan.unwrap().network.vanish, vanish);
+        }
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn a_link_stays_when_options_are_saved_through_it() {
+    let target = std::env::temp_dir().join(format!("gritmesh-saved-{}", std::process::id()));
+    let link = target.with_extension("link");
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    save(&RunOptions::drawn("7"), None, &link).unwrap();
+    let (is_link, text) = (link.is_symlink(), fs::read_to_string(&target));
+    fs::remove_file(&link).unwrap();
+    assert!(is_link && text.unwrap().contains("seed = "));
+    fs::remove_file(&target).unwrap();
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::trace::Line;
 use crate::world::{PANIC, RunFinding, SPIN};
 
 /// Number of hexadecimal digits in the fingerprint of a run: short enough for a command line.
-const FINGERPRINT_DIGITS: usize = 12;
+pub(crate) const FINGERPRINT_DIGITS: usize = 12;
 
 /// The result of a run, and the events that led to it.
 #[derive(Debug)]
@@ -167,16 +167,22 @@ fn fingerprint(trace_hash: &blake3::Hash) -> String {
 
 fn replay_command(options: &RunOptions) -> String {
     let RunOptions { seed, nodes, engines, shards, duration, .. } = options;
-    let file = options.file.as_ref().map_or_else(String::new, |file| format!(" --options {}", quoted(file)));
+    let file = options.file.as_ref().map_or_else(String::new, |file| format!(" {}", flag("options", file)));
     let limits = match &options.limits {
         LimitChoice::Drawn => String::new(),
         LimitChoice::Chosen(chosen) if chosen.is_empty() => " --production-limits".to_owned(),
         LimitChoice::Chosen(chosen) => chosen.iter().map(|limit| format!(" --limit {limit}")).collect(),
     };
-    let (seed, seconds) = (quoted(seed), duration.as_secs());
+    let (seed, seconds) = (flag("seed", seed), duration.as_secs());
     format!(
-        "gritmesh sim replay{file} --seed {seed} --nodes {nodes} --seconds {seconds} --engines {engines} --shards {shards}{limits}"
+        "gritmesh sim replay{file} {seed} --nodes {nodes} --seconds {seconds} --engines {engines} --shards {shards}{limits}"
     )
+}
+
+/// A flag with its value, for a shell. A value that begins with a hyphen must not look like another flag.
+pub(crate) fn flag(name: &str, value: &str) -> String {
+    let separator = if value.starts_with('-') && value != "-" { '=' } else { ' ' };
+    format!("--{name}{separator}{}", quoted(value))
 }
 
 /// Quotes a text as one argument for a shell.

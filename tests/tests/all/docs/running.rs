@@ -117,7 +117,7 @@ const TEST_MODES: &[(&str, TestMode)] = &[
     (
         "gritmesh sim shrink",
         TestMode::ParsedOnly(
-            "seed 7 does not fail; `cli::shrink` and `shrink` of the simulator's tests do it",
+            "seed 3 does not fail; `cli::shrink` and `shrink` of the simulator's tests do it",
         ),
     ),
     (
