@@ -170,8 +170,7 @@ impl Deployments {
             DeploymentRequest::Activate { object, types, schema, .. } => {
                 let loaded = follow::loaded(node, object).await?;
                 (*types, *schema) = (loaded.names(), loaded.schema_hash());
-                let native = node.hosting.types().native();
-                survey.native = types.iter().filter(|name| native.get(name).is_some()).cloned().collect();
+                survey.native = types.iter().filter(|name| survey::is_native(node, name)).cloned().collect();
             }
             DeploymentRequest::Rollback { name, force: false } => {
                 let table = self.table().await;

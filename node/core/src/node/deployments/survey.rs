@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use gritmesh_actor::ActorType;
 use gritmesh_deployment::{BuildState, DeployedBuild};
 use gritmesh_runtime::{Failure, FailureCode};
 
 use super::builds_here::Bundle;
 use super::follow::loaded;
-use super::report::{DeploymentReport, ask_all, own};
+use super::report::{DeploymentReport, ask_all, members, own};
 use super::search::{ANSWER_TIME, Search, SearchError};
 use super::stored_work::{self, describe_lack, is_only_in};
 use crate::deployments::LoadedBuild;
@@ -106,9 +107,20 @@ async fn stuck_work(node: &Node, search: &Search<'_>, old: &LoadedBuild) -> Resu
     Ok(reasons)
 }
 
+/// Whether a node has a type itself, and not from a bundle. Other nodes announce only names, so a name counts if no build has
+/// the type. That is certain only for nodes with the same table of builds.
+pub(super) fn is_native(node: &Node, actor_type: &str) -> bool {
+    let (table, view) = (node.hosting.builds.table(), node.view());
+    let is_deployed = table.builds().any(|build| build.build.types.iter().any(|name| name == actor_type));
+    let others = members(&view).filter(|(_, member)| member.decision == table.decision());
+    let is_announced =
+        others.filter_map(|(_, member)| member.types.as_deref()).flatten().any(|name| name == actor_type);
+    node.hosting.types().native().get(actor_type).is_some() || (is_announced && !is_deployed)
+}
+
 /// Counts the actors whose state the `newer` build has written in a version that the `earlier` build cannot read. A
 /// volatile type reads no version. For a type that `earlier` lacks, checks the code that ran the actors before the newer
-/// build took them over.
+/// build took them over. If there is no such code, every stored state counts.
 pub(super) async fn unreadable(
     node: &Arc<Node>,
     earlier: Option<&DeployedBuild>,
@@ -125,8 +137,16 @@ pub(super) async fn unreadable(
     };
     let mut taken_over = newer.names();
     taken_over.retain(|name| earlier.iter().all(|old| old.info().name != name));
-    earlier.extend(taken_over.iter().filter_map(|name| node.hosting.actor_type(name)));
     let mut actors = 0;
+    for name in &taken_over {
+        match code_without_ramp(node, name).await? {
+            Some(former) => earlier.push(former),
+            None if newer.find(name).is_some_and(|it| it.info().durable) => {
+                actors += count_newer(node, name, 0).await?;
+            }
+            None => {}
+        }
+    }
     for old in &earlier {
         let name = old.info().name.to_string();
         let Some(newer) = newer.types.iter().find(|newer| newer.info().name == name) else { continue };
@@ -139,6 +159,21 @@ pub(super) async fn unreadable(
         }
     }
     Ok(actors)
+}
+
+/// The code that runs a type if no build ramps up. The types that this node runs do not tell that: they include those that
+/// a ramp has added, and lack those that the node has not loaded.
+async fn code_without_ramp(
+    node: &Arc<Node>,
+    actor_type: &str,
+) -> Result<Option<Arc<dyn ActorType>>, Failure> {
+    let (table, native) =
+        (node.hosting.builds.table(), node.hosting.types().native().get(actor_type).cloned());
+    let (current, _) = table.of_type(actor_type);
+    Ok(match current.filter(|build| build.take_over || native.is_none()) {
+        Some(build) => loaded(node, &build.build.object).await?.find(actor_type).cloned(),
+        None => native,
+    })
 }
 
 /// Counts the actors of a type whose state has this version or a newer one. An election or a hand-over spoils a search,

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::build_actors::{HOLDING, carts};
 use super::build_lockers::lockers;
-use crate::cluster::Sim;
+use crate::cluster::{Sim, SimBuilder};
 use crate::world::{NodeIndex, TraceWriter};
 
 /// The time that a drill gives to anything that needs a few seconds.
@@ -158,12 +158,15 @@ impl BuildCluster {
     /// Starts nodes that have types of their own. The deployed builds take them over.
     pub(super) fn with_types(seed: u64, nodes: u16, options: NodeOptions, types: Registry) -> Self {
         let takes_over = types.names().next().is_some();
+        Self::of(Sim::new(seed).nodes(nodes).node_options(options).types(types), takes_over)
+    }
+
+    pub(super) fn of(builder: SimBuilder, takes_over: bool) -> Self {
         let loads = Arc::new(Mutex::new(Loads::default()));
         let shared = Arc::clone(&loads);
         let loader = move |node: NodeIndex, _: TraceWriter| {
             Arc::new(Loader { node: node.0, loads: Arc::clone(&shared) }) as Arc<dyn BuildLoader>
         };
-        let builder = Sim::new(seed).nodes(nodes).node_options(options).types(types);
         let sim = builder.deployable(Vec::<(&str, Registry)>::new()).loaded_by(Some(loader)).start();
         Self { sim, loads, takes_over }
     }

@@ -4,12 +4,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt;
+use gritmesh_actor::Registry;
 use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::{Build, DeploymentError, DeploymentRequest, NodeOptions};
 use gritmesh_runtime::{Failure, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
-use super::build_cluster::{BuildCluster, SOON, ask, call_of, host};
+use super::build_cluster::{BuildCluster, Defect, SOON, ask, call_of, host};
 use super::build_lockers::{EXPIRING, LockerBuild, RELEASING, THIRD, lockers};
 use crate::cluster::Sim;
 use crate::options::DiskFaults;
@@ -43,7 +44,10 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.keep_while_leaders_change();
     drill.roll_back_without_leaders();
     finish(&drill.cluster.sim)?;
-    roll_back_take_over(seed)
+    roll_back_take_over(seed)?;
+    roll_back_added_type(seed)?;
+    roll_back_without_former_code(seed)?;
+    push_type_of_other_node(seed)
 }
 
 /// A ramp has taken over a type of the nodes, which the current build of its bundle lacks.
@@ -53,12 +57,61 @@ fn roll_back_take_over(seed: u64) -> Result<(), String> {
     let mut cluster = BuildCluster::with_types(seed, 1, options, native);
     cluster.deploy(0, CARTS, None);
     cluster.deploy(0, THIRD.number, Some(90));
-    let has_run = (0..20).any(|it| cluster.answer::<u64>(0, &format!("locker/{it}"), "put") == THIRD.number);
-    assert!(has_run, "a ramp runs no locker");
+    expect_stranded(&mut cluster, "a type of the nodes")
+}
+
+/// A ramp has added a durable type, which no code runs after a rollback.
+fn roll_back_added_type(seed: u64) -> Result<(), String> {
+    let mut cluster = BuildCluster::start(seed, 1, NodeOptions { shards: 1, ..NodeOptions::default() });
+    cluster.deploy(0, CARTS, None);
+    cluster.deploy(0, THIRD.number, Some(10));
+    expect_stranded(&mut cluster, "a type that the ramp has added")
+}
+
+/// Lets the ramp write one state, and expects that this prevents a rollback.
+fn expect_stranded(cluster: &mut BuildCluster, what: &str) -> Result<(), String> {
+    run_in_ramp(cluster);
     let rollback = DeploymentRequest::Rollback { name: "cluster".to_owned(), force: false };
     let refusal = cluster.decide(0, rollback).map_err(|failure| DeploymentError::of(&failure));
     let is_counted = matches!(refusal, Err(Some(DeploymentError::Unreadable { actors: 1, .. })));
-    assert!(is_counted, "a rollback that strands an actor of a type of the nodes ends with {refusal:?}");
+    assert!(is_counted, "a rollback that strands an actor of {what} ends with {refusal:?}");
+    finish(&cluster.sim)
+}
+
+fn run_in_ramp(cluster: &mut BuildCluster) {
+    let has_run = (0..20).any(|it| cluster.answer::<u64>(0, &format!("locker/{it}"), "put") == THIRD.number);
+    assert!(has_run, "a ramp runs no locker");
+}
+
+/// A ramp has taken over the type of another bundle, which the asked node cannot load.
+fn roll_back_without_former_code(seed: u64) -> Result<(), String> {
+    let mut cluster = BuildCluster::start(seed, 3, NodeOptions { shards: 1, ..NodeOptions::default() });
+    cluster.loads.lock().defects.insert((2, RELEASING.number), Defect::Fails(FailureCode::BadArguments));
+    cluster.deploy(0, RELEASING.number, None);
+    let mut request = cluster.activation(0, THIRD.number, Some(90));
+    if let DeploymentRequest::Activate { name, take_over, .. } = &mut request {
+        (*name, *take_over) = ("other".to_owned(), true);
+    }
+    cluster.decide(0, request).expect("a bundle may take over a type");
+    cluster.agree();
+    run_in_ramp(&mut cluster);
+    let rolled_back =
+        cluster.decide(2, DeploymentRequest::Rollback { name: "other".to_owned(), force: false });
+    assert!(rolled_back.is_err(), "a node without the former code accepts a rollback that strands an actor");
+    finish(&cluster.sim)
+}
+
+/// The asked node lacks a type that the other nodes have themselves.
+fn push_type_of_other_node(seed: u64) -> Result<(), String> {
+    let builds = [lockers(RELEASING.number).expect("the build exists"), Registry::new()];
+    let sim = Sim::new(seed).nodes(3).node_options(NodeOptions { shards: 1, ..NodeOptions::default() });
+    let mut cluster = BuildCluster::of(sim.builds(builds), false);
+    cluster.sim.roll(2, 1);
+    cluster.agree();
+    let request = cluster.activation(2, THIRD.number, None);
+    let refusal = cluster.decide(2, request).map_err(|failure| DeploymentError::of(&failure));
+    let is_taken = matches!(refusal, Err(Some(DeploymentError::TypeTaken { .. })));
+    assert!(is_taken, "the push of a type that other nodes have themselves ends with {refusal:?}");
     finish(&cluster.sim)
 }
 
