@@ -71,7 +71,8 @@ pub struct NodeOptions {
     pub clock_believed_after: Duration,
     /// Turns bundles into actor types. `None`, the default: the node runs no deployed code.
     pub build_loader: Option<Arc<dyn BuildLoader>>,
-    /// How often the cluster looks for deployed builds that nothing needs, and deletes them. Default 30 s.
+    /// How often the cluster looks for deployed builds that nothing needs, and deletes them. Default 30 s. The same
+    /// round pins the bundles of new builds, so it must run many times before a large object expires.
     pub prune_every: Duration,
     /// The memory limit. Above 80 % of it, idle actors are passivated early; `None` disables this.
     pub memory_limit_bytes: Option<u64>,

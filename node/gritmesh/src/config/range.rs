@@ -47,6 +47,8 @@ const GUEST_OUTPUT_MIN: Size = Size(1 << 10);
 const GUEST_OUTPUT_MAX: Size = Size(4 << 20);
 /// The lowest value of `timeouts.letters_kept`. An operator needs time to notice a dead letter before it is deleted.
 const LETTERS_KEPT_MIN: Duration = HOUR;
+/// The highest value of `timeouts.prune_every`. The same round pins new bundles, which otherwise expire after a day.
+const PRUNE_EVERY_MAX: Duration = HOUR;
 
 /// A value outside the range of its setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,7 +116,7 @@ impl Settings {
             ("timeouts.shutdown", times.shutdown, MILLISECOND, DAY),
             ("timeouts.found_after", times.found_after, ZERO, HOUR),
             ("timeouts.answers_kept", times.answers_kept, ANSWERS_KEPT_MIN, ANSWERS_KEPT_MAX),
-            ("timeouts.prune_every", times.prune_every, SECOND, DAY),
+            ("timeouts.prune_every", times.prune_every, SECOND, PRUNE_EVERY_MAX),
         ] {
             within(key, Time(value), Time(least), Time(most))?;
         }

@@ -100,7 +100,7 @@ fn errors_about_values_out_of_range_name_the_range() {
         ("limits.copy", "1KiB", "`limits.copy` is 1KiB: 1MiB to "),
         ("limits.guest_points", "7", "`limits.guest_points` is 7: 100000 to "),
         ("limits.guest_memory", "8GiB", "`limits.guest_memory` is 8GiB: 1MiB to 4GiB"),
-        ("timeouts.prune_every", "0s", "`timeouts.prune_every` is 0s: 1s to 1day"),
+        ("timeouts.prune_every", "0s", "`timeouts.prune_every` is 0s: 1s to 1h"),
         ("timeouts.letters_kept", "0s", "`timeouts.letters_kept` is 0s: 1h to 100years "),
         ("engines", "1000000", "`engines` is 1000000: 0 to 64"),
         ("shards", "0", "`shards` is 0: 1 to "),
