@@ -9,7 +9,8 @@
 //! every leader or candidate that contacts it, and regularly to all members. The other voters then need fewer
 //! votes, see the module `consensus::reduced_quorum`. The leader removes the replica with a
 //! configuration change, and may add the node again under a new replica id. When a message for the new
-//! replica arrives, the old records are deleted, and the new replica starts empty.
+//! replica arrives, the old records are deleted, and the new replica starts empty. They are also deleted when a member
+//! answers a report with the notice that the replica was removed, because the node may never get the shard again.
 //!
 //! The id of a replica is a hash that includes the epoch in which the replica was added. So the node can
 //! compute which of two replicas was added later, without the damaged records. If even the id is unreadable,
@@ -192,6 +193,21 @@ impl QuarantinedReplica {
             }
             None => QuarantineAction::Ignore,
         }
+    }
+
+    /// Returns the tombstone if a message is a member's notice that this replica was removed. The caller then deletes the
+    /// records. The tombstone names the committed entry, because the member may forget it in a power failure, and then
+    /// needs an [answer](Tombstone::answer) in place of the reports.
+    pub fn removal(&self, message: &[u8]) -> Option<Tombstone> {
+        let Ok(Message { header, body: Body::Removed { commit, commit_term }, .. }) =
+            Message::decode(message)
+        else {
+            return None;
+        };
+        let replica = self.replica.filter(|replica| header.shard == self.shard && *replica == header.to)?;
+        // A sender that does not know the epoch that added this replica has never had it as a member.
+        let epoch = self.added_later(replica, ReplicaId(0), header.epoch)?;
+        Some(Tombstone { replica, epoch, applied: (commit, commit_term) })
     }
 
     /// Reports of the quarantine to the other members. The caller sends them regularly, because a hibernating

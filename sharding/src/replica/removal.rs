@@ -129,7 +129,13 @@ pub(super) fn answer_former_member(
     message: &Message,
 ) {
     let header = &message.header;
-    let (config, asks) = (consensus.config(), matches!(message.body, Body::RemovalQuery | Body::Vote { .. }));
+    let config = consensus.config();
+    let asks = match message.body {
+        Body::RemovalQuery | Body::Vote { .. } => true,
+        // A quarantined replica may not know its own epoch. It trusts that of the answer, so this one must be applied.
+        Body::Quarantined => consensus.members().epoch() == config.epoch,
+        _ => false,
+    };
     if asks && header.epoch < config.epoch && config.member(header.from).is_none() {
         let (commit, commit_term) = consensus.config_entry();
         let removed = Body::Removed { commit, commit_term };

@@ -122,12 +122,12 @@ impl Quarantine {
         self.notify_members(context);
     }
 
-    /// Handles a message for a shard whose replica here is damaged. If the message addresses a new replica, the damaged
-    /// replica leaves quarantine. This function then returns its tombstone, and the caller deletes its records.
+    /// Handles a message for a shard whose replica here is damaged. If the message addresses a new replica or reports the
+    /// removal, the damaged replica leaves quarantine. This function then returns its tombstone, and the caller deletes its records.
     pub(super) fn handle_message(
         &mut self,
         from: NodeId,
-        header: &MessageHeader,
+        (header, message): (&MessageHeader, &[u8]),
         context: &mut Context<'_>,
     ) -> Option<Tombstone> {
         let shard = header.shard;
@@ -136,11 +136,12 @@ impl Quarantine {
         // message counts as outdated.
         let routes = context.shared.routes.as_ref();
         let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
-        match quarantined.handle_message(from, header, known) {
+        let removed = quarantined.removal(message).map(QuarantineAction::Replace);
+        match removed.unwrap_or_else(|| quarantined.handle_message(from, header, known)) {
             QuarantineAction::Ignore => {}
             QuarantineAction::Answer(answer) => send(from, answer, context.out),
             QuarantineAction::Replace(tombstone) if context.shared.tokens(shard).is_some() => {
-                tracing::info!(%shard, "the records of a damaged replica are removed: a new replica takes its place");
+                tracing::info!(%shard, "the records of a damaged replica are removed: its shard has replaced it");
                 self.replicas.remove(&shard);
                 return Some(tombstone);
             }

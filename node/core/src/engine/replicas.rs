@@ -120,7 +120,8 @@ impl Engine {
             return true;
         }
         if self.quarantine.holds(id) {
-            let called = self.quarantine.handle_message(from, header, &mut Context { now, shared, out });
+            let called =
+                self.quarantine.handle_message(from, (header, message), &mut Context { now, shared, out });
             called.into_iter().for_each(|tombstone| self.shared.delete_replica(id, tombstone));
             return false;
         }
@@ -337,6 +338,12 @@ impl Engine {
     pub(crate) fn refuses_outside(&self, shard: ShardId, actor: &ActorAddress) -> bool {
         let outputs = self.shards.get(&shard).and_then(Shard::outputs);
         outputs.is_some_and(|outputs| outputs.refuses_outside(actor))
+    }
+
+    /// See [`Outputs::has_room_for_outside`].
+    pub(crate) fn has_room_for_outside(&self, shard: ShardId, actor: &ActorAddress) -> bool {
+        let outputs = self.shards.get(&shard).and_then(Shard::outputs);
+        outputs.is_none_or(|outputs| outputs.has_room_for_outside(actor))
     }
 
     /// The number of dead letters from outside in the shards that are served here.

@@ -40,6 +40,23 @@ fn a_damaged_voter_is_replaced_if_enough_voters_are_intact() {
 }
 
 #[test]
+fn the_last_voter_survives_a_crash_after_the_removal_of_a_damaged_one() {
+    for seed in 0..60 {
+        let mut world = settled(seed, &[0, 1], 1);
+        world.damage(1);
+        world.target = vec![0];
+        let left = world.run_until(Duration::from_secs(15), |world| !world.is_damaged(1));
+        assert!(left.is_some(), "seed {seed}: {}", world.describe());
+        // The crash may lose the record that the removal is committed.
+        world.crash(0);
+        world.restart(0);
+        let led = world.run_until(Duration::from_secs(5), World::is_led);
+        assert!(led.is_some(), "seed {seed}: {}", world.describe());
+        assert_eq!(world.timeline.violations, Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
 fn acknowledged_commands_survive_a_bad_disk_with_every_seed() {
     let seeds = std::env::var("REPLICA_SEEDS").map_or(SEEDS, |it| it.parse().unwrap());
     let (mut acknowledged, mut replaced) = (0, 0);

@@ -269,7 +269,10 @@ impl World {
             | Body::VoteAnswer { pre: true, .. } => false,
             _ => true,
         };
-        let is_allowed = !is_binding || !self.seen.quarantined.contains(&speaker);
+        // A tombstone refuses votes in the name of its replica.
+        let is_destroyed = self.nodes[from].tombstone.is_some_and(|tombstone| tombstone.replica == speaker);
+        let is_refusal = is_destroyed && matches!(message.body, Body::VoteAnswer { reject: true, .. });
+        let is_allowed = !is_binding || is_refusal || !self.seen.quarantined.contains(&speaker);
         self.timeline.demand(is_allowed, || {
             format!("node {from} sends {:?} although its replica is in quarantine", message.body)
         });

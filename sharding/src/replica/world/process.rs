@@ -21,7 +21,7 @@ impl World {
         let now = self.now(to);
         let header = MessageHeader::read(bytes).expect("replicas send valid messages");
         if self.nodes[to].quarantined.is_some() {
-            return self.deliver_to_quarantined(to, from, &header);
+            return self.deliver_to_quarantined(to, from, &header, bytes);
         }
         if self.nodes[to].replica.is_none() {
             if self.nodes[to].is_destroying() {
@@ -50,11 +50,18 @@ impl World {
         self.pump(to, Vec::new());
     }
 
-    pub(super) fn deliver_to_quarantined(&mut self, to: usize, from: usize, header: &MessageHeader) {
+    pub(super) fn deliver_to_quarantined(
+        &mut self,
+        to: usize,
+        from: usize,
+        header: &MessageHeader,
+        bytes: &[u8],
+    ) {
         let Some(quarantined) = self.nodes[to].quarantined.as_mut() else { return };
         // The epoch from the routing table matters only if a tombstone is damaged. This world has no routing
         // table and never damages a tombstone, so it passes 0.
-        match quarantined.handle_message(node(from), header, Epoch(0)) {
+        let removed = quarantined.removal(bytes).map(QuarantineAction::Replace);
+        match removed.unwrap_or_else(|| quarantined.handle_message(node(from), header, Epoch(0))) {
             QuarantineAction::Ignore => self.promise(to),
             QuarantineAction::Answer(answer) => self.send(to, from, answer),
             QuarantineAction::Replace(tombstone) => {

@@ -35,6 +35,15 @@ fn quarantined(world: &World, site: usize) -> bool {
     world.sites[site].engine.quarantined().any(|shard| shard == ZERO)
 }
 
+/// The site starts without links, because the others would end its quarantine at once.
+#[track_caller]
+fn restart_into_quarantine(world: &mut World, site: usize) {
+    world.isolate(site);
+    world.restart(site);
+    assert!(quarantined(world, site));
+    world.heal();
+}
+
 fn is_fatal(seen: &Seen) -> bool {
     matches!(seen, Seen::Fatal(_))
 }
@@ -92,8 +101,7 @@ fn a_replica_with_any_damaged_field_is_replaced() {
             true => world.sites[2].disk.damage(|table, key| is_field(table, key, field)),
             false => world.sites[2].disk.flip(disk_tables::REPLICA, &[0, 0, 0, 0, field]),
         }
-        world.restart(2);
-        assert!(quarantined(&world, 2), "field {field}");
+        restart_into_quarantine(&mut world, 2);
         is_replaced(&mut world, 2, before);
     }
 }
@@ -327,8 +335,7 @@ fn a_flipped_bit_in_a_pack_of_the_log_is_found_at_startup() {
     let key = [&writer.address.token().0.to_be_bytes()[..], head.id.as_bytes()].concat();
     world.crash(1);
     world.sites[1].disk.flip(disk_tables::OBJECT, &key);
-    world.restart(1);
-    assert!(quarantined(&world, 1));
+    restart_into_quarantine(&mut world, 1);
     is_replaced(&mut world, 1, before);
 }
 
@@ -354,8 +361,7 @@ fn either_of_two_voters_can_be_replaced() {
         let before = id(&world, site).unwrap();
         world.crash(site);
         world.sites[site].disk.damage(damage);
-        world.restart(site);
-        assert!(quarantined(&world, site));
+        restart_into_quarantine(&mut world, site);
         world.feed(1 - site, [Event::PeerDown(ALL[site])]);
         world.advance_ms(10_000);
         assert_eq!(world.leader(), Some(1 - site), "the intact replica continues");

@@ -216,8 +216,24 @@ pub(super) fn quarantine(rng: Rng) {
     for epoch in [3, EPOCH.0] {
         assert_eq!(handle(&mut quarantined, 2, epoch), QuarantineAction::Ignore, "an earlier replica");
     }
+    check_removal(&quarantined);
     let next = EPOCH.0 + 3;
     let action = handle(&mut quarantined, next, next + it.rng.below(3));
     let QuarantineAction::Replace(tombstone) = action else { panic!("a later replica gets {action:?}") };
     check_tombstone(&it, tombstone, next);
+}
+
+/// A quarantine ends on the word of a member that knew the replica. The tombstone then tells candidates what is committed.
+fn check_removal(quarantined: &QuarantinedReplica) {
+    let notify = |added, epoch| {
+        let body = Body::Removed { commit: BASE + 70, commit_term: TERM };
+        let to = ReplicaId::of(node(ME), SHARD, Epoch(added));
+        quarantined.removal(&Message::new(SHARD, Epoch(epoch), id(LEADER), to, 0, body).encode())
+    };
+    assert_eq!([notify(5, 4), notify(2, EPOCH.0 + 1)], [None, None], "an outdated notice ends a quarantine");
+    let tombstone = notify(5, EPOCH.0 + 1).expect("a removed replica leaves quarantine");
+    assert_eq!(tombstone.applied, (BASE + 70, TERM), "the entry that has removed a quarantined replica");
+    let joins =
+        [5, EPOCH.0 + 2].map(|added| heartbeat_to(added, EPOCH.0 + 2).header.may_join(Some(tombstone)));
+    assert_eq!(joins, [false, true], "who may join after {tombstone:?}");
 }

@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::channel::oneshot;
 use futures::future::join_all;
-use gritmesh_core::{DrainState, MemberState, Node, NodeOptions, NodeRefusal, NodeRequestError};
+use gritmesh_core::{DrainState, MemberState, Node, NodeOptions, NodeRefusal, NodeRequestError, disk_tables};
 
 use super::bounds::{choices, finish};
-use super::repair_cluster::set_full;
+use super::repair_cluster::{metric, set_full};
 use super::worker::Worker;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 use crate::cluster::Sim;
+use crate::world::NodeIndex;
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
@@ -29,6 +30,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drain_all(&mut cluster);
     }
     finish(&cluster.sim)?;
+    drain_damaged(seed)?;
     run_pair(seed)
 }
 
@@ -236,5 +238,30 @@ fn run_pair(seed: u64) -> Result<(), String> {
         let expected = NodeRefusal::Alive { name: "n1".to_owned() };
         assert!(is_refused(&answer, &expected), "a command to forget an unreachable member gets {answer:?}");
     }
+    finish(&cluster.sim)
+}
+
+/// The quarantine of a damaged replica ends, although its node never gets the shard again.
+fn drain_damaged(seed: u64) -> Result<(), String> {
+    /// The key of the term and the vote of the first shard.
+    const HARD_STATE: [u8; 5] = [0, 0, 0, 0, 2];
+    let mut cluster =
+        WorkerCluster::start(seed, choices(seed), 4, NodeOptions { shards: 1, ..NodeOptions::default() });
+    cluster.add("a");
+    restore_copies(&mut cluster, None);
+    let victim = cluster.host(&address("a"));
+    let others: Vec<u16> = (0..4).filter(|node| *node != victim).collect();
+    cluster.sim.crash(victim);
+    cluster.sim.world_mut().damage_record(NodeIndex(victim), disk_tables::REPLICA, &HARD_STATE);
+    // The node must drain before the others learn of the damage.
+    cluster.sim.partition(&[&[victim], &others[..]]);
+    cluster.sim.restart(victim);
+    let damaged = |sim: &Sim| sim.node(victim).map(|_| metric(sim, victim, "gritmesh_damaged_replicas"));
+    cluster.until("a damaged replica enters quarantine", |sim| damaged(sim) == Some(1));
+    let node = cluster.node(victim);
+    cluster.succeed("a drain", node.drain_node(node.info().node_id, true, 5 * SECOND));
+    cluster.sim.heal();
+    cluster.until("a removed replica leaves quarantine", |sim| damaged(sim) == Some(0));
+    restore_copies(&mut cluster, None);
     finish(&cluster.sim)
 }

@@ -228,6 +228,8 @@ impl Bench {
         engine.handle(self.now, event, &mut out);
         engine.flush(self.now, &mut out);
         assert_eq!(engine.audit(), Ok(()), "node {node}");
+        let is_quarantined = engine.quarantined().any(|shard| shard == self.shard);
+        self.sites[node].was_quarantined |= is_quarantined;
         for persist in out.take_for_disk() {
             let (queue, work) = match persist {
                 Persist::Write { number, batch, .. } => {

@@ -107,7 +107,7 @@ pub(super) fn while_running(bench: &mut Bench) {
         bench.disk(node).damage(|table, _| table == disk_tables::HEAD);
         bench.set_target(&[]);
         actor.write(bench, 1);
-        bench.wait("a damaged head is noticed", 5_000, |bench| is_quarantined(bench, node));
+        bench.wait("a damaged head is noticed", 5_000, |bench| bench.sites[node].was_quarantined);
         return finish_replaced(bench, node, before);
     }
     bench.set_target(&[]);
@@ -117,10 +117,14 @@ pub(super) fn while_running(bench: &mut Bench) {
     bench.tell_shard(node, ShardEvent::RecordsDamaged("a fault".to_owned()));
     bench.advance(ms(2_500));
     assert_eq!(bench.sites[node].frames, frames, "a damaged replica sends before its promise is on the disk");
+    let restarts = bench.rng.chance(0.5);
+    // The others would end the quarantine before the restart.
+    bench.isolated.extend(restarts.then_some(node));
     bench.release(node, Queue::Batch);
-    if bench.rng.chance(0.5) {
+    if restarts {
         bench.start(node);
-        assert!(is_quarantined(bench, node), "a replica that has reported its loss runs after a restart");
+        assert!(is_quarantined(bench, node), "a replica that has promised silence runs after a restart");
+        bench.isolated.clear();
     } else if node == 0 {
         bench.move_to(&[1, 0, 2]);
         bench.set_target(&[0, 1, 2]);
@@ -159,7 +163,7 @@ pub(super) fn beside_other_shard(bench: &mut Bench) {
         bench.work_on(node, Queue::Batch);
     }
     bench.release(node, Queue::Batch);
-    bench.wait("a damaged head is noticed", 5_000, |bench| is_quarantined(bench, node));
+    bench.wait("a damaged head is noticed", 5_000, |bench| bench.sites[node].was_quarantined);
     bench.advance(ms(300));
     bench.start(node);
     let is_spared = bench.engine(node).quarantined().all(|damaged| damaged == shard);

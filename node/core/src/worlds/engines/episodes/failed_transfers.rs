@@ -8,7 +8,7 @@ use gritmesh_testkit::pick;
 
 use super::super::conditions::{node_id, node_of};
 use super::bench::{Bench, ms};
-use super::damage::{finish_replaced, is_quarantined};
+use super::damage::finish_replaced;
 use super::ending::finish;
 use super::site::{Queue, Work};
 use super::steps::stored_head;
@@ -46,7 +46,7 @@ pub(super) fn with_bad_chunk(bench: &mut Bench) {
     let site = &bench.sites[follower];
     let is_counted = site.effects.iter().any(|effect| matches!(effect, Effect::Count(Metric::BadTransfer)));
     assert!(is_counted && !site.has_halted(), "a bad chunk is not counted, or halts its receiver");
-    assert_eq!(is_quarantined(bench, follower), is_own_damage, "whether a bad chunk counts as damage");
+    assert_eq!(site.was_quarantined, is_own_damage, "whether a bad chunk counts as damage");
     if is_own_damage {
         return finish_replaced(bench, follower, before);
     }

@@ -42,7 +42,7 @@ impl FailedRead {
     /// Checks what has become of the replica, and ends the episode.
     fn finish(self, bench: &mut Bench) {
         let Self { node, is_damage, replica } = self;
-        assert_eq!(is_quarantined(bench, node), is_damage, "whether a failed read counts as damage");
+        assert_eq!(bench.sites[node].was_quarantined, is_damage, "whether a failed read counts as damage");
         if is_damage {
             return finish_replaced(bench, node, replica);
         }
@@ -116,7 +116,7 @@ pub(super) fn of_new_leader(bench: &mut Bench) {
     let is_sent = |bench: &Bench| {
         bench.sites[node].effects.iter().any(|effect| matches!(effect, Effect::Run(Run::Message { .. })))
     };
-    let has_ended = |bench: &Bench| is_quarantined(bench, node) || bench.sites[node].has_halted();
+    let has_ended = |bench: &Bench| bench.sites[node].was_quarantined || bench.sites[node].has_halted();
     bench.wait("a new leader sends its messages or gives up", 60_000, |bench| {
         is_sent(bench) || has_ended(bench)
     });

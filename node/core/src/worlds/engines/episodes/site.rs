@@ -61,6 +61,8 @@ pub(super) struct Site {
     pub(super) frames: usize,
     /// How often the node has answered that a snapshot is gone.
     pub(super) gone: usize,
+    /// Whether the node has put the replica into quarantine. That may have ended before an episode looks.
+    pub(super) was_quarantined: bool,
     /// The highest format level that the node supports after its next start.
     pub(super) format_level: u8,
     /// How long the node keeps dead letters after its next start.
@@ -87,6 +89,7 @@ impl Site {
             effects: Vec::new(),
             frames: 0,
             gone: 0,
+            was_quarantined: false,
             format_level: FORMAT_LEVEL,
             letters_kept: None,
         }
