@@ -17,7 +17,7 @@ use gritmesh_runtime::frame::{FRAME_BYTES_MAX, Frames, HEADER_BYTES};
 use gritmesh_runtime::{NetworkEvent, Tag, TrafficClass};
 use libp2p::swarm::Stream;
 
-use crate::outbox::{Batch, LinkCommand, Refill};
+use crate::outbox::{Batch, Generation, LinkCommand, Refill};
 use crate::peer::Peer;
 use crate::shared::Shared;
 
@@ -65,6 +65,7 @@ pub(crate) async fn run(
         write_ended: false,
         concurrent: false,
         slept: false,
+        generation: peer.outbox(class).generation(),
         class,
         stream,
         activity,
@@ -99,6 +100,7 @@ struct Link {
     concurrent: bool,
     /// Whether the link has slept since its last read or write.
     slept: bool,
+    generation: Generation,
     class: TrafficClass,
     activity: Arc<AtomicU64>,
     peer: Arc<Peer>,
@@ -187,7 +189,11 @@ impl Link {
                 }
                 self.unflushed = true;
             }
-            match self.peer.outbox(self.class).refill(&mut self.batch, park.then(|| cx.waker())) {
+            match self.peer.outbox(self.class).refill(
+                self.generation,
+                &mut self.batch,
+                park.then(|| cx.waker()),
+            ) {
                 Refill::Ready => {
                     self.concurrent |= self.batch.envelopes() > 1;
                     self.shared.metrics.sent(self.class, self.batch.envelopes(), self.batch.len());
@@ -213,7 +219,7 @@ impl Link {
 
     /// Sleeps while nothing can be written. Returns `Ready` if the link must end.
     fn wait(&self, cx: &Context<'_>) -> Poll<LinkEnd> {
-        match self.peer.outbox(self.class).park(cx.waker()) {
+        match self.peer.outbox(self.class).park(self.generation, cx.waker()) {
             LinkCommand::Run | LinkCommand::Drain => Poll::Pending,
             LinkCommand::Stop => Poll::Ready(LinkEnd::Stopped),
         }

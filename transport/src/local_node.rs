@@ -6,6 +6,8 @@ use gritmesh_runtime::NodeId;
 use gritmesh_runtime::admission::Hello;
 use parking_lot::Mutex;
 
+use crate::options::CONTROL_BYTES_MAX;
+
 /// The identity and the address of this node, and what it reports about itself.
 pub(crate) struct LocalNode {
     id: NodeId,
@@ -50,6 +52,11 @@ impl LocalNode {
             address.set_ip(self.bound.ip());
         }
         hello.info.node_id = self.id;
+        // The handshake must fit into a control message. A peer requests a list that the greeting lacks.
+        if hello.types.iter().map(|name| size_of::<u64>() + name.len()).sum::<usize>() > CONTROL_BYTES_MAX / 2
+        {
+            hello.types.clear();
+        }
         *self.hello.lock() = hello;
     }
 

@@ -136,7 +136,13 @@ struct State {
     /// Whether the link sleeps because the queue is empty. Then a new envelope wakes it. If the link sleeps
     /// because the stream accepts no more bytes, a new envelope does not wake it.
     idle: bool,
+    generation: Generation,
 }
+
+/// Counts the ends of connections. An aborted link still completes its poll, perhaps after the next connection has begun.
+/// It must then leave the envelopes and the waker of the new link alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Generation(u64);
 
 impl Outbox {
     /// Appends an envelope and wakes the link if it is idle.
@@ -157,11 +163,19 @@ impl Outbox {
         Ok(())
     }
 
+    /// The generation of a link that begins now.
+    pub(crate) fn generation(&self) -> Generation {
+        self.state.lock().generation
+    }
+
     /// Clears `batch`, which the link has written, and moves the queued envelopes into it. If nothing is queued and a
     /// waker is given, the link counts as sleeping, and the next envelope wakes it.
-    pub(crate) fn refill(&self, batch: &mut Batch, park: Option<&Waker>) -> Refill {
+    pub(crate) fn refill(&self, link: Generation, batch: &mut Batch, park: Option<&Waker>) -> Refill {
         batch.clear();
         let mut state = self.state.lock();
+        if link != state.generation {
+            return Refill::Stopped;
+        }
         state.parked = None;
         state.idle = false;
         std::mem::swap(&mut state.queued, batch);
@@ -180,8 +194,11 @@ impl Outbox {
 
     /// Marks a link as sleeping because it cannot write. Only a changed command wakes it. Returns the current
     /// command.
-    pub(crate) fn park(&self, waker: &Waker) -> LinkCommand {
+    pub(crate) fn park(&self, link: Generation, waker: &Waker) -> LinkCommand {
         let mut state = self.state.lock();
+        if link != state.generation {
+            return LinkCommand::Stop;
+        }
         state.parked = Some(waker.clone());
         state.idle = false;
         state.command
@@ -203,7 +220,7 @@ impl Outbox {
     pub(crate) fn drain(&self, unsent: &mut Vec<Tag>) {
         let mut state = self.state.lock();
         unsent.extend(state.queued.unsent());
-        *state = State::default();
+        *state = State { generation: Generation(state.generation.0 + 1), ..State::default() };
     }
 
     /// Removes queued envelopes whose tags match, and returns their tags. Envelopes that the link has already
@@ -245,9 +262,9 @@ mod tests {
         }
         assert_eq!(outbox.push(Tag(1), b"body", LIMITS), Err(SendError::QueueFull));
         let mut batch = Batch::default();
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Ready);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Ready);
         assert_eq!(outbox.push(Tag(1), b"body", LIMITS), Err(SendError::QueueFull));
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Empty);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Empty);
         assert_eq!(outbox.push(Tag(1), &[0; 90], LIMITS), Ok(()));
         assert_eq!(outbox.push(Tag(1), &[0; 90], LIMITS), Err(SendError::QueueFull));
     }
@@ -265,14 +282,29 @@ mod tests {
         let waker = Waker::from(wakes.clone());
         let mut batch = Batch::default();
         let woken = || wakes.0.load(Ordering::Relaxed);
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Empty);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Empty);
         outbox.push(Tag(0), b"", LIMITS).unwrap();
         assert_eq!(woken(), 0);
-        assert_eq!(outbox.refill(&mut batch, Some(&waker)), Refill::Ready);
-        assert_eq!(outbox.refill(&mut batch, Some(&waker)), Refill::Empty);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, Some(&waker)), Refill::Ready);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, Some(&waker)), Refill::Empty);
         outbox.push(Tag(0), b"", LIMITS).unwrap();
         outbox.push(Tag(0), b"", LIMITS).unwrap();
         assert_eq!(woken(), 1);
+    }
+
+    #[test]
+    fn a_link_that_outlives_its_connection_leaves_the_next_one_alone() {
+        let (outbox, wakes, mut batch) = (Outbox::default(), Arc::new(Wakes::default()), Batch::default());
+        let old = outbox.generation();
+        outbox.drain(&mut Vec::new());
+        let (new, waker) = (outbox.generation(), Waker::from(Arc::clone(&wakes)));
+        assert_eq!(outbox.refill(new, &mut batch, Some(&waker)), Refill::Empty);
+        assert_eq!(outbox.refill(old, &mut batch, Some(Waker::noop())), Refill::Stopped);
+        assert_eq!(outbox.park(old, Waker::noop()), LinkCommand::Stop);
+        outbox.push(Tag(1), b"a", LIMITS).unwrap();
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+        assert_eq!(outbox.refill(old, &mut batch, None), Refill::Stopped);
+        assert_eq!(outbox.refill(new, &mut batch, None), Refill::Ready);
     }
 
     #[test]
@@ -281,11 +313,11 @@ mod tests {
         let mut batch = Batch::default();
         outbox.push(Tag(1), b"a", LIMITS).unwrap();
         outbox.set_command(LinkCommand::Drain);
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Ready);
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Drained);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Ready);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Drained);
         outbox.push(Tag(2), b"b", LIMITS).unwrap();
         outbox.set_command(LinkCommand::Stop);
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Stopped);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Stopped);
         assert_eq!(batch.unsent().collect::<Vec<_>>(), [Tag(2)]);
     }
 
@@ -294,13 +326,13 @@ mod tests {
         let outbox = Outbox::default();
         outbox.push(Tag(1), b"a", LIMITS).unwrap();
         let mut batch = Batch::default();
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Ready);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Ready);
         for (tag, body) in [(2, &b"bb"[..]), (0, b"c"), (3, b"dd")] {
             outbox.push(Tag(tag), body, LIMITS).unwrap();
         }
         assert_eq!(outbox.withdraw(&|tag| tag.0 <= 2), [Tag(2)]);
         assert_eq!(outbox.withdraw(&|tag| tag.0 <= 2), []);
-        assert_eq!(outbox.refill(&mut batch, None), Refill::Ready);
+        assert_eq!(outbox.refill(outbox.generation(), &mut batch, None), Refill::Ready);
         let (frames, _) = Frames::split(batch.rest()).unwrap();
         assert_eq!(frames.collect::<Vec<_>>(), [b"c".as_slice(), b"dd"]);
         assert_eq!((batch.unsent().collect::<Vec<_>>(), batch.envelopes()), (vec![Tag(3)], 2));
@@ -320,7 +352,7 @@ mod tests {
                 outbox.push(Tag(number as u64 + 1), &vec![0; *size], limits).unwrap();
             }
             let mut batch = Batch::default();
-            outbox.refill(&mut batch, None);
+            outbox.refill(outbox.generation(), &mut batch, None);
             let written = taken.index(batch.len() + 1);
             let (whole, _) = Frames::split(&batch.rest()[..written]).unwrap();
             let arrived = whole.count();

@@ -87,3 +87,9 @@ fn a_used_port_is_an_error_with_its_address() {
     let error = start("192.0.2.1:7946").unwrap_err();
     assert!(matches!(error, ListenError::NotLocal { .. }), "{error}");
 }
+
+#[test]
+fn a_node_with_many_long_names_of_types_connects() {
+    let names = (0..1000).map(|number| format!("{number:060}"));
+    Endpoint::start_with(|options| options.hello.types = names.collect()).connect(&Endpoint::start());
+}
