@@ -24,6 +24,9 @@ pub(crate) const MEMORY_PAGES: &str = "gritmesh_memory_pages";
 /// this many bytes.
 const ROUND_BYTES: i32 = 256;
 
+/// Longer names of functions and of the module are cut, because a trap copies both for each frame of the stack.
+const NAME_BYTES_MAX: usize = 256;
+
 /// The middleware that inserts the code for prices and for the memory limit into a module.
 #[derive(Debug)]
 pub(crate) struct BulkMemory {
@@ -53,6 +56,9 @@ impl ModuleMiddleware for BulkMemory {
     }
 
     fn transform_module_info(&self, module: &mut ModuleInfo) -> Result<(), MiddlewareError> {
+        for name in module.function_names.values_mut().chain(&mut module.name) {
+            name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+        }
         let most = Pages(self.memory_pages);
         for memory in module.memories.values_mut() {
             memory.maximum = Some(memory.maximum.map_or(most, |maximum| maximum.min(most)));

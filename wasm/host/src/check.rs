@@ -28,8 +28,8 @@ const SEGMENTS_MAX: u64 = 20_000;
 const TABLES_MAX: u64 = 4;
 /// Maximum number of entries of a table. Each instance has its own copy.
 const TABLE_ENTRIES_MAX: u64 = 10_000;
-/// Maximum size of a function. The compiler needs a few hundred times this size in memory, and the compile
-/// time grows faster than the size.
+/// Maximum size of a function. For ordinary code, the compiler needs a few hundred times this size in memory, and the
+/// compile time grows faster than the size.
 const FUNCTION_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of parameters of a function, and of its results.
 const PARAMETERS_MAX: u64 = 100;

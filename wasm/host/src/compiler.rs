@@ -21,7 +21,7 @@ use crate::settings::{GuestSettings, HandlerLimits};
 const COMPILER_VERSION: &str = "7.1.0";
 
 /// The version of [`price`] and of the changes that `bulk` makes. Increase it when one of them changes.
-const PRICES_VERSION: u32 = 2;
+const PRICES_VERSION: u32 = 3;
 
 /// The number of bytes that cost one point when a new instance copies the data of its module. Copying them
 /// takes about as long as one simple instruction.

@@ -313,3 +313,13 @@ fn a_damaged_compiled_module_is_compiled_again() {
     assert!(runs());
     assert_ne!(std::fs::read(&compiled).unwrap(), bytes, "the module was compiled and stored again");
 }
+
+#[test]
+fn a_trap_does_not_copy_long_names() {
+    let name = "a".repeat(2_000);
+    let guest = Guest::new(&format!("(call ${name}) (i64.const 0)"))
+        .with_function(&format!("(func ${name} unreachable)"));
+    let failure = actor(settings(), &guest.module()).call::<u64>("run", &()).unwrap_err();
+    assert_eq!(failure.code, FailureCode::Trapped);
+    assert!(failure.detail.contains("aaa") && failure.detail.len() < 500, "{}", failure.detail);
+}
