@@ -340,14 +340,13 @@ impl DurableState {
     ) -> Result<StateChanges, SaveError> {
         // Collections must be flushed first. If a handler has assigned a new collection to a field, the flush
         // attaches it to the store, and serde can encode only attached collections.
-        let (mut collections, mut blobs, mut collection_fields) = (Vec::new(), Vec::new(), 0);
+        let (mut collections, mut blobs) = (Vec::new(), Vec::new());
         let stored = self.persistence.load();
         self.count_save(state)?;
         let flushed = state.visit(&mut |collection, contents| {
             let open = || self.open(codec, collection, stored.as_deref());
             collections.extend(contents.flush(collection.names, &open)?);
             blobs.extend(contents.take_blobs());
-            collection_fields += 1;
             Ok(())
         });
         flushed.map_err(SaveError::Store)?;
@@ -369,13 +368,13 @@ impl DurableState {
         }
         let known = stored.as_deref().or(self.initial.as_deref());
         // A state that still has its initial value is stored with the first change of a collection, if it says anything.
-        // A later build may have other defaults for the plain fields, and older builds must see the version. If a
+        // A later build may have other defaults, and migrates only a stored state. Older builds must see the version. If a
         // collection is emptied, the state shows that the actor is not new, so that `Default` does not fill it again.
-        let has_plain_fields = header(&encoded).is_none_or(|(fields, _)| fields > collection_fields);
+        let has_fields = header(&encoded).is_none_or(|(fields, _)| fields > 0);
         let needs_fields = stored.is_none()
             && collections
                 .iter()
-                .any(|(_, flushed)| has_plain_fields || codec.version().number > 0 || flushed.entries == 0);
+                .any(|(_, flushed)| has_fields || codec.version().number > 0 || flushed.entries == 0);
         let state = (needs_fields || known != Some(&encoded)).then_some(encoded);
         state.as_deref().map_or(Ok(()), |state| codec.read_back(state)).map_err(SaveError::Code)?;
         blobs.extend(state.as_deref().and_then(|state| ChangedBlobs::of_fields(stored.as_deref(), state)));

@@ -14,6 +14,7 @@ use crate::activation::host::step::Draft;
 use crate::activation::panics::catch_panic;
 use crate::call::header::Header;
 use crate::call::invocation_source::InvocationSource;
+use crate::call::message::OnError;
 use crate::call::method_info::MethodInfo;
 use crate::durable::erased_state::{ErasedState, TypedState};
 use crate::durable::invocation::{HandlerReply, Invocation};
@@ -76,6 +77,14 @@ impl<A: Send + 'static> DurableTurn<A> {
         let result = match query && !origin.is_delivery() {
             true => DedupResult::Run,
             false => cell.durable().deduplicate(&origin),
+        };
+        let accepts = origin.is_delivery() && matches!(self.responder.method.on_error, OnError::Accept);
+        let result = match result {
+            // A call with the same key may have recorded a refusal. The method accepts it, so the message is done.
+            DedupResult::CachedReply(Err(Failure { code: FailureCode::ActorError, .. })) if accepts => {
+                DedupResult::Duplicate
+            }
+            result => result,
         };
         let early = EarlyReply::of(result, &origin).or_else(|| {
             cell.durable().refusals.repeat(self.responder.info(), &origin).map(EarlyReply::Immediate)

@@ -119,6 +119,15 @@ impl MemoryStore {
         self.0.lock().unwrap().letters_are_full = are_full;
     }
 
+    /// Removes the plain fields. Guests and earlier releases store none for an actor that has only collections.
+    pub(crate) fn remove_state(&self, actor: &str) {
+        let actor: ActorAddress = actor.parse().unwrap();
+        let inner = &mut *self.0.lock().unwrap();
+        for heads in [&mut inner.committed, &mut inner.newest] {
+            heads.get_mut(&actor).unwrap().state = None;
+        }
+    }
+
     pub(crate) fn committed(&self, actor: &str) -> Head {
         let actor: ActorAddress = actor.parse().unwrap();
         self.0.lock().unwrap().committed.get(&actor).cloned().unwrap_or_default()

@@ -224,7 +224,7 @@ fn values_of_a_type_without_a_version_are_migrated_on_request() {
     let (world, store) = (World::default(), MemoryStore::default());
     let order = host::<unversioned::Order>(&world, &store).actor::<unversioned::Order>("a");
     world.block_on(async move { order.add(3).await }).unwrap();
-    assert_eq!(store.committed("order/a").state, None, "the plain fields are still the initial ones");
+    store.remove_state("order/a");
     let new = host::<second::Order>(&world, &store);
     let mut answer = submit(&new, "order/a", MIGRATE, &(), InvocationSource::Call);
     world.settle();

@@ -104,7 +104,7 @@ impl ActorHistory {
             pack: Bytes::from_owner(Arc::clone(pack.bytes())),
         };
         if command.size_hint() - letter_bytes(&command) > STEP_BYTES_MAX {
-            return Err(Failure::new(FailureCode::TooLarge, "the step with its messages is too large"));
+            return Err(Failure::new(FailureCode::TooLarge, "the step's messages or answer are too large"));
         }
         Ok((command, volatile))
     }

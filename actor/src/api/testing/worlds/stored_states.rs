@@ -57,6 +57,7 @@ pub fn play_stored_states(seed: u64) -> Result<(), String> {
     check_field_names(rng);
     check_failed_visits();
     check_first_save(rng).map_err(|error| error.to_string())?;
+    migrate_bare().map_err(|error| error.to_string())?;
     let parts: [Part; 4] = [upgrade, migrate_entries, move_list, remind];
     parts.repeat(4).iter().try_for_each(|play| play(rng)).map_err(|error| error.to_string())
 }
@@ -179,6 +180,22 @@ fn check_first_save(rng: &mut Rng) -> Result<(), StateError> {
     commit(&mut store, save(&build, &mut cell).expect("the state is valid"));
     let state = store.load().expect("the first change of a collection stores the plain fields");
     assert_eq!(codec::to_json(&Version::take(&state).1)?["count"], 0, "a field with its default value");
+    Ok(())
+}
+
+/// An actor that has only collections is migrated like any other.
+fn migrate_bare() -> Result<(), StateError> {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Bare {
+        items: List<Item>,
+    }
+    let old = StateCodec::<Bare>::of(|bare, visitor| visitor.collection(&["items"], &mut bare.items));
+    let mut store = TestStore::default();
+    let mut cell = StateCell::load(&old, Box::new(store.clone()), Arc::default())?;
+    cell.state.items.push(&Item { count: 1 })?;
+    commit(&mut store, cell.take_durable().save(&old, &mut cell.state).ok().expect("the state is valid"));
+    let new = shelf().versioned(1, 0).migrating(|_, _| Ok(Shelf { count: 7, ..Shelf::default() }));
+    assert_eq!(load(&new, &store)?.state.count, 7, "the migration of an actor with only collections");
     Ok(())
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use gritmesh_actor::{CallError, codec};
-use gritmesh_core::{DynamicCall, NodeOptions};
+use gritmesh_core::admin::ActorQuery;
+use gritmesh_core::{DynamicCall, LetterStatus, NodeOptions};
 use gritmesh_runtime::FailureCode;
 
 use super::bounds::{choices, finish};
@@ -21,6 +22,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     exceed_limit(&mut cluster);
     send_with_large_answer(&mut cluster);
     send_with_large_error(&mut cluster);
+    accept_recorded_refusal(&mut cluster);
     call_internal_method(&mut cluster);
     delete(&mut cluster);
     query_while_handler_waits(&mut cluster);
@@ -184,4 +186,18 @@ fn leave_during_own_query(cluster: &mut WorkerCluster) {
     );
     cluster.until("a node leaves", |sim| sim.node(leader).is_none());
     cluster.expect_total("a turn during a hand-over counts", "asking", 1);
+}
+
+/// A message whose method accepts its errors makes no dead letter of a refusal that a call has recorded under its key.
+fn accept_recorded_refusal(cluster: &mut WorkerCluster) {
+    let (actor, node) = (address("accepting"), cluster.any_node());
+    let call = call_of(&actor, "refuse_verbosely", encoded(&(77_u64,)));
+    let call = DynamicCall { key: Some("accepted".to_owned()), ..call };
+    cluster.succeed("a delayed message", node.send_durably(call.clone(), 2 * SECOND));
+    let refused = cluster.wait("a call", node.call_dynamic(call)).map(drop).map_err(|it| it.code);
+    assert_eq!(refused, Err(FailureCode::ActorError), "a call with the key of a waiting message");
+    cluster.sim.advance(4 * SECOND);
+    let letters: Vec<LetterStatus> =
+        cluster.succeed("the letters", node.ask_about(&actor, ActorQuery::Letters, None));
+    assert_eq!((letters.len(), cluster.journal.runs(77)), (0, 1), "letters and runs of an accepted refusal");
 }
