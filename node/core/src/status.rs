@@ -381,7 +381,9 @@ pub struct MessageStatus {
     pub id: String,
     /// The method that the message calls.
     pub method: String,
-    /// The method's arguments, in MessagePack.
+    /// The method's arguments, in MessagePack. Empty if the list of an outbox has no room for them.
+    // As a list of numbers, the arguments could take twice the space, and exceed a frame.
+    #[serde(with = "serde_bytes")]
     pub arguments: Vec<u8>,
     /// The idempotency key under which a dead letter must be replayed. `None` if a replay can use a new key.
     #[serde(default)]

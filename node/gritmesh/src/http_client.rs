@@ -21,8 +21,8 @@ use ureq::{Agent, RequestBuilder, Timeout};
 
 pub(crate) use target::{Target, UserHeader};
 
-/// Largest answer that the client reads. A list of ten thousand actors has about two megabytes.
-const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Largest answer that the client reads. A page of stuck work with the longest reasons has about 60 MB.
+const ANSWER_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// Timeout for opening a connection. When it has passed, the client tries the next node.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);

@@ -148,6 +148,12 @@ impl PendingReminder {
         self.is_from_outside().then(|| Command::OutsideMessage { actor: ActorKey::of(&self.actor), message })
     }
 
+    /// The size of a message from outside that waits. 0 for reminders and dead letters.
+    pub(crate) fn waiting_outside_bytes(&self) -> usize {
+        let waits = self.is_from_outside() && !self.is_dead_letter();
+        if waits { self.name.len() + self.row.method.len() + self.row.arguments.len() } else { 0 }
+    }
+
     /// The command that replaces a message from outside by its dead letter.
     pub fn to_dead_letter(&self, failure: &Failure, now_unix_ms: u64) -> Command {
         let row = Some(letters::row_of(self, failure, now_unix_ms).encode().into());

@@ -12,6 +12,7 @@
 //! knows.
 
 mod listing;
+mod outbox;
 mod proof;
 
 use bytes::Bytes;
@@ -36,6 +37,7 @@ pub use listing::{
     RowPage, all_dead_letters, dead_letters_page, letter_from_actor, paused_actors, paused_page,
     stored_actors,
 };
+pub use outbox::outbox;
 pub use proof::{HistoryProof, Verification, verify_actor};
 
 /// Limit of steps, dead letters or messages in one answer. Only [`log`] can list further pages.
@@ -205,20 +207,6 @@ pub fn dead_letters(
 pub fn paused(reads: &dyn Reads, address: &ActorAddress) -> Result<Option<PausedRow>, ShardStateError> {
     let row = reads.get(disk_tables::PAUSED, ActorKey::of(address).as_bytes())?;
     row.map(PausedRow::decode).transpose()
-}
-
-/// The actor's unacknowledged messages, ordered by receiver.
-///
-/// # Errors
-/// If the disk cannot be read.
-pub fn outbox(reads: &dyn Reads, address: &ActorAddress) -> Result<Vec<PendingMessage>, ShardStateError> {
-    let (from, to) = ActorKey::of(address).rows();
-    let rows = reads.scan(disk_tables::OUTBOX, &from..&to, LISTED_MAX)?;
-    let read = |(key, row): (Vec<u8>, Vec<u8>)| {
-        let (sender, receiver, sequence) = keys::read_outbox(&key.into())?;
-        OutboxEntry { receiver, sequence, row: row.into() }.pending(&sender, false)
-    };
-    rows.into_iter().map(read).collect()
 }
 
 /// Finds a message that the actor sent, such as one that became a dead letter at its receiver. The search

@@ -207,6 +207,12 @@ impl Reminders {
         has_letters && !self.has_room_for_letter(actor)
     }
 
+    /// Whether the waiting messages from outside, of the actor and of the whole shard, are small enough for another one.
+    pub fn has_room_for_outside(&self, actor: &ActorAddress) -> bool {
+        let own_bytes = self.index.outside_messages(actor).map(PendingReminder::waiting_outside_bytes).sum();
+        self.index.has_room_for_outside(own_bytes)
+    }
+
     /// Whether the actor may get another dead letter from outside. There is one limit for each actor, and one
     /// for the whole shard.
     pub fn has_room_for_letter(&self, actor: &ActorAddress) -> bool {

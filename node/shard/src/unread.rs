@@ -5,15 +5,16 @@
 //! read:
 //!
 //! * Before a new message of an unread pair is delivered, the older messages of the pair are looked up.
+//! * The same holds for an actor's messages from outside.
 //! * Pruned messages, which the receiver has acknowledged, stay pruned even if their rows are still on the
 //!   disk.
 //!
 //! **Deliberately absent.** The disk has no index of reminders by time, because a leader keeps all reminders
 //! in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use gritmesh_runtime::{Reads, Token};
+use gritmesh_runtime::{ActorAddress, Reads, Token};
 
 use crate::delivery::PairName;
 use crate::error::ShardStateError;
@@ -21,6 +22,10 @@ use crate::keys::{self, ActorKey};
 use crate::page::ReadLimits;
 use crate::pending::{Backlog, first_pending, pending_pairs, pending_reminders};
 use crate::reminders::PendingReminder;
+
+/// The maximum number of pages in a look-up of messages from outside, because it blocks the engine. That covers the waiting
+/// messages of an actor, unless it also has hundreds of large dead letters.
+const OUTSIDE_PAGES_MAX: usize = 128;
 
 /// The progress of reading a shard's rows.
 #[derive(Debug, Default)]
@@ -32,6 +37,8 @@ pub struct Unread {
     outbox_is_read: bool,
     /// For each pair, the last sequence number pruned since this node became the leader.
     pruned: BTreeMap<PairName, u64>,
+    /// The actors whose messages from outside were looked up.
+    looked_up: BTreeSet<ActorAddress>,
 }
 
 /// A page of unread rows.
@@ -94,6 +101,34 @@ impl Unread {
         Ok((first < sequence)
             .then(|| (pair.clone(), first..=sequence - 1))
             .and_then(|found| self.unpruned(found)))
+    }
+
+    /// An actor's messages from outside, in the order of arrival. Only the first look-up of an actor returns any.
+    ///
+    /// # Errors
+    /// If the disk cannot be read, or a row is damaged.
+    pub fn look_up_outside(
+        &mut self,
+        disk: &dyn Reads,
+        actor: &ActorAddress,
+    ) -> Result<Vec<PendingReminder>, ShardStateError> {
+        let mut found = Vec::new();
+        if !self.looked_up.insert(actor.clone()) {
+            return Ok(found);
+        }
+        // The names of messages from outside come before those of all reminders.
+        let (tokens, mut from) = ((actor.token(), actor.token()), keys::reminder(&ActorKey::of(actor), ""));
+        for _ in 0..OUTSIDE_PAGES_MAX {
+            let (rows, next) =
+                pending_reminders(disk, tokens, Some(&from), usize::MAX, &ReadLimits::PRODUCTION)?;
+            let wanted = found.len() + rows.len();
+            found.extend(rows.into_iter().take_while(|it| it.actor == *actor && it.is_from_outside()));
+            match next {
+                Some(next) if found.len() == wanted => from = next,
+                _ => break,
+            }
+        }
+        Ok(found)
     }
 
     /// Whether a part of the outbox is still unread.

@@ -10,6 +10,7 @@ use gritmesh_shard::{
     ActorKey, Command, OutsideLetter, OutsideMessage, PairName, PausedRow, letter_from_outside,
 };
 
+use super::paused_types::is_marker;
 use super::{DynamicCall, Node, calls, outside, released};
 use crate::admin::{self, ActorCommand, ActorQuery, ActorRequest};
 use crate::shard::{Commit, ShardEvent};
@@ -58,9 +59,7 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
         return payload.answer(Err(admin::volatile(&header.address)));
     }
     let is_message = matches!(request, Ok(ActorRequest::Command(ActorCommand::Send { .. })));
-    // `Resume` counts as freeing space, because a paused actor must be resumed before it can be deleted.
-    let frees_space =
-        matches!(request, Ok(ActorRequest::Command(ActorCommand::Resume | ActorCommand::DropLetter { .. })));
+    let frees_space = request.as_ref().is_ok_and(|request| frees_space(&header.address, request));
     let command = match request {
         Ok(ActorRequest::Query(query)) => return look_up(node, header, query, payload),
         Ok(ActorRequest::Released(receiver)) => {
@@ -80,6 +79,16 @@ pub(super) fn administer(node: &Node, shard: ShardId, envelope: Envelope) {
         Ok(None) if is_message => payload.answer(Ok(admin::done_before())),
         Ok(None) => payload.answer(Ok(admin::done())),
         Err(failure) => payload.answer(Err(failure)),
+    }
+}
+
+/// Whether a request may use the reserve of a full disk. A paused actor or type must be resumed before it can be deleted, and
+/// a type is resumed by a change of its marker's pause.
+fn frees_space(actor: &ActorAddress, request: &ActorRequest) -> bool {
+    match request {
+        ActorRequest::Command(ActorCommand::Resume | ActorCommand::DropLetter { .. }) => true,
+        ActorRequest::Command(ActorCommand::Pause { .. }) => is_marker(actor),
+        _ => false,
     }
 }
 
@@ -138,7 +147,7 @@ fn look_up(node: &Node, header: Header, query: ActorQuery, payload: Box<dyn Payl
     node.environment.spawn.spawn(Box::pin(async move {
         // The query reads a snapshot of the disk, so it still finds all steps if the history is cut meanwhile.
         let snapshot = disk.snapshot();
-        let is_verification = matches!(query, ActorQuery::Verify { .. });
+        let is_long = matches!(query, ActorQuery::Verify { .. } | ActorQuery::Outbox);
         let work = move || {
             let Header { address, deadline, .. } = &header;
             payload.answer(match snapshot {
@@ -146,7 +155,7 @@ fn look_up(node: &Node, header: Header, query: ActorQuery, payload: Box<dyn Payl
                 Err(error) => Err(admin::failed(error.into())),
             });
         };
-        // The check of a state cannot pause, and a large state would stall all other tasks of the thread.
-        if is_verification { spawn.spawn_blocking(Box::new(work)) } else { work() }
+        // These queries cannot pause, and a large state or outbox would stall all other tasks of the thread.
+        if is_long { spawn.spawn_blocking(Box::new(work)) } else { work() }
     }));
 }

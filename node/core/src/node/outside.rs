@@ -61,10 +61,11 @@ pub(super) fn keep_command(
     actor: &ActorAddress,
     message: OutsideMessage,
 ) -> Result<Option<Command>, Failure> {
-    let (is_waiting, waiting, is_refused) = node.machines.peek_engine(shard, |engine| {
+    let (is_waiting, waiting, is_refused, has_room) = node.machines.peek_engine(shard, |engine| {
         let waiting = || engine.waiting_from_outside(shard, actor);
-        let is_refused = engine.refuses_outside(shard, actor);
-        (message.is_waiting(waiting()), waiting().take(OUTSIDE_MAX).count(), is_refused)
+        let (is_refused, has_room) =
+            (engine.refuses_outside(shard, actor), engine.has_room_for_outside(shard, actor));
+        (message.is_waiting(waiting()), waiting().take(OUTSIDE_MAX).count(), is_refused, has_room)
     });
     let actor_key = ActorKey::of(actor);
     if is_waiting? || message.is_answered(&actor_key, &*node.environment.disk)? {
@@ -75,6 +76,12 @@ pub(super) fn keep_command(
     }
     if waiting >= OUTSIDE_MAX {
         let detail = format!("{OUTSIDE_MAX} messages from outside are already queued for {actor}");
+        return Err(Failure::new(FailureCode::Overloaded, detail));
+    }
+    if !has_room {
+        let detail = format!(
+            "the messages from outside that are queued for {actor} or its shard are too large for another one"
+        );
         return Err(Failure::new(FailureCode::Overloaded, detail));
     }
     let command = message.keep(actor_key);

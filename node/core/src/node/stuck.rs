@@ -36,9 +36,6 @@ const SCANNED_MAX: usize = 10_000;
 /// The maximum time for one page. The node that asks waits a little longer.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The size of one list entry without its texts.
-const FIXED_BYTES: usize = 128;
-
 /// One piece of stuck work.
 enum Found {
     Paused(ActorAddress, PausedRow),
@@ -165,7 +162,7 @@ impl Oldest<'_> {
         let is_partial = is_partial || self.found.values().any(lacks_method);
         let mut bytes = 0;
         let fits = |status: &StuckStatus| {
-            bytes += status.actor.len() + status.detail.len() + FIXED_BYTES;
+            bytes += status.size_bytes();
             bytes <= LISTED_BYTES_MAX
         };
         StuckPage {

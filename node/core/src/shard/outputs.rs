@@ -111,8 +111,12 @@ impl Outputs {
         changed: &ReminderEntry,
         context: &mut Context<'_>,
     ) -> Result<(), ShardStateError> {
+        let pending = changed.pending(actor)?;
+        if let Some(message) = pending.as_ref().filter(|it| it.is_from_outside()) {
+            self.look_up_outside(&message.actor, context)?;
+        }
         let out = &mut context.shared.reminders;
-        match changed.pending(actor)? {
+        match pending {
             Some(reminder) => self.reminders.set(context.now, reminder, out),
             None => {
                 let name = ReminderName { actor: actor.address()?, name: changed.name_text()? };
@@ -139,6 +143,18 @@ impl Outputs {
         if let Some(backlog) = backlog {
             self.delivery.add_backlog(context.now, [backlog], &mut context.shared.deliveries);
         }
+        Ok(())
+    }
+
+    /// Reads an actor's older messages from outside if they are not read yet, because they must run before a new one.
+    fn look_up_outside(
+        &mut self,
+        actor: &ActorAddress,
+        context: &mut Context<'_>,
+    ) -> Result<(), ShardStateError> {
+        let (Some(unread), shared) = (&mut self.unread, &mut *context.shared) else { return Ok(()) };
+        let rows = unread.look_up_outside(&*shared.options.disk, actor)?;
+        self.reminders.add_rows(context.now, rows, &mut shared.reminders);
         Ok(())
     }
 
@@ -299,6 +315,11 @@ impl Outputs {
     /// See [`Reminders::refuses_outside`].
     pub(crate) fn refuses_outside(&self, actor: &ActorAddress) -> bool {
         self.reminders.refuses_outside(actor)
+    }
+
+    /// See [`Reminders::has_room_for_outside`].
+    pub(crate) fn has_room_for_outside(&self, actor: &ActorAddress) -> bool {
+        self.reminders.has_room_for_outside(actor)
     }
 
     /// See [`Reminders::has_room_for_letter`].

@@ -118,3 +118,30 @@ impl MessageStatus {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use gritmesh_actor::codec;
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[test]
+    fn earlier_releases_exchange_messages_with_this_one() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Earlier {
+            receiver: String,
+            sequence: u64,
+            id: String,
+            method: String,
+            arguments: Vec<u8>,
+            key: Option<String>,
+            principal: Option<String>,
+        }
+        let [receiver, id, method] = ["order/7", "00", "pay"].map(str::to_owned);
+        let arguments = vec![0x91, 7];
+        let earlier = Earlier { receiver, sequence: 1, id, method, arguments, key: None, principal: None };
+        let message: MessageStatus = codec::decode(&codec::encode(&earlier).unwrap()).unwrap();
+        assert_eq!(codec::decode::<Earlier>(&codec::encode(&message).unwrap()).unwrap(), earlier);
+    }
+}

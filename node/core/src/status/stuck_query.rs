@@ -46,6 +46,15 @@ pub struct StuckPage {
 }
 
 impl StuckStatus {
+    /// The most space that this entry takes in a node's answer.
+    pub(crate) fn size_bytes(&self) -> usize {
+        let optional = [&self.sender, &self.reminder, &self.method].into_iter().flatten();
+        let texts = optional.chain([&self.actor, &self.code, &self.detail, &self.node]);
+        size_of::<rkyv::Archived<Self>>()
+            + align_of::<rkyv::Archived<Self>>()
+            + texts.map(String::len).sum::<usize>()
+    }
+
     /// The position of this entry in the list.
     pub fn position(&self) -> StuckPosition {
         let Self { kind, actor, sender, sequence, reminder, method, since_unix_ms, .. } = self;

@@ -18,6 +18,7 @@ use crate::status::{LetterStatus, ReminderPosition, StuckKind, StuckPage, StuckP
 
 pub(super) fn check(rng: &mut Rng) {
     check_stuck_pages(rng);
+    check_stuck_size(rng);
     check_positions(rng);
     check_letters(rng);
     check_unreadable_disk(rng);
@@ -74,6 +75,16 @@ fn check_stuck_pages(rng: &mut Rng) {
         assert_eq!((page.total, page.is_partial), (left.len() as u64, partial < 3), "the rest of a list");
         left = &left[length..];
     }
+}
+
+/// A node counts all texts of an entry, because a page that exceeds a frame never arrives.
+fn check_stuck_size(rng: &mut Rng) {
+    let [actor, sender, reminder, method, code, detail, node] =
+        [(); 7].map(|()| "x".repeat(rng.below(770) as usize));
+    let (sender, reminder, method) = (Some(sender), Some(reminder), Some(method));
+    let status = StuckStatus { actor, sender, reminder, method, code, detail, node, ..stuck(0, 0) };
+    let encoded = rkyv::to_bytes::<rkyv::rancor::Error>(&status).expect("an entry can be encoded");
+    assert!(encoded.len() <= status.size_bytes(), "an entry takes more space than a node counts");
 }
 
 /// A position survives its way through a client, and other texts are refused.

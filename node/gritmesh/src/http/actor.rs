@@ -208,7 +208,7 @@ pub(super) struct WaitingMessage {
     id: String,
     /// The method to run
     method: String,
-    /// The arguments; null if they have no JSON form
+    /// The arguments; null if they have no JSON form, or if the list has no room for them
     arguments: Value,
 }
 

@@ -61,6 +61,16 @@ fn an_unreachable_node_is_an_error_of_the_same_form() {
 }
 
 #[test]
+fn a_page_of_long_reasons_is_read() {
+    let body = json!(vec!["x".repeat(4096); 5_000]).to_string();
+    let answer =
+        format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
+    let (node, serving) = serve_once(answer.leak());
+    assert_eq!(among(&[&node]).get("/v1/stuck").unwrap().as_array().unwrap().len(), 5_000);
+    serving.join().unwrap();
+}
+
+#[test]
 fn a_huge_timeout_does_no_harm() {
     let (node, serving) = serve_once(DONE);
     let client = HttpClient::new(vec![node.parse().unwrap()], Duration::from_secs(u64::MAX - 1));

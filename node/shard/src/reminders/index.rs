@@ -46,6 +46,8 @@ pub(super) struct ReminderIndex {
     /// The number of entries that are dead letters from outside. They stay in the waiting state, but never
     /// fire, so they are not in `due`.
     letters: usize,
+    /// The size of the messages from outside that wait.
+    outside_bytes: usize,
     /// Waiting reminders, by their place: the due time, or a later time that has passed (see [`order`]).
     due: BTreeSet<(u64, ReminderName)>,
     /// Reminders that are ready for a retry, in the order in which they became ready.
@@ -92,6 +94,7 @@ impl ReminderIndex {
             backoff,
             entries: BTreeMap::new(),
             letters: 0,
+            outside_bytes: 0,
             due: BTreeSet::new(),
             ready: BTreeMap::new(),
             next_ticket: 0,
@@ -112,7 +115,6 @@ impl ReminderIndex {
         }
     }
 
-    /// Records that all rows have been read.
     pub(super) fn all_rows_added(&mut self) {
         self.gone = None;
     }
@@ -123,6 +125,7 @@ impl ReminderIndex {
             return;
         }
         self.remove(&name);
+        self.outside_bytes += reminder.waiting_outside_bytes();
         let place = reminder.earliest_unix_ms();
         if reminder.is_dead_letter() {
             self.letters += 1;
@@ -130,8 +133,7 @@ impl ReminderIndex {
             self.due.insert((place, name.clone()));
         }
         let refusals = reminder.earlier_refusals(now);
-        let reminder = Arc::new(reminder);
-        let state = EntryState::Waiting { place };
+        let (reminder, state) = (Arc::new(reminder), EntryState::Waiting { place });
         let entry = Entry { reminder, state, failures: refusals.count, panics: 0, refusals, failure: None };
         self.entries.insert(name, entry);
     }
@@ -147,6 +149,7 @@ impl ReminderIndex {
         if self.entries.contains_key(name) {
             self.leave_list(name);
             let removed = self.entries.remove(name);
+            self.outside_bytes -= removed.as_ref().map_or(0, |entry| entry.reminder.waiting_outside_bytes());
             self.letters -= usize::from(removed.is_some_and(|entry| entry.reminder.is_dead_letter()));
         }
     }
@@ -384,6 +387,11 @@ impl ReminderIndex {
     /// Whether the shard may get another dead letter from outside.
     pub(super) const fn has_room_for_letter(&self) -> bool {
         self.letters < self.limits.letters_per_shard
+    }
+
+    /// Whether the shard has room for another message from outside, if those of its actor have `own_bytes`.
+    pub(super) const fn has_room_for_outside(&self, own_bytes: usize) -> bool {
+        self.outside_bytes < self.limits.outside_bytes && own_bytes < self.limits.outside_bytes / 4
     }
 
     pub(super) const fn firing(&self) -> usize {

@@ -20,6 +20,9 @@ limits! {
         /// Maximum number of dead letters from outside in one shard. A leader reads them all, and keeps up to five
         /// kilobytes of each in memory until an operator handles the letter.
         letters_per_shard: usize = 10_000, small ["1", "3"];
+        /// Further messages from outside are refused when the waiting ones of a shard have this size, or those of their
+        /// actor a quarter of it. Every leader of the shard keeps them in memory, so too many would end one after the other.
+        outside_bytes: usize = 64 * 1024 * 1024, small ["1000000"];
         /// Timeout after which an unanswered firing is retried. If the first attempt did run, the actor detects the
         /// duplicate. The timeout is longer than the deadline of a call, so it rarely expires.
         silence: Duration = Duration::from_secs(60), small ["20ms", "1s"];

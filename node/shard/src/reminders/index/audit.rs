@@ -12,6 +12,7 @@ impl Audit for ReminderIndex {
         let Self {
             entries,
             letters,
+            outside_bytes,
             due,
             ready,
             next_ticket,
@@ -51,6 +52,11 @@ impl Audit for ReminderIndex {
         });
         let rules = [
             ("the dead letters are counted", *letters == dead),
+            (
+                "the size of the messages from outside is counted",
+                *outside_bytes
+                    == entries.values().map(|it| it.reminder.waiting_outside_bytes()).sum::<usize>(),
+            ),
             (
                 "exactly the waiting reminders are listed by their times",
                 are_due_waiting && due.len() == waiting,

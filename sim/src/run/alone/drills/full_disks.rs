@@ -47,6 +47,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.set_free(&[0, 1, 2], free_mib);
     drill.restart(&[0, 1, 2]);
     drill.refuse_changes();
+    drill.pause_type();
     drill.delete_actors();
     drill.release_object();
     drill.recover(first);
@@ -169,6 +170,17 @@ impl Drill {
         });
         let named = objects.set_ref("new".to_owned(), Some(object), ExpectedRef::Any);
         refused("a new ref on full disks", self.cluster.wait("a new ref", named), FailureCode::DiskFull);
+    }
+
+    /// An operator can stop the type that fills the disks, and resume it in order to delete its actors.
+    fn pause_type(&mut self) {
+        let node = self.cluster.any_node();
+        self.cluster.eventually("the pause of a type on full disks", |cluster| {
+            cluster.wait("a pause", node.pause_type("worker", None, "a drill"))
+        });
+        self.cluster.eventually("the resumption of a type on full disks", |cluster| {
+            cluster.wait("a resumption", node.resume_type("worker", None)).map(drop)
+        });
     }
 
     /// Deletions use the reserve. A cut uses it only if it deletes much more than it writes.

@@ -20,6 +20,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     correct_and_drop(&mut offices, &mut rng)?;
     retry_by_age(&mut offices, &mut rng)?;
     keep_long_forms(&mut offices, &mut rng)?;
+    list_large_outbox(&mut offices)?;
+    replay_large_letter(&mut offices)?;
     finish(&offices.sim)
 }
 
@@ -175,4 +177,40 @@ fn keep_long_forms(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), Str
         let listed = page.stuck.iter().filter(|it| it.actor == to.to_string()).count();
         Ok((listed == LETTERS).then_some(()))
     })
+}
+
+/// Every node lists all messages of an outbox, although their arguments together exceed a frame.
+fn list_large_outbox(offices: &mut LetterCluster) -> Result<(), String> {
+    const MESSAGES: usize = 6;
+    let (from, to, form) = (office("prolific"), office("closed"), "x".repeat(720_000));
+    offices.command(&to, &ActorCommand::Pause { reason: "a drill".to_owned() })?;
+    for _ in 0..MESSAGES {
+        offices.forward(&from, &to, "file", &form)?;
+    }
+    for node in 0..offices.sim.len() {
+        let listed = offices.until("a node lists all messages of a large outbox", |offices| {
+            let node = offices.node(node);
+            let asking = node.ask_about::<Vec<MessageStatus>>(&from, ActorQuery::Outbox, None);
+            match offices.sim.block_on(asking).expect("a request ends") {
+                Err(failure) if !failure.code.is_retryable() => Err(failure.to_string()),
+                answer => Ok(answer.ok().filter(|listed| listed.len() == MESSAGES)),
+            }
+        })?;
+        same("the arguments of the first message", &listed[0].arguments, &encoded(&(&form,)))?;
+    }
+    Ok(())
+}
+
+/// Every node can replay a letter of more than half a frame, whatever its bytes are.
+fn replay_large_letter(offices: &mut LetterCluster) -> Result<(), String> {
+    let to = office("foreign");
+    offices.send(call_of(&to, "file", encoded(&("ä".repeat(1_100_000),))), "large")?;
+    let letter = offices.await_letters(&to, 1)?.remove(0);
+    // The nodes take turns with the requests.
+    for _ in 0..offices.sim.len() {
+        let message = offices.message(&to, &letter)?;
+        let replayed = offices.replay(&to, (&letter, &message), 1);
+        same("the replay of a large letter in a closed office", &replayed, &Err(FailureCode::ActorError))?;
+    }
+    Ok(())
 }

@@ -16,6 +16,7 @@ use super::bounds::{choices, finish};
 use super::letter_cluster::{LetterCluster, call_of, encoded, office, same};
 use super::repair_cluster::rows;
 use super::worker_cluster::SECOND;
+use crate::cluster::Sim;
 use crate::options::DiskFaults;
 use crate::world::NodeIndex;
 
@@ -62,7 +63,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         shards - 1,
         "the shards with readable heads"
     );
-    finish(&offices.sim)
+    finish(&offices.sim)?;
+    refuse_large_queues(seed)
 }
 
 /// No time passes, so consecutive lists describe the same work.
@@ -225,4 +227,28 @@ fn refuse_messages(offices: &mut LetterCluster, rng: &mut Rng) {
     offices.sim.world_mut().set_disk_faults(NodeIndex(0), slow);
     let hasty = DynamicCall { timeout: Some(Duration::from_millis(50)), ..message("slow", 0, 1) };
     assert_eq!(send(offices, hasty), Err(FailureCode::Unknown), "a message whose commit is late");
+}
+
+/// The waiting messages from outside take a bounded part of a leader's memory, and one actor cannot take all of it.
+fn refuse_large_queues(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    options.limits.shard.reminders.outside_bytes = 100_000;
+    let mut offices = LetterCluster::start(seed, 1, options);
+    let (node, form, mut keys) = (offices.node(0), encoded(&("x".repeat(10_000),)), 0..);
+    let mut fill = |sim: &mut Sim, to: &str| {
+        let mut send = || {
+            let key = keys.next().map(|key: u32| key.to_string());
+            let message = DynamicCall { key, ..call_of(&office(to), "file", form.clone()) };
+            sim.block_on(node.send_durably(message, 5 * SECOND))
+                .expect("a request ends")
+                .map_err(|it| it.code)
+        };
+        (0..20).position(|_| send() == Err(FailureCode::Overloaded))
+    };
+    let accepted = ["a", "b", "c", "d", "e"].map(|to| fill(&mut offices.sim, to));
+    same("the accepted messages of five actors", &accepted, &[3, 3, 3, 1, 0].map(Some))?;
+    ["a", "b", "c", "d"].iter().try_for_each(|to| offices.open(&office(to)))?;
+    offices.sim.advance(7 * SECOND);
+    same("the accepted messages after the others have run", &fill(&mut offices.sim, "e"), &Some(3))?;
+    finish(&offices.sim)
 }

@@ -1,14 +1,16 @@
-//! An actor sends messages before a new leader has read its older ones from the disk. All of them arrive in order.
+//! An actor and a client send messages before a new leader has read their older ones from the disk. All of them arrive in order.
 
 use std::time::Duration;
 
-use gritmesh_core::NodeOptions;
+use gritmesh_core::{DynamicCall, NodeOptions};
 
 use super::bounds::finish;
-use super::letter_cluster::{LetterCluster, office, same};
+use super::letter_cluster::{LetterCluster, call_of, encoded, office, same};
 
 /// With one receiver in each slice, the scan of the outbox takes much longer than a restart and a few calls.
 const RECEIVERS: usize = 12;
+
+const DELAY: Duration = Duration::from_millis(50);
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
@@ -23,7 +25,17 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     for to in &receivers {
         offices.forward(&sender, to, "stamp", "old")?;
     }
+    let desk = office("desk");
+    offices.open(&desk)?;
+    // The delay outlasts the crash, and ends before the next message is sent.
+    let first = DynamicCall { key: Some("first".to_owned()), ..call_of(&desk, "file", encoded(&("first",))) };
+    let node = offices.node(0);
+    let sent = offices.sim.block_on(node.send_durably(first, DELAY)).expect("a request ends");
+    sent.map_err(|failure| failure.to_string())?;
+    drop(node);
     offices.restart(0)?;
+    offices.sim.advance(DELAY);
+    offices.send(call_of(&desk, "file", encoded(&("second",))), "second")?;
     for to in &receivers {
         offices.forward(&sender, to, "stamp", "new")?;
         offices.open(to)?;
@@ -36,5 +48,10 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         })?;
         same(&format!("the forms of {to}"), &filed, &expected)?;
     }
+    let forms = offices.until("the desk files both forms", |offices| {
+        let forms: Vec<String> = offices.filed(&desk)?.into_iter().map(|(form, _)| form).collect();
+        Ok((forms.len() == 2).then_some(forms))
+    })?;
+    same("the order of messages from outside", &forms.join(" "), &"first second".to_owned())?;
     finish(&offices.sim)
 }

@@ -129,6 +129,8 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("node/core/src/options.rs", "ENGINES_MAX"),
             ("node/shard/src/backoff.rs", "ATTEMPTS_BEFORE_PAUSE"),
             ("node/shard/src/queries.rs", "LISTED_MAX"),
+            ("node/shard/src/queries/outbox.rs", "LISTED_ARGUMENTS_BYTES_MAX"),
+            ("node/shard/src/unread.rs", "OUTSIDE_PAGES_MAX"),
             ("node/shard/src/reminders/due.rs", "SKIP_AFTER_MS"),
             ("node/shard/src/reminders/index/order.rs", "HEAD_START_MAX_MS"),
             ("runtime/src/admission/secret.rs", "SECRET_CHARS_MIN"),
