@@ -12,6 +12,7 @@
 #[cfg(any(test, feature = "worlds"))]
 mod audit;
 mod order;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -26,6 +27,7 @@ use super::limits::ReminderLimits;
 use super::reminder::{PendingReminder, RefusedReminder, ReminderEffect, ReminderName};
 use crate::backoff::{BackoffLimits, Refusals, is_poison, pair_hash};
 use crate::dead_letter::StoredDeadLetter;
+use slots::FiringSlots;
 
 /// The arguments that all events have in common.
 pub(super) struct EventContext<'a> {
@@ -55,11 +57,7 @@ pub(super) struct ReminderIndex {
     next_ticket: u64,
     /// The ends of backoffs and the timeouts of firings.
     timers: Timers<ReminderName>,
-    firing: usize,
-    /// The number of firings in flight of each actor that has any.
-    firing_of: BTreeMap<ActorAddress, usize>,
-    /// The number of firings in flight that are retries.
-    retrying: usize,
+    slots: FiringSlots,
     /// Reminders that were cancelled since this node became leader, so that their old rows are ignored when they
     /// arrive from disk. `None` after all rows have been read.
     gone: Option<BTreeSet<ReminderName>>,
@@ -87,7 +85,7 @@ enum EntryState {
 }
 
 impl ReminderIndex {
-    pub(super) const fn new(shard: ShardId, limits: ReminderLimits, backoff: BackoffLimits) -> Self {
+    pub(super) fn new(shard: ShardId, limits: ReminderLimits, backoff: BackoffLimits) -> Self {
         Self {
             shard,
             limits,
@@ -99,9 +97,7 @@ impl ReminderIndex {
             ready: BTreeMap::new(),
             next_ticket: 0,
             timers: Timers::new(),
-            firing: 0,
-            firing_of: BTreeMap::new(),
-            retrying: 0,
+            slots: FiringSlots::default(),
             gone: Some(BTreeSet::new()),
         }
     }
@@ -115,6 +111,7 @@ impl ReminderIndex {
         }
     }
 
+    /// Forgets the cancelled reminders, because no old row can arrive any longer.
     pub(super) fn all_rows_added(&mut self) {
         self.gone = None;
     }
@@ -208,10 +205,11 @@ impl ReminderIndex {
         self.expire(context);
         let Some(clock) = context.clock else { return };
         let unix_ms = clock.unix_ms(context.now);
-        while self.firing < self.limits.firings_per_shard {
+        while self.slots.has_room(&self.limits) {
             let first_due = self.first_due().filter(|(due, _)| *due <= unix_ms).map(|(_, name)| name.clone());
-            let may_retry = self.retrying < self.limits.retries_per_shard;
-            let again = self.ready.values().take_while(|_| may_retry).find(|name| !self.is_busy(&name.actor));
+            let may_retry = self.slots.has_room_for_retry(&self.limits);
+            let has_room = |name: &&ReminderName| !self.slots.is_busy(&name.actor, &self.limits);
+            let again = self.ready.values().take_while(|_| may_retry).find(has_room);
             if let Some(name) = again.cloned() {
                 self.fire(&name, true, unix_ms, context);
             } else if let Some(name) = first_due {
@@ -222,15 +220,10 @@ impl ReminderIndex {
         }
     }
 
-    /// Whether the actor has its full share of firings in flight.
-    fn is_busy(&self, actor: &ActorAddress) -> bool {
-        self.firing_of.get(actor).is_some_and(|own| *own >= self.limits.firings_per_actor)
-    }
-
     /// The first waiting reminder whose actor has room for another firing.
     fn first_due(&self) -> Option<&(u64, ReminderName)> {
         let mut first = self.due.first()?;
-        while self.is_busy(&first.1.actor) {
+        while self.slots.is_busy(&first.1.actor, &self.limits) {
             // The busy actor may have a thousand messages from outside. They are adjacent in `due`, so one
             // lookup skips them all.
             let (due, name) = first;
@@ -267,9 +260,7 @@ impl ReminderIndex {
         }
         self.leave_list(name);
         let timer = self.timers.insert(context.now + self.limits.silence, name.clone());
-        self.firing += 1;
-        *self.firing_of.entry(name.actor.clone()).or_default() += 1;
-        self.retrying += usize::from(retry);
+        self.slots.take(&name.actor, retry);
         let entry = self.entry(name);
         entry.state = EntryState::Firing { timer, retry };
         let (reminder, refusals) = (Arc::clone(&entry.reminder), entry.refusals);
@@ -319,13 +310,7 @@ impl ReminderIndex {
             }
             EntryState::Firing { timer, retry } => {
                 self.timers.cancel(timer);
-                self.firing -= 1;
-                self.retrying -= usize::from(retry);
-                let own = self.firing_of.get_mut(&name.actor).expect("a firing is counted for its actor");
-                *own -= 1;
-                if *own == 0 {
-                    self.firing_of.remove(&name.actor);
-                }
+                self.slots.release(&name.actor, retry);
             }
         }
     }
@@ -335,7 +320,7 @@ impl ReminderIndex {
     }
 
     pub(super) fn next_deadline(&self, clock: Option<WallClock>) -> Option<Instant> {
-        let first = self.first_due().filter(|_| self.firing < self.limits.firings_per_shard);
+        let first = self.first_due().filter(|_| self.slots.has_room(&self.limits));
         let due = first.zip(clock).map(|((due, _), clock)| clock.instant_of(*due));
         due.into_iter().chain(self.timers.next_due()).min()
     }
@@ -395,6 +380,6 @@ impl ReminderIndex {
     }
 
     pub(super) const fn firing(&self) -> usize {
-        self.firing
+        self.slots.in_use()
     }
 }

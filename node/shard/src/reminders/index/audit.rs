@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use gritmesh_runtime::ActorAddress;
 use gritmesh_testkit::{Audit, Checked, require_all};
 
-use super::{EntryState, ReminderIndex};
+use super::{EntryState, FiringSlots, ReminderIndex};
 
 impl Audit for ReminderIndex {
     fn audit(&self) -> Checked {
@@ -17,17 +16,15 @@ impl Audit for ReminderIndex {
             ready,
             next_ticket,
             timers,
-            firing,
-            firing_of,
-            retrying,
+            slots,
             shard: _,
             limits: _,
             backoff: _,
             gone: _,
         } = self;
-        let (mut dead, mut waiting, mut backing_off, mut retries) = (0_usize, 0_usize, 0_usize, 0_usize);
+        let (mut dead, mut waiting, mut backing_off) = (0_usize, 0_usize, 0_usize);
         let mut tickets = BTreeMap::new();
-        let mut firings: BTreeMap<&ActorAddress, usize> = BTreeMap::new();
+        let mut firings = FiringSlots::default();
         for (name, entry) in entries {
             match entry.state {
                 EntryState::Waiting { .. } if entry.reminder.is_dead_letter() => dead += 1,
@@ -36,13 +33,9 @@ impl Audit for ReminderIndex {
                     tickets.insert(ticket, name);
                 }
                 EntryState::BackingOff { .. } => backing_off += 1,
-                EntryState::Firing { retry, .. } => {
-                    *firings.entry(&name.actor).or_default() += 1;
-                    retries += usize::from(retry);
-                }
+                EntryState::Firing { retry, .. } => firings.take(&name.actor, retry),
             }
         }
-        let in_flight: usize = firings.values().sum();
         let are_due_waiting = due.iter().all(|(at, name)| {
             entries.get(name).is_some_and(|entry| {
                 let earliest = entry.reminder.earliest_unix_ms();
@@ -66,12 +59,8 @@ impl Audit for ReminderIndex {
                 ready.iter().map(|(at, name)| (*at, name)).eq(tickets),
             ),
             ("the next ticket is unused", ready.keys().all(|ticket| ticket < next_ticket)),
-            ("each firing and each backoff has one timer", timers.len() == in_flight + backing_off),
-            ("the firings and retries are counted", (*firing, *retrying) == (in_flight, retries)),
-            (
-                "the firings of each actor are counted",
-                firing_of.iter().map(|(of, count)| (of, *count)).eq(firings),
-            ),
+            ("each firing and each backoff has one timer", timers.len() == firings.in_use() + backing_off),
+            ("exactly the firings in flight hold slots", *slots == firings),
         ];
         require_all("the index of reminders", &rules)
     }
