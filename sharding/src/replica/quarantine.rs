@@ -80,7 +80,7 @@ pub enum QuarantineAction {
     Ignore,
     /// The message is from a leader or a candidate to the quarantined replica. The caller sends this answer.
     Answer(Vec<u8>),
-    /// A leader has replaced the quarantined replica. The caller deletes its records and writes this
+    /// The shard has replaced or removed the quarantined replica. The caller deletes its records and writes this
     /// tombstone. The leader's next message then lets the new replica [join](MessageHeader::may_join).
     Replace(Tombstone),
 }
@@ -158,7 +158,25 @@ impl QuarantinedReplica {
 
     /// Handles a message to this node. `known` is the newest epoch of the shard that the node knows from other
     /// sources, such as its routing table.
-    pub fn handle_message(&mut self, from: NodeId, header: &MessageHeader, known: Epoch) -> QuarantineAction {
+    pub fn handle_message(
+        &mut self,
+        from: NodeId,
+        (header, message): (&MessageHeader, &[u8]),
+        known: Epoch,
+    ) -> QuarantineAction {
+        match self.removal(message) {
+            Some(tombstone) => QuarantineAction::Replace(tombstone),
+            None => self.handle_header(from, header, known),
+        }
+    }
+
+    /// Handles any message but a notice of removal. The bodies of those messages do not matter.
+    pub(super) fn handle_header(
+        &mut self,
+        from: NodeId,
+        header: &MessageHeader,
+        known: Epoch,
+    ) -> QuarantineAction {
         let leads = header.is_from_leader();
         if header.shard != self.shard || !(leads || header.is_from_candidate()) {
             return QuarantineAction::Ignore;
@@ -172,7 +190,7 @@ impl QuarantinedReplica {
             };
             if is_current && (leads || self.trusts_candidates) {
                 self.replica = Some(header.to);
-                return self.handle_message(from, header, known);
+                return self.handle_header(from, header, known);
             }
             return QuarantineAction::Ignore;
         };
@@ -198,7 +216,7 @@ impl QuarantinedReplica {
     /// Returns the tombstone if a message is a member's notice that this replica was removed. The caller then deletes the
     /// records. The tombstone names the committed entry, because the member may forget it in a power failure, and then
     /// needs an [answer](Tombstone::answer) in place of the reports.
-    pub fn removal(&self, message: &[u8]) -> Option<Tombstone> {
+    pub(super) fn removal(&self, message: &[u8]) -> Option<Tombstone> {
         let Ok(Message { header, body: Body::Removed { commit, commit_term }, .. }) =
             Message::decode(message)
         else {
@@ -258,7 +276,7 @@ mod tests {
         let heartbeat = Body::Heartbeat { commit: 0, round: 1, min_matched: 0, hibernate: false };
         let to = quarantined.added_by(Epoch(to));
         let message = Message::new(SHARD, Epoch(newest), ReplicaId(7), to, 1, heartbeat);
-        quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(0))
+        quarantined.handle_header(NodeId([2; 32]), &message.header, Epoch(0))
     }
 
     #[test]
@@ -269,7 +287,7 @@ mod tests {
         let message =
             Message::new(SHARD, Epoch(6), ReplicaId(7), quarantined.added_by(Epoch(6)), 1, heartbeat);
         let receive = |quarantined: &mut QuarantinedReplica| {
-            quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(0))
+            quarantined.handle_header(NodeId([2; 32]), &message.header, Epoch(0))
         };
         assert_eq!((receive(&mut quarantined), quarantined.reports()), (QuarantineAction::Ignore, vec![]));
         let (replica, _) = quarantined.promise().expect("the promise is due");
@@ -310,7 +328,7 @@ mod tests {
         for to in [previous, damaged] {
             let heartbeat = Body::Heartbeat { commit: 0, round: 1, min_matched: 0, hibernate: false };
             let message = Message::new(SHARD, Epoch(12), ReplicaId(7), to, 1, heartbeat);
-            let action = quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(0));
+            let action = quarantined.handle_header(NodeId([2; 32]), &message.header, Epoch(0));
             assert_eq!(action, QuarantineAction::Ignore);
         }
         assert_eq!(quarantined.promise().map(|(replica, _)| replica), Some(damaged));
@@ -322,7 +340,7 @@ mod tests {
         for epoch in [Epoch(6), Epoch(12)] {
             let heartbeat = Body::Heartbeat { commit: 0, round: 1, min_matched: 0, hibernate: false };
             let message = Message::new(SHARD, epoch, ReplicaId(7), quarantined.added_by(epoch), 1, heartbeat);
-            quarantined.handle_message(NodeId([2; 32]), &message.header, Epoch(12));
+            quarantined.handle_header(NodeId([2; 32]), &message.header, Epoch(12));
         }
         assert_eq!(quarantined.replica, Some(quarantined.added_by(Epoch(12))));
     }

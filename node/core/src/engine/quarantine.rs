@@ -136,8 +136,7 @@ impl Quarantine {
         // message counts as outdated.
         let routes = context.shared.routes.as_ref();
         let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
-        let removed = quarantined.removal(message).map(QuarantineAction::Replace);
-        match removed.unwrap_or_else(|| quarantined.handle_message(from, header, known)) {
+        match quarantined.handle_message(from, (header, message), known) {
             QuarantineAction::Ignore => {}
             QuarantineAction::Answer(answer) => send(from, answer, context.out),
             QuarantineAction::Replace(tombstone) if context.shared.tokens(shard).is_some() => {

@@ -60,8 +60,7 @@ impl World {
         let Some(quarantined) = self.nodes[to].quarantined.as_mut() else { return };
         // The epoch from the routing table matters only if a tombstone is damaged. This world has no routing
         // table and never damages a tombstone, so it passes 0.
-        let removed = quarantined.removal(bytes).map(QuarantineAction::Replace);
-        match removed.unwrap_or_else(|| quarantined.handle_message(node(from), header, Epoch(0))) {
+        match quarantined.handle_message(node(from), (header, bytes), Epoch(0)) {
             QuarantineAction::Ignore => self.promise(to),
             QuarantineAction::Answer(answer) => self.send(to, from, answer),
             QuarantineAction::Replace(tombstone) => {

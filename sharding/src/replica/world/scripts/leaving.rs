@@ -187,7 +187,7 @@ pub(super) fn quarantine(rng: Rng) {
         read(&it)
     };
     let handle = |quarantined: &mut QuarantinedReplica, added, epoch| {
-        quarantined.handle_message(node(LEADER), &heartbeat_to(added, epoch).header, EPOCH)
+        quarantined.handle_header(node(LEADER), &heartbeat_to(added, epoch).header, EPOCH)
     };
     let (replica, promise) = quarantined.promise().expect("one of several voters promises at once");
     assert_eq!(replica, id(ME), "the promise names another replica");

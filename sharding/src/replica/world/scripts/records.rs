@@ -80,17 +80,17 @@ pub(super) fn lost_id(rng: Rng) {
         outdated.push(header(false, 2, EPOCH.0));
     }
     for late in outdated {
-        assert_eq!(quarantined.handle_message(node(LEADER), &late, EPOCH), QuarantineAction::Ignore);
+        assert_eq!(quarantined.handle_header(node(LEADER), &late, EPOCH), QuarantineAction::Ignore);
         assert!(quarantined.promise().is_none(), "the id is taken from {late:?}");
     }
     let current = header(!is_readable || it.rng.chance(0.5), 5, EPOCH.0);
-    assert_eq!(quarantined.handle_message(node(LEADER), &current, EPOCH), QuarantineAction::Ignore);
+    assert_eq!(quarantined.handle_header(node(LEADER), &current, EPOCH), QuarantineAction::Ignore);
     assert_eq!(quarantined.promise().map(|(replica, _)| replica), Some(id(ME)), "the id of {current:?}");
     quarantined.handle_promised(previous);
     assert!(quarantined.reports().is_empty(), "the promise of another replica counts");
     quarantined.handle_promised(id(ME));
     assert!(quarantined.reports().iter().map(|(to, _)| *to).eq([node(LEADER)]), "the caller gets no report");
-    let action = quarantined.handle_message(node(LEADER), &header(false, 12, 12), EPOCH);
+    let action = quarantined.handle_header(node(LEADER), &header(false, 12, 12), EPOCH);
     assert_eq!(action, QuarantineAction::Ignore, "a candidate replaces a replica");
 }
 
@@ -102,6 +102,6 @@ pub(super) fn damaged_sole_voter(rng: Rng) {
     let mut quarantined = QuarantinedReplica::of(&it.setup, id(ME), &config);
     assert!(quarantined.promise().is_none(), "a sole voter gives up its shard");
     let contact = header(it.rng.chance(0.5), 5, EPOCH.0 + 2);
-    assert_eq!(quarantined.handle_message(node(LEADER), &contact, EPOCH), QuarantineAction::Ignore);
+    assert_eq!(quarantined.handle_header(node(LEADER), &contact, EPOCH), QuarantineAction::Ignore);
     assert!(quarantined.promise().is_some(), "a former sole voter does not promise");
 }
