@@ -58,6 +58,7 @@ pub fn play_stored_states(seed: u64) -> Result<(), String> {
     check_failed_visits();
     check_first_save(rng).map_err(|error| error.to_string())?;
     migrate_bare().map_err(|error| error.to_string())?;
+    load_without_fields().map_err(|error| error.to_string())?;
     let parts: [Part; 4] = [upgrade, migrate_entries, move_list, remind];
     parts.repeat(4).iter().try_for_each(|play| play(rng)).map_err(|error| error.to_string())
 }
@@ -199,6 +200,31 @@ fn migrate_bare() -> Result<(), StateError> {
     Ok(())
 }
 
+/// An earlier release stored no plain fields of an actor that has only collections. `Default` must not replace their entries.
+fn load_without_fields() -> Result<(), StateError> {
+    #[derive(Serialize, Deserialize)]
+    struct Stocked {
+        items: List<Item>,
+    }
+    impl Default for Stocked {
+        fn default() -> Self {
+            let mut items = List::default();
+            items.push(&Item { count: 9 }).expect("a number can be encoded");
+            Self { items }
+        }
+    }
+    let build =
+        StateCodec::<Stocked>::of(|stocked, visitor| visitor.collection(&["items"], &mut stocked.items));
+    let store = filled(None, &["items"], &encoded(&Item { count: 1 }), 1)?;
+    let cell = StateCell::load(&build, Box::new(store), Arc::default())?;
+    assert_eq!(
+        cell.state.items.page(0, 9)?,
+        [Item { count: 1 }],
+        "the entries of an actor without plain fields"
+    );
+    Ok(())
+}
+
 /// A native build reads and migrates the states of guests, and does not take its own map for their wrapper.
 fn check_wrappers(rng: &mut Rng) {
     let (number, key) = (1 + rng.below(999) as u32, pick(rng, &["", "", "key"]));
@@ -320,13 +346,18 @@ fn raised_item(from: u32, old: StoredState<'_>) -> Result<Vec<u8>, StateError> {
 }
 
 /// A store with these plain fields, and with lists that repeat one value.
-fn filled(state: Vec<u8>, lists: &[&'static str], value: &[u8], entries: u64) -> Result<TestStore, Failure> {
+fn filled(
+    state: impl Into<Option<Vec<u8>>>,
+    lists: &[&'static str],
+    value: &[u8],
+    entries: u64,
+) -> Result<TestStore, Failure> {
     let mut store = TestStore::default();
     let mut list = store.read("")?;
     (0..entries).for_each(|index| list.put(&index.to_be_bytes(), value.to_vec()));
     let flushed = list.flush()?;
     let collections = lists.iter().map(|name| (*name, flushed.clone())).collect();
-    commit(&mut store, StateChanges { state: Some(state), collections, blobs: Vec::new() });
+    commit(&mut store, StateChanges { state: state.into(), collections, blobs: Vec::new() });
     Ok(store)
 }
 
