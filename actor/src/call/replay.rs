@@ -37,8 +37,9 @@ pub fn take_replay_mark(answer: &mut Result<Vec<u8>, Failure>) -> bool {
     is_marked
 }
 
-/// What a call gets if a message with its idempotency key has succeeded, but the record lacks the answer.
+/// What a call gets if a request with its idempotency key has succeeded, but the record lacks the answer.
 pub fn answer_not_kept() -> Failure {
+    // Nodes of all releases recognize this failure by its text.
     let detail = "the message with this key took effect, but its answer was too large to be kept";
     Failure::new(FailureCode::BadAnswer, detail)
 }

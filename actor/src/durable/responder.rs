@@ -78,9 +78,13 @@ impl Responder {
             }
             InvocationSource::Message { .. } | InvocationSource::Reminder { .. } => Some(Ok(Vec::new())),
         };
+        // A success is recorded as one even if its answer cannot be encoded. Otherwise a message with the same key would
+        // become a dead letter, and its replay would take effect a second time.
+        let has_succeeded = instead.is_none() && !call.is_refused();
+        let recorded = || encoded.clone().map(|it| if has_succeeded { it.or(Ok(Vec::new())) } else { it });
         match step.origin {
-            InvocationSource::Keyed { .. } => step.answer.clone_from(&encoded),
-            InvocationSource::Outside { .. } => step.answer = encoded.as_ref().map(record_of_outside),
+            InvocationSource::Keyed { .. } => step.answer = recorded(),
+            InvocationSource::Outside { .. } => step.answer = recorded().as_ref().map(record_of_outside),
             _ => {}
         }
         let encoded = reply_to_outside(&step).or(encoded);

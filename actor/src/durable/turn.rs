@@ -80,10 +80,11 @@ impl<A: Send + 'static> DurableTurn<A> {
         };
         let accepts = origin.is_delivery() && matches!(self.responder.method.on_error, OnError::Accept);
         let result = match result {
-            // A call with the same key may have recorded a refusal. The method accepts it, so the message is done.
-            DedupResult::CachedReply(Err(Failure { code: FailureCode::ActorError, .. })) if accepts => {
-                DedupResult::Duplicate
-            }
+            // The key has a recorded refusal, with or without its error. The method accepts it, so the message is done.
+            DedupResult::CachedReply(Err(Failure {
+                code: FailureCode::ActorError | FailureCode::BadAnswer,
+                ..
+            })) if accepts => DedupResult::Duplicate,
             result => result,
         };
         let early = EarlyReply::of(result, &origin).or_else(|| {

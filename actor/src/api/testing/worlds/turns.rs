@@ -17,11 +17,13 @@ use super::turn_model::{Case, Ending, Script, address, header, message, pick};
 use crate::activation::encoded_payload::EncodedPayload;
 use crate::activation::erased::AnyActivation;
 use crate::activation::host::Host;
+use crate::activation::host::persistence::DedupResult;
 use crate::activation::host::step::Outgoing;
 use crate::api::context::Context;
 use crate::api::registry::Registry;
 use crate::call::codec;
 use crate::call::envelope::Payload;
+use crate::call::invocation_source::InvocationSource;
 use crate::call::reply_to::ReplyTo;
 use crate::call::terminal_error::TerminalError;
 use crate::durable::migration_trials::MigrationTrials;
@@ -46,6 +48,7 @@ pub fn play_turns(seed: u64) {
     world.commit_late();
     world.hang_migrations();
     world.fill_directory();
+    world.lose_answers();
 }
 
 impl World {
@@ -117,6 +120,25 @@ impl World {
         self.host.pass(1);
     }
 
+    /// The outcome of a request survives the loss of its answer or error, so its message is no dead letter.
+    fn lose_answers(&self) {
+        let (activation, script) = (self.activation(&address(0)), Script::default());
+        let (name, key) = ("name".into(), Arc::<[u8]>::from(&b"key"[..]));
+        let keyed = InvocationSource::of_key(Some(Arc::clone(&key)));
+        let outside = InvocationSource::Outside { name, key, request: None, refusals: 0, principal: None };
+        for origin in [keyed, outside.clone()] {
+            let case = Case { header: header("mumble").with_origin(origin), script, plan: Plan::default() };
+            let effects = self.run(&activation, &case);
+            assert!(effects.contains(&Effect::StoredAnswer(Ok(Vec::new()))), "{effects:?} of {case:?}");
+        }
+        let known = Some(DedupResult::CachedReply(Err(Failure::new(FailureCode::BadAnswer, FAULT))));
+        let plan = Plan { known, ..Plan::default() };
+        let case = Case { header: header("tolerate").with_origin(outside), script, plan };
+        let effects = self.run(&activation, &case);
+        assert!(matches!(effects[..], [Effect::Answer(Ok(_), ..)]), "{effects:?} of {case:?}");
+        activation.close(None);
+    }
+
     /// Migrations that hang block one thread for each actor, and two at most.
     fn hang_migrations(&mut self) {
         let (trials, host) = (MigrationTrials::default(), &*self.host);
@@ -168,6 +190,8 @@ enum Seal {
     Intact,
     #[serde(skip_deserializing)]
     Broken,
+    #[serde(skip_serializing)]
+    Secret,
 }
 
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
@@ -197,6 +221,12 @@ impl Clerk {
     #[on_error(accept)]
     async fn tolerate(&mut self, script: Script, ctx: &mut Context<'_>) -> Result<u8, Refusal> {
         self.retry(script, ctx).await
+    }
+
+    /// Succeeds with an answer that cannot be encoded.
+    fn mumble(&mut self, script: Script) -> Seal {
+        self.number = script.number;
+        Seal::Secret
     }
 
     #[query]
