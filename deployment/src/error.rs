@@ -130,6 +130,15 @@ pub enum DeploymentError {
         /// The number of builds that the cluster already has.
         builds: usize,
     },
+    /// The nodes could not announce all actor types.
+    #[error(
+        "with this bundle, a node would have {types} actor types, and the limit is 1,000: remove the builds of an unused \
+         bundle with `gritmesh deploy prune BUILD`"
+    )]
+    TooManyTypes {
+        /// The number of actor types of all builds, of the new bundle and of the node itself.
+        types: usize,
+    },
 }
 
 impl DeploymentError {
@@ -155,7 +164,8 @@ impl DeploymentError {
             | Self::NotReady { .. }
             | Self::Unreadable { .. }
             | Self::Needed { .. }
-            | Self::TooMany { .. } => FailureCode::ActorError,
+            | Self::TooMany { .. }
+            | Self::TooManyTypes { .. } => FailureCode::ActorError,
         }
     }
 }

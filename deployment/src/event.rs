@@ -70,6 +70,8 @@ pub enum DeploymentRequest {
 pub struct DeploymentSurvey {
     /// The actor types that the nodes host themselves.
     pub native: Vec<String>,
+    /// The number of actor types that the asked node hosts itself.
+    pub own_types: usize,
     /// The number of actors whose state the build before the current one cannot read.
     pub unreadable: u64,
     /// The ids of the builds between which these actors would move. Another request may change the table while the

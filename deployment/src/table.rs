@@ -73,6 +73,12 @@ impl DeployedBuild {
         u64::from_be_bytes(bytes) % 100 < u64::from(self.build.ramp_percent)
     }
 
+    /// Whether the build may run one of its types on a node. The node's application may have gained a type of that name
+    /// since the deployment (`is_native`). The build replaces that type only with `take_over`.
+    pub const fn may_run(&self, is_native: bool) -> bool {
+        self.take_over || !is_native
+    }
+
     fn has_type(&self, actor_type: &str) -> bool {
         self.build.types.iter().any(|of| of == actor_type)
     }
@@ -110,6 +116,11 @@ impl BuildTable {
     /// If there is no such build.
     pub fn find(&self, build: &str) -> Result<&DeployedBuild, DeploymentError> {
         Ok(&self.builds[self.place(build)?])
+    }
+
+    /// Whether a build in any state has this actor type.
+    pub fn has_type(&self, actor_type: &str) -> bool {
+        self.builds().any(|build| build.has_type(actor_type))
     }
 
     /// The build that runs the actors of a type, and the build that is being ramped up for them.

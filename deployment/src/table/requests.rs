@@ -1,5 +1,7 @@
 //! The rules for the requests of operators.
 
+use std::collections::BTreeSet;
+
 use super::{BuildTable, Consent, DeployedBuild, is_loading};
 use crate::build::{Build, BuildState};
 use crate::error::DeploymentError;
@@ -17,6 +19,10 @@ const LABEL_BYTES_MAX: usize = 64;
 
 /// The maximum number of actor types of a build. Every node announces the names of its types to all others.
 const TYPES_MAX: usize = 100;
+
+/// The maximum number of actor types of all builds and of a node's own application. A node can announce only slightly
+/// more names, and no call reaches a type that no node announces.
+const ALL_TYPES_MAX: usize = 1_000;
 
 impl BuildTable {
     pub(super) fn request(
@@ -108,6 +114,7 @@ impl BuildTable {
         self.check_current(&new)?;
         self.check_share(&new.build, new.build.ramp_percent)?;
         self.check_types(&new, survey)?;
+        self.check_room_for_types(&new.build, survey)?;
         new.take_over |= self.taking_over(&new.build.name).next().is_some();
         self.check_consent(&new, new.build.ramp_percent)?;
         if let Some(at) = known {
@@ -128,6 +135,18 @@ impl BuildTable {
         new.requested = self.decision;
         self.builds.push(new);
         Ok(self.builds.len() - 1)
+    }
+
+    /// Pruned builds count, because a rollback loads them again. A build without new types always has room.
+    fn check_room_for_types(&self, new: &Build, survey: &DeploymentSurvey) -> Result<(), DeploymentError> {
+        let mut names: BTreeSet<&String> = self.builds.iter().flat_map(|it| &it.build.types).collect();
+        let known = names.len();
+        names.extend(&new.types);
+        let types = names.len().saturating_add(survey.own_types);
+        if names.len() > known && types > ALL_TYPES_MAX {
+            return Err(DeploymentError::TooManyTypes { types });
+        }
+        Ok(())
     }
 
     /// Forgets pruned builds, the oldest first, until there are at most `most` builds.

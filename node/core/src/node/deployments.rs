@@ -66,8 +66,12 @@ impl Deployments {
     /// the reason. If the bundle is invalid, or if the deployment actor does not answer.
     pub async fn decide(&self, request: DeploymentRequest) -> Result<Build, Failure> {
         let (request, survey) = self.prepare(request).await?;
+        let is_activation = matches!(request, DeploymentRequest::Activate { .. });
         let build = rounds::decide(&self.node, DeploymentEvent::Requested(request, survey)).await?;
         rounds::begin(&self.node);
+        if is_activation {
+            bundles::pin(&self.node, &build.object).await;
+        }
         Ok(self.end_of_load(build).await)
     }
 
@@ -171,6 +175,7 @@ impl Deployments {
                 let loaded = follow::loaded(node, object).await?;
                 (*types, *schema) = (loaded.names(), loaded.schema_hash());
                 survey.native = types.iter().filter(|name| survey::is_native(node, name)).cloned().collect();
+                survey.own_types = node.hosting.types().native().names().count();
             }
             DeploymentRequest::Rollback { name, force: false } => {
                 let table = self.table().await;

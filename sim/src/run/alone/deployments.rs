@@ -28,13 +28,41 @@ struct Facts {
     loaded: BTreeSet<String>,
 }
 
-/// Simulates two tables of builds, one for each kind of check.
+/// Simulates one table of builds for each kind of check.
 ///
 /// # Errors
 /// If an actor changes its build although no request explains the change, or a decision breaks a rule.
 pub(super) fn play(seed: u64) -> Result<(), String> {
     play_moves(seed)?;
+    fill_with_types(seed)?;
     decisions::play(seed)
+}
+
+/// Nodes can announce all actor types. A new version of a bundle has room, even if the nodes have gained types meanwhile.
+fn fill_with_types(seed: u64) -> Result<(), String> {
+    let mut table = BuildTable::default();
+    let mut activate = |bundle: usize, version: &str, own_types| {
+        let request = DeploymentRequest::Activate {
+            types: (0..10).map(|number| format!("type-{bundle}-{number}")).collect(),
+            name: format!("bundle-{bundle}"),
+            version: version.to_owned(),
+            object: format!("{bundle}-{version}"),
+            schema: String::new(),
+            ramp: None,
+            if_current: None,
+            take_over: false,
+        };
+        let survey = DeploymentSurvey { own_types, ..DeploymentSurvey::default() };
+        table.handle(0, DeploymentEvent::Requested(request, survey)).is_ok()
+    };
+    let own_types = 980 + (seed % 2) as usize;
+    let accepted = [activate(0, "1", own_types), activate(1, "1", own_types), activate(0, "2", 1_000)];
+    if accepted != [true, own_types == 980, true] {
+        return Err(format!(
+            "beside {own_types} actor types, bundles of 10 types are accepted: {accepted:?}"
+        ));
+    }
+    Ok(())
 }
 
 /// Follows some actors of one bundle from build to build.

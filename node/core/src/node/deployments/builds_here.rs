@@ -190,7 +190,7 @@ impl BuildsHere {
 
     /// Whether a deployed build has this actor type, whether or not this node has loaded it.
     pub(in crate::node) fn has_type(&self, actor_type: &str) -> bool {
-        self.table().builds().any(|build| build.build.types.iter().any(|name| name == actor_type))
+        self.table().has_type(actor_type)
     }
 
     /// Marks the builds that this node must load as loading, and returns them. Forgets bundles that no build needs.
@@ -315,9 +315,7 @@ fn selection(
             }
             let (current, ramping) = table.of_type(name);
             let is_coming = is_loading(build) && (waits(build) || code(build, name).is_some());
-            // This node's application may have gained a type of this name since the deployment. The deployed build
-            // replaces that type only with `take_over`.
-            let may_run = |build: &&DeployedBuild| build.take_over || native.get(name).is_none();
+            let may_run = |build: &&DeployedBuild| build.may_run(native.get(name).is_some());
             // If no other code has the type, a ramping build runs all of its actors.
             match current.filter(may_run).or_else(|| ramping.filter(|_| native.get(name).is_none())) {
                 Some(current) => {

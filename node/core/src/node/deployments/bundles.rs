@@ -28,17 +28,28 @@ pub(super) async fn store(node: &Arc<Node>, bundle: &[u8]) -> Result<String, Fai
     Ok(upload.finish(None).await?.id.to_string())
 }
 
+/// Pins the bundle of a new build. The next round of pruning would do that too, but the cluster may stop before it, and
+/// return after the bundle has expired. That round also repairs a failure here.
+pub(super) async fn pin(node: &Node, object: &str) {
+    if let Ok(id) = object.parse()
+        && let Err(error) = objects(node).pin(id, true).await
+    {
+        tracing::debug!(%error, "the bundle of a new build is pinned later");
+    }
+}
+
 /// Pins the bundles of all builds, and lets all other bundles expire.
 pub(super) async fn keep(node: &Arc<Node>) -> Result<(), LargeObjectError> {
-    let (objects, table) = (objects(node), node.hosting.builds.table());
-    if table.decision() == 0 {
+    if node.hosting.builds.decision() == 0 {
         return Ok(());
     }
-    let mut after = None;
+    let (objects, mut after) = (objects(node), None);
     loop {
         let page = objects.list(String::new(), after, PAGE).await?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
+        // A table from before the page could lack a build whose bundle was pinned meanwhile.
+        let table = node.hosting.builds.table();
         for (id, entry) in &page {
             let is_needed = table.objects().any(|object| object == id);
             if is_needed != entry.pinned

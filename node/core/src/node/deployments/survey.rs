@@ -111,7 +111,7 @@ async fn stuck_work(node: &Node, search: &Search<'_>, old: &LoadedBuild) -> Resu
 /// the type. That is certain only for nodes with the same table of builds.
 pub(super) fn is_native(node: &Node, actor_type: &str) -> bool {
     let (table, view) = (node.hosting.builds.table(), node.view());
-    let is_deployed = table.builds().any(|build| build.build.types.iter().any(|name| name == actor_type));
+    let is_deployed = table.has_type(actor_type);
     let others = members(&view).filter(|(_, member)| member.decision == table.decision());
     let is_announced =
         others.filter_map(|(_, member)| member.types.as_deref()).flatten().any(|name| name == actor_type);
@@ -170,7 +170,7 @@ async fn code_without_ramp(
     let (table, native) =
         (node.hosting.builds.table(), node.hosting.types().native().get(actor_type).cloned());
     let (current, _) = table.of_type(actor_type);
-    Ok(match current.filter(|build| build.take_over || native.is_none()) {
+    Ok(match current.filter(|build| build.may_run(native.is_some())) {
         Some(build) => loaded(node, &build.build.object).await?.find(actor_type).cloned(),
         None => native,
     })

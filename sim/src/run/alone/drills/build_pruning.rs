@@ -63,6 +63,7 @@ fn need_drained_build(seed: u64) -> Result<(), String> {
     cluster.deploy(0, RELEASING.number, None);
     cluster.answer::<u64>(0, "locker/held", "hold");
     let expiring = cluster.deploy(0, EXPIRING.number, Some(0));
+    assert!(is_pinned(&mut cluster, &expiring), "the bundle of an acknowledged deployment may expire");
     cluster.expect_soon("a build is drained if its successor can do all its work", |cluster| {
         cluster.state(0, &drained) == Some(BuildState::Drained)
     });

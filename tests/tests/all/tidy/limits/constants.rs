@@ -20,6 +20,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("deployment/src/table/requests.rs", "RETURNS_MAX"),
             ("deployment/src/table/requests.rs", "LABEL_BYTES_MAX"),
             ("deployment/src/table/requests.rs", "TYPES_MAX"),
+            ("deployment/src/table/requests.rs", "ALL_TYPES_MAX"),
             ("membership/src/identity.rs", "LABEL_BYTES_MAX"),
             ("membership/src/identity.rs", "BODY_BYTES_MAX"),
             ("membership/src/membership/cluster.rs", "PEERS_MAX"),
