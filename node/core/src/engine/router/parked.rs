@@ -101,14 +101,18 @@ impl Parked {
         unpersisted.into_iter().map(|waiting| waiting.call).collect()
     }
 
-    /// Takes the calls whose deadline has passed, and those whose backoff is over.
+    /// Takes the calls whose deadline has passed, and those whose backoff is over. The calls that wait for the disk are
+    /// taken together. Otherwise an older one would be parked again behind a newer one, and run after it.
     pub(super) fn take_due(&mut self, now: Instant) -> (Vec<(RoutedCall, Reason)>, Vec<RoutedCall>) {
         if now < self.earliest {
             return (Vec::new(), Vec::new());
         }
         let late = self.take(|waiting| waiting.call.envelope.header.deadline <= now);
         let expired = late.into_iter().map(|waiting| (waiting.call, waiting.reason)).collect();
-        let due = self.take(|waiting| waiting.retry_at <= now);
+        let waits_for_disk = |waiting: &Waiting| matches!(waiting.reason, Reason::Unpersisted(_));
+        let retries_disk =
+            self.waiting.iter().any(|waiting| waits_for_disk(waiting) && waiting.retry_at <= now);
+        let due = self.take(|waiting| waiting.retry_at <= now || (retries_disk && waits_for_disk(waiting)));
         let again = due.into_iter().map(|waiting| waiting.call).collect();
         let wakes = |waiting: &Waiting| waiting.retry_at.min(waiting.call.envelope.header.deadline);
         self.earliest = self.waiting.iter().map(wakes).min().unwrap_or(Instant::MAX);

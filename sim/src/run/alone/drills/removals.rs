@@ -7,9 +7,11 @@ use gritmesh_runtime::DiskSpace;
 use gritmesh_shard::{ForgettingLimits, keys, show};
 
 use super::bounds::{choices, finish};
+use super::letter_cluster::{call_of, encoded};
 use super::repair_cluster::metric;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 use crate::cluster::Sim;
+use crate::options::DiskFaults;
 use crate::world::NodeIndex;
 
 /// An actor with more entries in its mailboxes forgets its quiet peers.
@@ -31,8 +33,29 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     purge_jobs(&mut cluster);
     forget_peers(&mut cluster);
     forget_behind_busy_peers(&mut cluster, portion as u64);
+    keep_order_across_deletion(&mut cluster);
     finish(&cluster.sim)?;
     forget_on_full_disk(seed)
+}
+
+/// Messages from outside keep their order while they wait for the deletion of their actor to reach the disk.
+fn keep_order_across_deletion(cluster: &mut WorkerCluster) {
+    let (actor, node) = (address("reborn"), cluster.any_node());
+    let texts: Vec<String> = (0..14).map(|number| format!("{number} ")).collect();
+    let appends = texts.iter().map(|text| call_of(&actor, "append", encoded(&(text,))));
+    for call in [call_of(&actor, "retire", encoded(&("successor",)))].into_iter().chain(appends) {
+        cluster.succeed("a message from outside", node.send_durably(call, 2 * SECOND));
+        cluster.sim.advance(Duration::from_millis(5));
+    }
+    let micros = 15_000 + cluster.rng.below(20_000) as u32;
+    let slow = DiskFaults { latency_micros_min: micros, latency_micros_max: micros, ..DiskFaults::default() };
+    for (faults, time) in [(slow, 3 * SECOND), (DiskFaults::default(), SECOND)] {
+        (0..3).for_each(|node| cluster.sim.world_mut().set_disk_faults(NodeIndex(node), faults));
+        cluster.sim.advance(time);
+    }
+    let worker = cluster.worker("reborn");
+    let (text, _) = cluster.succeed("a query", async { worker.stored().await });
+    assert_eq!(text, texts.concat(), "the order of messages from outside after a deletion");
 }
 
 /// Whether any disk has a head or an object of a worker.

@@ -230,6 +230,10 @@ impl Worker {
         Ok(())
     }
 
+    async fn append(&mut self, text: String) {
+        self.text.push_str(&text);
+    }
+
     #[query]
     fn stored(&self) -> Result<(String, Option<String>), Declined> {
         Ok((self.text.clone(), self.texts.get(&0).map_err(declined)?))

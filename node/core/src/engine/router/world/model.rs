@@ -308,7 +308,8 @@ impl Model {
         for call in self.unpark(|waiting| waiting.call.header.deadline <= now) {
             self.fail(&call, FailureCode::NotDelivered);
         }
-        for call in self.unpark(|waiting| waiting.retry_at <= now) {
+        let retries_disk = self.parked.iter().any(|it| it.awaited == Awaited::Disk && it.retry_at <= now);
+        for call in self.unpark(|it| it.retry_at <= now || (retries_disk && it.awaited == Awaited::Disk)) {
             self.route(call.retried());
         }
     }
