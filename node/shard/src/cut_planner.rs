@@ -108,6 +108,9 @@ limits! {
 const MALFORMED: ShardStateError = ShardStateError::Malformed { what: "the index of a history" };
 /// Number of packs that the planner samples to estimate the total size of the packs that a cut deletes.
 const SAMPLED_PACKS: usize = 16;
+/// The minimum ratio of the bytes that a cut deletes to the bytes that it writes, while the disk is full.
+const WORTH: u64 = 8;
+
 /// Size limit of the mailboxes (the last message to or from each other actor) in the command that cuts a deleted
 /// actor's history. A pack has at most 1 MiB, so this limit leaves enough room for the other parts of the command.
 const MAILBOXES_BYTES: usize = COMMANDS_BYTES_MAX / 4;
@@ -131,10 +134,18 @@ pub struct CutPlanner {
 pub struct PlannedCut {
     /// The command. It takes into account all steps that were in the disk snapshot on which the cut was planned.
     pub command: CutCommand,
-    /// The approximate size of the deleted packs and objects.
+    /// The approximate size of the deleted packs and objects. Of a deleted actor's loose objects, only a part counts.
     pub bytes: u64,
     /// Whether the next command can delete more.
     pub has_more: bool,
+}
+
+impl PlannedCut {
+    /// Whether the cut may use the reserve of a full disk. Deleted steps take space until the database compacts its files,
+    /// so the cut must write much less than it deletes.
+    pub fn is_worth_the_reserve(&self) -> bool {
+        self.bytes / WORTH >= self.command.size_hint() as u64
+    }
 }
 
 impl CutPlanner {
@@ -233,7 +244,7 @@ impl CutPlanner {
             let (what, bytes) = ("a command that cuts a history", command.size_hint());
             return Err(ShardStateError::TooLarge { what, bytes, limit: COMMANDS_BYTES_MAX });
         }
-        let bytes = bytes + size_of(reads, &command.actor, &command.steps)?;
+        let bytes = bytes + size_of(reads, &command.actor, &command.steps)? + dropped_bytes(reads, &command)?;
         Ok(PlannedCut { command, bytes, has_more: self.has_more || remainder.is_some() })
     }
 }
@@ -364,6 +375,23 @@ fn size_of(reads: &dyn Reads, actor: &ActorKey, steps: &[ObjectId]) -> Result<u6
         (read, bytes) = (read + 1, bytes + pack.map_or(0, |pack| pack.len() as u64));
     }
     Ok(bytes * steps.len() as u64 / read.max(1))
+}
+
+/// The size of the loose objects that the cut of a deleted actor drops without naming them. They may exceed the memory, so
+/// the count ends as soon as the cut is worth the reserve.
+fn dropped_bytes(reads: &dyn Reads, command: &CutCommand) -> Result<u64, ShardStateError> {
+    if command.reason != CutReason::Deletion || command.from <= 1 {
+        return Ok(0);
+    }
+    let ((from, to), enough) =
+        (keys::loose_objects(command.actor.token()), WORTH as usize * command.size_hint());
+    let rows = reads.scan_bytes(
+        disk_tables::OBJECT,
+        &from..&to,
+        enough / std::mem::size_of::<ObjectId>(),
+        enough,
+    )?;
+    Ok(rows.iter().map(|(key, row)| (key.len() + row.len()) as u64).sum())
 }
 
 #[cfg(test)]

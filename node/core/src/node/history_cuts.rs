@@ -44,9 +44,6 @@ use crate::shard::{DueCut, ShardEvent, callback};
 use crate::status::StoredQuery;
 use crate::watcher::Mark;
 
-/// The minimum ratio of the bytes that a cut deletes to the bytes that it writes, while the disk is full.
-const WORTH: u64 = 8;
-
 /// How many times rounds check the age of a history within its maximum age. For a long maximum age they check more
 /// often: at least every `look_every * AGE_READS`.
 const AGE_READS: u32 = 64;
@@ -301,9 +298,7 @@ pub(super) async fn cut(
         error.damage().into_iter().for_each(|damage| node.damaged(damage));
         None
     });
-    // The deleted steps take space until the database compacts its files. So on a full disk, a cut may use
-    // the reserved space only if it writes much less than it deletes.
-    let may_begin = |cut: &PlannedCut| disk.has_room() || cut.bytes / WORTH >= cut.command.size_hint() as u64;
+    let may_begin = |cut: &PlannedCut| disk.has_room() || cut.is_worth_the_reserve();
     let Some(PlannedCut { command, bytes, has_more }) = planned.filter(may_begin) else {
         return node.machines.tell_shard(shard, no_cut);
     };

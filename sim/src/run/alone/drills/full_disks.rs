@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gritmesh_actor::KeptHistory;
 use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::{ExpectedRef, LargeObjects, NodeOptions, ObjectId};
 use gritmesh_runtime::{DiskSpace, FailureCode};
@@ -51,7 +52,29 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.delete_actors();
     drill.release_object();
     drill.recover(first);
-    finish(&drill.cluster.sim)
+    finish(&drill.cluster.sim)?;
+    delete_cut_actor(seed)
+}
+
+/// A deleted actor leaves a full disk, although an earlier cut has moved its state out of the packs.
+fn delete_cut_actor(seed: u64) -> Result<(), String> {
+    let history = KeptHistory { steps: Some(1), age: None };
+    let mut options = NodeOptions { shards: 1, history, ..NodeOptions::default() };
+    options.limits.cut.look_every = SECOND / 5;
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let text: String = (0..2_000).map(|_| cluster.rng.next_u64().to_string()).collect();
+    let idle = cluster.worker("idle");
+    cluster.succeed("a call of `store`", async { idle.store(text).await });
+    // This step leaves the state as it is, so its pack is small.
+    cluster.forward("idle", "other");
+    cluster.sim.advance(2 * SECOND);
+    cluster.until("the large step is cut", |sim| steps(sim, 0, "idle") == 1);
+    let space = DiskSpace { free_bytes: (RESERVE_MIB - 1) << 20, reserve_bytes: RESERVE_MIB << 20 };
+    cluster.sim.world_mut().set_disk_space(NodeIndex(0), space);
+    let node = cluster.any_node();
+    cluster.succeed("a deletion on a full disk", node.delete(&address("idle")));
+    cluster.until("a deleted actor with loose objects leaves a full disk", |sim| steps(sim, 0, "idle") == 0);
+    finish(&cluster.sim)
 }
 
 /// The length of a worker's history on a disk.
