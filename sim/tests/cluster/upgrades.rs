@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_core::{NodeOptions, NodeRefusal, NodeRequestError};
 use gritmesh_sim::Sim;
 
@@ -160,4 +161,19 @@ fn after_the_upgrade_a_node_that_leaves_and_goes_back_gets_no_shards() {
     cluster.serves_without(2);
     cluster.change_release(2, NEW);
     assert!(cluster.finalizes_all(0, true), "its new replicas have learned the level from snapshots");
+}
+
+#[test]
+fn a_refusal_after_the_dry_run_does_not_deny_the_change() {
+    let mut cluster = Cluster::start(31);
+    (0..3).for_each(|node| cluster.change_release(node, NEW));
+    let (asked, busy) = (cluster.sim.node(0).unwrap().clone(), cluster.sim.node(1).unwrap().info().clone());
+    let mut command = std::pin::pin!(asked.finalize_upgrade(false, TIMEOUT));
+    assert!(command.as_mut().now_or_never().is_none());
+    // The nodes answer the dry run. Then one of them gets more requests than it answers at once.
+    cluster.sim.advance(Duration::from_secs(1));
+    (0..500).for_each(|_| drop(asked.disk_usage_of(busy.node_id, TIMEOUT).now_or_never()));
+    let status = cluster.sim.block_on(command).unwrap().expect("the other nodes have raised their shards");
+    assert_eq!(status.unreachable, [busy.name]);
+    assert!(status.finalized > 0 && cluster.finalizes_all(0, false));
 }

@@ -118,7 +118,8 @@ async fn ask_all(
     for (name, answer) in join_all(answers).await {
         match answer {
             Ok(finalized) => status.finalized += finalized as usize,
-            Err(error @ NodeRequestError::Refused { .. }) => return Err(error),
+            // A refusal says that nothing has changed. After the dry run, other nodes may have raised their shards.
+            Err(error @ NodeRequestError::Refused { .. }) if dry_run => return Err(error),
             Err(_) => status.unreachable.push(name),
         }
     }

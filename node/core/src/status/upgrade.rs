@@ -12,6 +12,6 @@ pub struct UpgradeStatus {
     pub shards: usize,
     /// The number of shards with this format level.
     pub finalized: usize,
-    /// The names of nodes that did not answer. The shards that they lead are not counted as finalized.
+    /// The names of nodes that did not answer, or refused after their dry run. Their shards are not counted as finalized.
     pub unreachable: Vec<String>,
 }
