@@ -56,6 +56,8 @@ impl fmt::Debug for Log {
 /// Starts logging, unless the program has already set its own subscriber.
 pub(super) fn start(filter: &LogFilter, format: LogFormat) -> Log {
     let lines = tracing_subscriber::fmt().with_env_filter(parsed(filter)).with_writer(stderr);
+    // A line that cannot be written is lost. The library would report that with `eprintln!`, which then panics.
+    let lines = lines.log_internal_errors(false);
     let replace: Option<Replace> = match format {
         LogFormat::Pretty => {
             let lines = lines.fmt_fields(debug_fn(write_field));

@@ -19,6 +19,23 @@ fn a_node_says_where_it_is_and_stops_when_asked() {
     assert_eq!(node.process().ended().code(), Some(0));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_node_runs_although_its_log_cannot_be_written() {
+    for format in ["pretty", "json"] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut node = Node::new(folder.path(), "alpha", &mut Ports::new(), &["--log-format", format]);
+        node.started_by(&["sh", "-c", "exec \"$0\" \"$@\" 2>/dev/full"]);
+        node.start();
+        node.process().says("ready");
+        let address = node.web.address().to_owned();
+        let call = ["call", "counter/a", "add", "5", "--node", &address];
+        assert_eq!(finish(folder.path(), call).succeeded(), "5\n", "{format}");
+        node.process().signal("TERM");
+        assert_eq!(node.process().ended().code(), Some(0), "{format}");
+    }
+}
+
 /// Waits until standard output has a JSON object with the key `member`.
 fn announced(node: &mut Node, member: &str) -> Value {
     serde_json::from_str(&node.process().says(&format!("\"{member}\":"))).unwrap()
