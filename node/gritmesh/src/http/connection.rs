@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::framing::{Ambiguous, FramingCheck};
 use super::idle_connections::{Answer, ConnectionTracker, never};
-use super::write_observer::{STALL_TIME_MAX, WriteObserver};
+use super::write_observer::{StallLimits, WriteObserver};
 
 /// Shortest keep-alive timeout, whatever the settings say. The same timeout applies to the arrival of a
 /// request's head.
@@ -36,7 +36,7 @@ pub(super) const HEAD_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct Connector {
     router: Router,
     http: http1::Builder,
-    stall_max: Duration,
+    stalls: StallLimits,
 }
 
 impl Connector {
@@ -48,7 +48,7 @@ impl Connector {
             .header_read_timeout(keep_alive.clamp(KEEP_ALIVE_MIN, KEEP_ALIVE_MAX))
             .max_buf_size(HEAD_BYTES_MAX)
             .half_close(true);
-        Self { router, http, stall_max: STALL_TIME_MAX }
+        Self { router, http, stalls: StallLimits::default() }
     }
 
     pub(super) fn serve<S>(
@@ -60,7 +60,7 @@ impl Connector {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let stream = FramingCheck::new(WriteObserver::new(stream, Arc::clone(&tracker), self.stall_max));
+        let stream = FramingCheck::new(WriteObserver::new(stream, Arc::clone(&tracker), self.stalls.clone()));
         let router = TowerToHyperService::new(self.router.clone());
         let service = Marked { router, peer, ambiguous: stream.ambiguous(), tracker };
         self.http.serve_connection(TokioIo::new(stream), service)
@@ -105,10 +105,10 @@ mod tests {
     /// Returns a client that has requested a large answer, the node's side of the connection, and the
     /// registry of idle connections.
     async fn asked(
-        stall_max: Duration,
+        stalls: StallLimits,
     ) -> (DuplexStream, impl GracefulConnection<Error = hyper::Error> + Send, Arc<IdleConnections>) {
         let router = Router::new().route("/", get(async || vec![0_u8; ANSWER_BYTES]));
-        let connector = Connector { stall_max, ..Connector::new(router, Duration::from_secs(60)) };
+        let connector = Connector { stalls, ..Connector::new(router, Duration::from_secs(60)) };
         let (stream, mut client) = duplex(1024);
         let idle_connections = Arc::new(IdleConnections::default());
         let peer = SocketAddr::from(([127, 0, 0, 1], 1));
@@ -119,7 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_does_not_read_its_answer_loses_the_connection() {
-        let (_client, connection, _) = asked(Duration::from_millis(50)).await;
+        let (_client, connection, _) = asked(StallLimits::new(Duration::from_millis(50), ANSWER_BYTES)).await;
         let error = connection.await.unwrap_err();
         assert!(format!("{error:?}").contains("TimedOut"), "{error:?}");
     }
@@ -139,7 +139,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_idle_once_its_answer_is_written() {
-        let (mut client, connection, idle_connections) = asked(STALL_TIME_MAX).await;
+        let (mut client, connection, idle_connections) = asked(StallLimits::default()).await;
         let serving = tokio::spawn(connection);
         let mut head = [0; 12];
         client.read_exact(&mut head).await.unwrap();

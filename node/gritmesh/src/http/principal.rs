@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use gritmesh_actor::{Principal, PrincipalError};
 
 use super::problem::{Problem, bad_request};
-use super::request::{check_single, header};
+use super::request::check_single;
 use super::state::AppState;
 
 /// The header in which common proxies name the client that they have authenticated.
@@ -25,7 +25,12 @@ pub(super) fn of(state: &AppState, request: &Parts) -> Result<Option<Principal>,
         return Ok(None);
     }
     check_single(&request.headers, FORWARDED_USER)?;
-    let name = header(&request.headers, FORWARDED_USER)?.filter(|name| !name.is_empty());
+    let Some(name) = request.headers.get(FORWARDED_USER).filter(|name| !name.is_empty()) else {
+        return Ok(None);
+    };
+    // Unlike other headers, the name of a person need not be ASCII.
+    let name = str::from_utf8(name.as_bytes())
+        .map_err(|_| bad_request(format!("the header `{FORWARDED_USER}` is not UTF-8")))?;
     let wrong = |error: PrincipalError| bad_request(format!("the header `{FORWARDED_USER}`: {error}"));
-    name.map(|name| name.parse::<Principal>().map_err(wrong)).transpose()
+    name.parse::<Principal>().map(Some).map_err(wrong)
 }

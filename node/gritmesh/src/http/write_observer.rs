@@ -1,7 +1,7 @@
 //! Observes the writes of a connection: reports when all output is written, and fails if the client stops reading.
 //!
 //! Without a timeout, a client that does not read its answer could hold the connection and the answer
-//! indefinitely.
+//! indefinitely. Without a budget, thousands of such clients could fill the memory before their timeouts end.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,37 +10,80 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 
 use super::idle_connections::ConnectionTracker;
 
 /// How long a write may stall because the client reads nothing. Networks with packet loss recover within this time.
-pub(super) const STALL_TIME_MAX: Duration = Duration::from_secs(30);
+const STALL_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The size of all writes that may stall for that long. It equals the budget for the bodies of requests.
+const STALLED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// How long further writes may stall. That also disconnects slow readers, but clients on a fast link still get their answers.
+const SHORT_STALL: Duration = Duration::from_secs(1);
+
+/// The limits of stalled writes. Clones share the budget of bytes.
+#[derive(Clone)]
+pub(super) struct StallLimits {
+    time: Duration,
+    bytes: Arc<Semaphore>,
+}
+
+impl StallLimits {
+    pub(super) fn new(time: Duration, bytes: usize) -> Self {
+        Self { time, bytes: Arc::new(Semaphore::new(bytes)) }
+    }
+
+    fn begin(&self, bytes: usize) -> Stall {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let share = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).ok();
+        let time = if share.is_some() { self.time } else { self.time.min(SHORT_STALL) };
+        Stall { time, timeout: Box::pin(sleep(time)), _share: share }
+    }
+}
+
+impl Default for StallLimits {
+    fn default() -> Self {
+        Self::new(STALL_TIME_MAX, STALLED_BYTES_MAX)
+    }
+}
+
+/// A write of which the client accepts no bytes.
+struct Stall {
+    time: Duration,
+    timeout: Pin<Box<Sleep>>,
+    _share: Option<OwnedSemaphorePermit>,
+}
 
 /// A connection that observes its writes.
 pub(super) struct WriteObserver<S> {
     stream: S,
     tracker: Arc<ConnectionTracker>,
-    stall_max: Duration,
-    /// The timeout of a stalled write. It is set only while the client accepts no bytes.
-    stalled: Option<Pin<Box<Sleep>>>,
+    limits: StallLimits,
+    stall: Option<Stall>,
 }
 
 impl<S> WriteObserver<S> {
-    pub(super) const fn new(stream: S, tracker: Arc<ConnectionTracker>, stall_max: Duration) -> Self {
-        Self { stream, tracker, stall_max, stalled: None }
+    pub(super) const fn new(stream: S, tracker: Arc<ConnectionTracker>, limits: StallLimits) -> Self {
+        Self { stream, tracker, limits, stall: None }
     }
 
-    /// Returns the result of a write, or an error if the client has stalled for too long.
-    fn check_stall<T>(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    /// Returns the result of a write of this many bytes, or an error if the client has stalled for too long.
+    fn check_stall<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: usize,
+        outcome: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if outcome.is_ready() {
-            self.stalled = None;
+            self.stall = None;
             return outcome;
         }
-        let stall_max = self.stall_max;
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(stall_max)));
-        stalled.as_mut().poll(cx).map(|()| {
-            let what = format!("the client read nothing of its answer for {} s", stall_max.as_secs());
+        let Stall { time, timeout, .. } = self.stall.get_or_insert_with(|| self.limits.begin(bytes));
+        timeout.as_mut().poll(cx).map(|()| {
+            let what = format!("the client read nothing of its answer for {} s", time.as_secs());
             Err(io::Error::new(io::ErrorKind::TimedOut, what))
         })
     }
@@ -59,7 +102,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteObserver<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteObserver<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.check_stall(cx, outcome)
+        self.check_stall(cx, bytes.len(), outcome)
     }
 
     fn poll_write_vectored(
@@ -68,7 +111,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteObserver<S> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
-        self.check_stall(cx, outcome)
+        self.check_stall(cx, parts.iter().map(|part| part.len()).sum(), outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -78,7 +121,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteObserver<S> {
     /// The HTTP library calls this when it has nothing left to write.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let outcome = Pin::new(&mut self.stream).poll_flush(cx);
-        let outcome = self.check_stall(cx, outcome);
+        let outcome = self.check_stall(cx, 0, outcome);
         if outcome.is_ready() {
             self.tracker.written();
         }
@@ -100,9 +143,13 @@ mod tests {
     const STALL_MAX: Duration = Duration::from_millis(50);
 
     fn connection() -> (WriteObserver<DuplexStream>, DuplexStream) {
+        connection_with(StallLimits::new(STALL_MAX, STALLED_BYTES_MAX))
+    }
+
+    fn connection_with(limits: StallLimits) -> (WriteObserver<DuplexStream>, DuplexStream) {
         let (stream, client) = duplex(16);
         let tracker = Arc::new(IdleConnections::default()).register([127, 0, 0, 1].into());
-        (WriteObserver::new(stream, tracker, STALL_MAX), client)
+        (WriteObserver::new(stream, tracker, limits), client)
     }
 
     #[tokio::test]
@@ -110,6 +157,20 @@ mod tests {
         let (mut written, _client) = connection();
         let error = written.write_all(&[0; 17]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn an_answer_beyond_the_budget_times_out_early() {
+        let limits = StallLimits::new(Duration::from_secs(3600), 150);
+        let ((mut first, mut client), (mut second, _client)) =
+            (connection_with(limits.clone()), connection_with(limits.clone()));
+        let (answer, mut read) = ([0; 116], [0; 116]);
+        let mut within_budget = std::pin::pin!(first.write_all(&answer));
+        assert!(futures::poll!(within_budget.as_mut()).is_pending());
+        let beyond = tokio::time::timeout(Duration::from_secs(60), second.write_all(&answer)).await;
+        assert_eq!(beyond.expect("the stall is short").unwrap_err().kind(), io::ErrorKind::TimedOut);
+        tokio::try_join!(within_budget, client.read_exact(&mut read)).unwrap();
+        assert_eq!(limits.bytes.available_permits(), 150);
     }
 
     #[tokio::test]

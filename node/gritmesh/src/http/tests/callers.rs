@@ -129,6 +129,8 @@ async fn only_a_trusted_proxy_names_the_client() {
         node.ready().await;
         let ask = |path: &str| node.request("POST", path, &headers, b"");
         assert_eq!(ask("/v1/call/till/a/who").value, json!(expected), "{proxies}");
+        let named = node.request("POST", "/v1/call/till/a/who", &[("X-Forwarded-User", "josé")], b"");
+        assert_eq!(named.value, json!(expected.replace("ann@example.org", "josé")), "{proxies}");
         assert_eq!(node.post("/v1/call/till/a/who", "").value, json!("outside"), "the proxy names nobody");
         assert_eq!(ask("/v1/call/till/a/pay_out").problem(), (404, "unknown_method"), "it is internal");
         let twice = node.request("POST", "/v1/call/till/a/who", &[headers[0], headers[0]], b"");
