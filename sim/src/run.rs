@@ -360,8 +360,8 @@ fn node_options(options: &RunOptions, plan: &Plan, mut limits: NodeLimits) -> No
 
 /// Runs all phases in order. Ends early if the cluster does not recover.
 fn go_through(phases: &mut phases::Phases<'_>, plan: &Plan, seed: &Seed, load_percent: u32) {
-    phases.grow(plan, &seed.child("growth"));
-    phases.safety(plan, load_percent);
+    let rest = phases.grow(plan, &seed.child("growth"));
+    phases.safety(&rest, load_percent);
     let recovered = phases.recovery();
     if recovered {
         phases.resume_couriers();

@@ -205,6 +205,7 @@ fn of_actors(trial: &Trial, classes: Classes) -> Classes {
         errands: false,
         swapped_disks: false,
         unreadable_messages: false,
+        founded_first: false,
         ..classes
     }
 }

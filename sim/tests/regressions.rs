@@ -53,6 +53,7 @@ impl Regression {
             errands: drawn.classes.errands && has("errands"),
             swapped_disks: drawn.classes.swapped_disks && has("swapped_disks"),
             unreadable_messages: drawn.classes.unreadable_messages && has("unreadable_messages"),
+            founded_first: drawn.classes.founded_first && has("founded_first"),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);
@@ -148,14 +149,22 @@ fn newer_classes_and_marks_are_off_unless_a_file_names_them() {
         deployments: false,
         swapped_disks: false,
         unreadable_messages: false,
+        founded_first: false,
         ..drawn.classes
     };
     assert_eq!(without.classes, newer);
     assert_eq!(without.aims.iter().find_map(newer_mark), None);
-    regression.newer =
-        ["rotting_disks", "deletions", "deployments", "swapped_disks", "unreadable_messages", &mark]
-            .map(str::to_owned)
-            .to_vec();
+    regression.newer = [
+        "rotting_disks",
+        "deletions",
+        "deployments",
+        "swapped_disks",
+        "unreadable_messages",
+        "founded_first",
+        &mark,
+    ]
+    .map(str::to_owned)
+    .to_vec();
     assert_eq!(regression.plan(drawn.clone()), drawn);
 }
 

@@ -23,7 +23,7 @@ const SECONDS: u64 = 20;
 const PATIENCE: u64 = 60 * 60;
 
 /// Classes of faults that tests of actors cannot select, because these faults test only the nodes.
-const OF_NODES: [&str; 15] = [
+const OF_NODES: [&str; 16] = [
     "flipped_bits",
     "lies",
     "names",
@@ -39,6 +39,7 @@ const OF_NODES: [&str; 15] = [
     "errands",
     "swapped_disks",
     "unreadable_messages",
+    "founded_first",
 ];
 
 pub(crate) struct Options {

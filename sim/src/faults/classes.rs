@@ -66,6 +66,8 @@ pub struct Classes {
     pub swapped_disks: bool,
     #[serde(default)]
     pub unreadable_messages: bool,
+    #[serde(default)]
+    pub founded_first: bool,
 }
 
 impl Classes {
@@ -115,6 +117,7 @@ impl Classes {
             errands: on,
             swapped_disks: on,
             unreadable_messages: on,
+            founded_first: on,
         }
     }
 
@@ -179,10 +182,16 @@ impl Classes {
         classes.errands = seed.child("errands").rng().chance(0.35);
         classes.swapped_disks = seed.child("swapped disks").rng().chance(0.3);
         classes.unreadable_messages = seed.child("unreadable messages").rng().chance(0.2);
+        classes.founded_first = classes.tests_start() && seed.child("founded first").rng().chance(0.7);
         // Over slow links, every answer may come too late, so that nodes cannot found a cluster by host name. A run
         // therefore never has both classes.
         classes.slow_links &= !classes.names;
         classes
+    }
+
+    /// Whether a run with these classes tests how nodes find their cluster.
+    pub(crate) const fn tests_start(self) -> bool {
+        self.late_joins || self.names
     }
 
     /// Whether the data of one disk is damaged in a run with these classes. If so, a replica may have to be replaced at
