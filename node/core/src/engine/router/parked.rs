@@ -55,6 +55,10 @@ impl Waiting {
     fn bytes(&self) -> usize {
         self.call.envelope.payload.bytes()
     }
+
+    const fn is_unpersisted(&self) -> bool {
+        matches!(self.reason, Reason::Unpersisted(_))
+    }
 }
 
 impl Parked {
@@ -97,7 +101,7 @@ impl Parked {
         if self.waiting.is_empty() {
             return Vec::new();
         }
-        let unpersisted = self.take(|waiting| matches!(waiting.reason, Reason::Unpersisted(_)));
+        let unpersisted = self.take(Waiting::is_unpersisted);
         unpersisted.into_iter().map(|waiting| waiting.call).collect()
     }
 
@@ -109,10 +113,9 @@ impl Parked {
         }
         let late = self.take(|waiting| waiting.call.envelope.header.deadline <= now);
         let expired = late.into_iter().map(|waiting| (waiting.call, waiting.reason)).collect();
-        let waits_for_disk = |waiting: &Waiting| matches!(waiting.reason, Reason::Unpersisted(_));
         let retries_disk =
-            self.waiting.iter().any(|waiting| waits_for_disk(waiting) && waiting.retry_at <= now);
-        let due = self.take(|waiting| waiting.retry_at <= now || (retries_disk && waits_for_disk(waiting)));
+            self.waiting.iter().any(|waiting| waiting.is_unpersisted() && waiting.retry_at <= now);
+        let due = self.take(|waiting| waiting.retry_at <= now || (retries_disk && waiting.is_unpersisted()));
         let again = due.into_iter().map(|waiting| waiting.call).collect();
         let wakes = |waiting: &Waiting| waiting.retry_at.min(waiting.call.envelope.header.deadline);
         self.earliest = self.waiting.iter().map(wakes).min().unwrap_or(Instant::MAX);
