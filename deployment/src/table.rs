@@ -118,7 +118,7 @@ impl BuildTable {
         Ok(&self.builds[self.place(build)?])
     }
 
-    /// Whether a build in any state has this actor type.
+    /// Whether a build that is not pruned has this actor type.
     pub fn has_type(&self, actor_type: &str) -> bool {
         self.builds().any(|build| build.has_type(actor_type))
     }
