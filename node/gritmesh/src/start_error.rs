@@ -21,7 +21,10 @@ pub enum StartError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The disk returned an error.
-    #[error("cannot use the data directory: choose another one with `--data`")]
+    #[error("cannot use the data directory: {}", match .0 {
+        DiskError::Full => "enlarge its file system, or delete other files on it",
+        _ => "check its disk, or choose another one with `--data`",
+    })]
     Disk(#[from] DiskError),
     /// The records of earlier starts are damaged or unusable.
     #[error(transparent)]

@@ -7,7 +7,7 @@ const CACHE_BYTES: usize = 64 << 20;
 const MEMTABLE_BYTES: usize = 64 << 20;
 
 /// Bytes of the file system that new work must leave free. Half of this reserve is for work in progress, such as log
-/// entries from leaders on other nodes. The rest is enough to flush all memtables once.
+/// entries from leaders on other nodes. The rest is enough to flush all memtables once. A compaction may need more.
 pub(crate) const RESERVE_BYTES: u64 = 128 << 20;
 
 /// Limit of open files. The usual limit of a process is 1024, and connections need most of it.

@@ -55,6 +55,12 @@ struct Shared {
     filled: Condvar,
 }
 
+/// Removes the folder of an earlier process. The lock of the open database shows that the process has ended.
+pub(crate) fn remove_leftovers(database: &DB) -> io::Result<()> {
+    let folder = database.path().join(FOLDER);
+    if folder.exists() { fs::remove_dir_all(&folder) } else { Ok(()) }
+}
+
 /// The queue of bulk loads, and the thread that writes them.
 pub(crate) struct Ingester {
     shared: Arc<Shared>,
@@ -65,9 +71,6 @@ impl Ingester {
     /// Starts the thread. If this is called on a tokio runtime, completions run in the context of that runtime.
     pub(crate) fn start(database: Arc<DB>, space: Space, path: &Path) -> io::Result<Self> {
         let folder = path.join(FOLDER);
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
-        }
         fs::create_dir(&folder)?;
         let shared = Arc::new(Shared::default());
         let queue = Arc::clone(&shared);
@@ -167,7 +170,7 @@ impl Loader<'_> {
         }
         // The rows arrive almost in order, so a sort costs less than inserts into a tree.
         tables.values_mut().for_each(|rows| rows.sort_by_key(|(key, _)| *key));
-        if !self.space.measure().grant(bytes as u64, WriteKind::Bulk) {
+        if !self.space.measure().grant(bytes as u64, WriteKind::Bulk) || !self.space.has_room() {
             return Err(DiskError::Full);
         }
         tables.iter().try_for_each(|(table, rows)| self.load_table(*table, rows))

@@ -17,7 +17,9 @@
 //! * **A full disk** is detected in advance. The writer queries the free space of the file system. Before new work,
 //!   callers ask [`has_room`](gritmesh_runtime::Disk::has_room), which returns `false` as soon as the free space is
 //!   below a reserve. Work in progress may then use half of the reserve. Removals, which free space, may use a part
-//!   of the rest. So RocksDB can always compact, reads continue, and nothing needs repair when there is space again.
+//!   of the rest. So RocksDB can flush, reads continue, and nothing needs repair when there is space again.
+//!   The reserve does not cover compactions. If one does not fit, RocksDB slows writes down and finally stops them.
+//!   They then fail with [`Full`](gritmesh_runtime::DiskError::Full), and the reserve grows until one is accepted.
 //! * **A crash** is recovered when the database is opened. The write-ahead log is read up to its first torn
 //!   record, which gives a prefix of the writes that includes all synced writes. If synced writes are
 //!   missing, the log is damaged, and the directory is refused.
@@ -42,6 +44,7 @@ mod permissions;
 mod reclaimer;
 mod snapshot;
 mod space;
+mod stall;
 mod synced;
 mod writer;
 

@@ -14,7 +14,7 @@ use crate::open_error::OpenError;
 use crate::space::{WriteKind, free_bytes};
 use crate::synced::{SYNCED, SyncedNumber};
 use crate::writer::add;
-use crate::{directory, options, permissions, snapshot};
+use crate::{directory, ingest, options, permissions, snapshot};
 
 /// An open database in the current format.
 pub(crate) struct Opened {
@@ -31,7 +31,10 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
     // queried and repaired.
     let kind = if exists { WriteKind::Change } else { WriteKind::Bulk };
     let needed = kind.leaves(wanted.reserve_bytes);
-    if free_bytes(directory) < needed {
+    // A crash may have left large unfinished files, which opening the database removes. So an existing database is
+    // refused only afterwards.
+    let lacks_space = free_bytes(directory) < needed;
+    if lacks_space && !exists {
         return Err(OpenError::full(directory, needed));
     }
     if exists {
@@ -40,8 +43,14 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
     let database_options = options::database(wanted);
     let cache = Cache::new_lru_cache(wanted.cache_bytes);
     let families = tables.iter().map(|table| (table.as_str(), options::table(*table, &cache)));
-    let database = DB::open_cf_with_opts(&database_options, &path, families)
-        .map_err(|error| OpenError::of_database(directory, &error))?;
+    let database = DB::open_cf_with_opts(&database_options, &path, families).map_err(|error| {
+        // A failed attempt loses nothing. Without space, RocksDB's error may name another cause.
+        if lacks_space {
+            OpenError::full(directory, needed)
+        } else {
+            OpenError::of_database(directory, &error)
+        }
+    })?;
     let synced = SyncedNumber::open(&path).map_err(|source| OpenError::directory(&path, source))?;
     if !exists {
         // The file with the number of the last synced change may be left from a deleted database, so the
@@ -52,6 +61,10 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
         return Err(OpenError::Journal { directory: directory.to_owned(), synced: path.join(SYNCED) });
     }
     ensure_format(&database, tables, directory)?;
+    ingest::remove_leftovers(&database).map_err(|source| OpenError::directory(directory, source))?;
+    if lacks_space && free_bytes(directory) < needed {
+        return Err(OpenError::full(directory, needed));
+    }
     permissions::restrict(directory, &path)?;
     Ok(Opened { database: Arc::new(database), options: database_options, path, synced })
 }

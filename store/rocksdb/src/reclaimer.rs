@@ -80,7 +80,8 @@ impl Reclaimer {
                 journal.shorten(&database);
                 for (table, is_copying) in &mut copying {
                     flush_deletions(&database, *table, &space);
-                    let share = BlobFiles::of(&database, *table).share_to_copy(*is_copying, space.now());
+                    let share = BlobFiles::of(&database, *table)
+                        .share_to_copy(*is_copying, space.with_usual_reserve());
                     if (share.is_some() || *is_copying) && copy(&database, *table, share).is_ok() {
                         *is_copying = share.is_some();
                     }
@@ -123,7 +124,7 @@ impl Shared {
 fn flush_deletions(database: &DB, table: Table, space: &Space) {
     let deletions = property(database, table, "rocksdb.num-deletes-active-mem-table");
     let are_many = deletions * FLUSHED_PART >= property(database, table, "rocksdb.estimate-num-keys");
-    let is_due = deletions > 0 && (are_many || space.now().is_full());
+    let is_due = deletions > 0 && (are_many || space.with_usual_reserve().is_full());
     let bytes = property(database, table, "rocksdb.cur-size-all-mem-tables");
     if is_due && space.measure().grant(bytes, WriteKind::Removal) {
         let mut options = FlushOptions::default();

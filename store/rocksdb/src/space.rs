@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use gritmesh_runtime::DiskSpace;
 
@@ -40,6 +40,8 @@ pub(crate) struct Space {
     reserve: u64,
     /// Whether the last measurement was below the reserve.
     low: Arc<AtomicBool>,
+    /// The reserve that new work must leave while a compaction does not fit, and otherwise 0.
+    raised_reserve: Arc<AtomicU64>,
 }
 
 /// The free space at one moment, and the bytes that were granted to writes since then.
@@ -52,13 +54,40 @@ pub(crate) struct FreeSpace {
 
 impl Space {
     pub(crate) fn new(directory: &Path, reserve: u64) -> Self {
-        Self { directory: directory.to_owned(), reserve, low: Arc::default() }
+        Self { directory: directory.to_owned(), reserve, low: Arc::default(), raised_reserve: Arc::default() }
     }
 
     pub(crate) fn measure(&self) -> FreeSpace {
         let free = free_bytes(&self.directory);
-        self.low.store(free < self.reserve, Ordering::Relaxed);
+        self.low.store(free < self.reserve_for_new_work(), Ordering::Relaxed);
         FreeSpace { free, reserve: self.reserve, granted: 0 }
+    }
+
+    /// Makes the disk count as full, because a compaction does not fit. RocksDB does not say how much that needs, so
+    /// this asks for one reserve more than is free. If that is too little, the next refused write asks for more.
+    pub(crate) fn raise_reserve(&self) {
+        let wanted = free_bytes(&self.directory).saturating_add(self.reserve.max(1));
+        self.raised_reserve.fetch_max(wanted, Ordering::Relaxed);
+        self.low.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns to the usual reserve, because RocksDB accepts writes.
+    pub(crate) fn restore_reserve(&self) {
+        self.raised_reserve.store(0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_reserve_raised(&self) -> bool {
+        self.raised_reserve.load(Ordering::Relaxed) > 0
+    }
+
+    /// Like [`Self::now`], but never with a raised reserve. Work that a full disk triggers would take the room that a
+    /// compaction lacks.
+    pub(crate) fn with_usual_reserve(&self) -> DiskSpace {
+        DiskSpace { reserve_bytes: self.reserve, ..self.now() }
+    }
+
+    fn reserve_for_new_work(&self) -> u64 {
+        self.reserve.max(self.raised_reserve.load(Ordering::Relaxed))
     }
 
     /// Whether the whole reserve is free. Every write measures the free space and caches the answer. A cached "no" is
@@ -68,8 +97,7 @@ impl Space {
     }
 
     pub(crate) fn now(&self) -> DiskSpace {
-        let FreeSpace { free, reserve, .. } = self.measure();
-        DiskSpace { free_bytes: free, reserve_bytes: reserve }
+        DiskSpace { free_bytes: self.measure().free, reserve_bytes: self.reserve_for_new_work() }
     }
 
     /// The size of the write-ahead log. The names of its files end in `.log`.

@@ -11,11 +11,11 @@ use std::thread::JoinHandle;
 
 use gritmesh_runtime::{Batch, Change, DiskError, OnPersisted, Table};
 use parking_lot::{Condvar, Mutex};
-use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions};
+use rocksdb::{ColumnFamily, DB, WriteBatch};
 
-use crate::failure::translate;
 use crate::snapshot::families;
 use crate::space::{FreeSpace, Space, WriteKind};
+use crate::stall::{PROBED_EVERY, Stall};
 use crate::synced::SyncedNumber;
 
 /// Limit of queued batches. Every engine has a few batches in flight, so a full queue means that the disk is too
@@ -78,7 +78,6 @@ impl Queue {
 }
 
 /// The state that both threads share with the callers.
-#[derive(Default)]
 struct Shared {
     queue: Mutex<Queue>,
     /// Signals that batches are queued and no thread is writing.
@@ -86,6 +85,8 @@ struct Shared {
     /// Locked by the thread that calls completions. The thread locks it before it lets the other thread
     /// write, so that completions run in the order of the writes.
     completing: Mutex<()>,
+    /// Locked by the thread that writes.
+    stall: Mutex<Stall>,
 }
 
 /// The queue of batches, and the two threads that write them.
@@ -103,7 +104,13 @@ impl Writer {
         space: &Space,
         synced: &SyncedNumber,
     ) -> io::Result<Self> {
-        let writer = Self { shared: Arc::default(), threads: Mutex::default() };
+        let shared = Shared {
+            queue: Mutex::default(),
+            ready: Condvar::new(),
+            completing: Mutex::default(),
+            stall: Mutex::new(Stall::new(space.clone())),
+        };
+        let writer = Self { shared: Arc::new(shared), threads: Mutex::default() };
         for _ in 0..THREADS {
             let (shared, database, space) = (Arc::clone(&writer.shared), Arc::clone(database), space.clone());
             let synced = synced.clone();
@@ -111,8 +118,9 @@ impl Writer {
             let thread = std::thread::Builder::new().name("disk".into()).spawn(move || {
                 let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
                 let _closes = CloseAtEnd(&shared);
+                let families = families(&database, tables);
                 let committer =
-                    Committer { families: families(&database, tables), database: &database, space, synced };
+                    Committer { database: &database, families, space, synced, stall: &shared.stall };
                 while shared.take_turn(&committer) {}
             })?;
             writer.threads.lock().push(thread);
@@ -171,7 +179,7 @@ impl Shared {
     /// Writes one group, then calls its completions while the other thread may write. Returns `false` when
     /// the writer is closed and the queue is empty.
     fn take_turn(&self, committer: &Committer<'_>) -> bool {
-        let Some(group) = self.wait_for_group() else { return false };
+        let Some(group) = self.wait_for_group(&committer.space) else { return false };
         let completions = committer.commit(group);
         let _completing = self.completing.lock();
         self.written();
@@ -179,14 +187,19 @@ impl Shared {
         true
     }
 
-    /// Waits for batches. Returns `None` when the writer is closed and the queue is empty.
-    fn wait_for_group(&self) -> Option<Vec<QueuedBatch>> {
+    /// Waits for batches. Returns `None` when the writer is closed and the queue is empty. While the reserve is raised,
+    /// returns an empty group now and then: a full disk may get no write that would show the end of the stall.
+    fn wait_for_group(&self, space: &Space) -> Option<Vec<QueuedBatch>> {
         let mut queue = self.queue.lock();
         while queue.writing || queue.waiting.is_empty() {
             if queue.closed && queue.waiting.is_empty() {
                 return None;
             }
-            self.ready.wait(&mut queue);
+            if !space.is_reserve_raised() {
+                self.ready.wait(&mut queue);
+            } else if self.ready.wait_for(&mut queue, PROBED_EVERY).timed_out() && !queue.writing {
+                break;
+            }
         }
         queue.writing = true;
         Some(queue.take_group())
@@ -226,47 +239,58 @@ struct Committer<'a> {
     families: Vec<&'a ColumnFamily>,
     space: Space,
     synced: SyncedNumber,
+    stall: &'a Mutex<Stall>,
 }
 
 impl Committer<'_> {
     /// Writes a group of batches in one RocksDB write. Returns the completions with their results.
     fn commit(&self, group: Vec<QueuedBatch>) -> Vec<(OnPersisted, Result<(), DiskError>)> {
         let mut room = self.space.measure();
-        let mut write = WriteBatch::with_capacity_bytes(group.iter().map(|waiting| waiting.bytes).sum());
-        let mut sync = false;
+        let mut batches = Vec::with_capacity(group.len());
+        let mut bytes = 0;
         let mut completions = Vec::with_capacity(group.len());
         for waiting in group {
             let admitted = admit(waiting.batch.as_deref(), waiting.bytes, &mut room);
-            if let (Some(batch), Ok(())) = (&waiting.batch, &admitted) {
-                batch.changes.iter().for_each(|change| add(&mut write, &self.families, change));
-                sync |= batch.sync;
+            if admitted.is_ok() {
+                batches.extend(waiting.batch);
+                bytes += waiting.bytes;
             }
             completions.push((waiting.done, admitted));
         }
-        let written = self.write(write, sync);
+        let written = self.write(&batches, bytes);
         completions
             .into_iter()
             .map(|(done, admitted)| (done, admitted.and_then(|()| written.clone())))
             .collect()
     }
 
-    fn write(&self, write: WriteBatch, sync: bool) -> Result<(), DiskError> {
-        // `before + changes` is the sequence number of this write's last change, or a smaller number if a bulk load
-        // ends at the same time. Reading `latest_sequence_number` after the write instead could give too large a
-        // number, because it also counts bulk loads that have failed.
-        let (changes, before) = (write.len() as u64, self.database.latest_sequence_number());
-        let written = if write.is_empty() {
-            // An empty synced batch makes all earlier writes durable.
-            if sync { self.database.flush_wal(true) } else { Ok(()) }
-        } else {
-            let mut options = WriteOptions::default();
-            options.set_sync(sync);
-            self.database.write_opt(write, &options)
-        };
-        if sync && changes > 0 && written.is_ok() {
-            self.synced.set(before + changes);
+    fn write(&self, batches: &[Arc<Batch>], bytes: usize) -> Result<(), DiskError> {
+        let sync = batches.iter().any(|batch| batch.sync);
+        let mut stall = self.stall.lock();
+        loop {
+            // RocksDB consumes a write even if it refuses it, so each try builds its own.
+            let mut write = WriteBatch::with_capacity_bytes(bytes);
+            for change in batches.iter().flat_map(|batch| &batch.changes) {
+                add(&mut write, &self.families, change);
+            }
+            // An empty synced batch makes all earlier writes durable. It is written like any other, because
+            // `flush_wal` does not say that an earlier write has failed for lack of space.
+            if write.is_empty() && !sync {
+                stall.probe(self.database);
+                return Ok(());
+            }
+            stall.wait(self.database)?;
+            // `before + changes` is the sequence number of this write's last change, or a smaller number if a bulk
+            // load ends at the same time. Reading `latest_sequence_number` after the write instead could give too
+            // large a number, because it also counts bulk loads that have failed.
+            let (changes, before) = (write.len() as u64, self.database.latest_sequence_number());
+            if stall.try_write(self.database, write, sync)? {
+                if sync && changes > 0 {
+                    self.synced.set(before + changes);
+                }
+                return Ok(());
+            }
         }
-        written.map_err(|error| translate(&error, "writing to", self.database.path()))
     }
 }
 

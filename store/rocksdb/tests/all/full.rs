@@ -1,12 +1,15 @@
 //! The disk on a full file system. The tests mount a small file system, which requires root.
 
 use std::fs;
+use std::mem::ManuallyDrop;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use gritmesh_runtime::disk_conformance::tables;
-use gritmesh_runtime::{Batch, Change, Disk, DiskError, Reads};
+use gritmesh_runtime::{Batch, Change, Disk, DiskError, OnPersisted, Reads};
 use gritmesh_store_rocksdb::{OpenError, Options, RocksDisk};
 
 use crate::{SMALL, open, put, write};
@@ -208,6 +211,159 @@ fn a_disk_that_other_files_fill_recovers_by_itself() {
     assert_holds_up_to(&disk, refused + 1);
     drop(disk);
     assert_holds_up_to(&open(&mount.data()), refused + 1);
+}
+
+/// The result of a write or a load that may never complete.
+struct Pending(Receiver<Result<(), DiskError>>);
+
+impl Pending {
+    fn start(start: impl FnOnce(OnPersisted)) -> Self {
+        let (done, wait) = sync_channel(1);
+        start(Box::new(move |result| drop(done.send(result))));
+        Self(wait)
+    }
+
+    fn write(disk: &RocksDisk, changes: Vec<Change>) -> Self {
+        Self::start(|done| disk.write(Batch { changes, sync: false }.into(), done))
+    }
+
+    fn load(disk: &RocksDisk, rows: Vec<Change>) -> Self {
+        Self::start(|done| disk.load(rows.into(), done))
+    }
+
+    fn result(self) -> Result<(), DiskError> {
+        self.0.recv_timeout(RECOVERY).expect("the disk answers")
+    }
+}
+
+/// Opens a disk without a reserve. A failed test does not close it, because that would wait for a write that hangs.
+fn open_unclosed(mount: &Mount) -> ManuallyDrop<RocksDisk> {
+    let options = Options { memtable_bytes: 256 << 20, ..SMALL };
+    ManuallyDrop::new(RocksDisk::open(&mount.data(), &tables::ALL, options).unwrap())
+}
+
+/// Rows of 256 KiB each, for a table whose memtable has 4 MiB.
+fn large_rows(numbers: Range<u32>) -> Vec<Change> {
+    let value = object(0);
+    numbers.map(|number| put(tables::OTHER, &number.to_be_bytes(), &value)).collect()
+}
+
+fn repeat_while_full(start: impl Fn() -> Pending) {
+    let since = Instant::now();
+    while let Err(error) = start().result() {
+        assert_eq!(error, DiskError::Full);
+        assert!(since.elapsed() < RECOVERY, "the disk is still full, although there is space");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_write_that_waits_for_a_failing_flush_is_refused_and_the_disk_recovers() {
+    let Some(mount) = Mount::new() else { return };
+    mount.load();
+    let disk = open_unclosed(&mount);
+    // Each batch fills a memtable, so the third waits for the flush of the first. That needs 48 MiB, and 43 are free.
+    let batches = [0..192, 192..212, 212..232].map(large_rows);
+    let [first, second, third] = batches.map(|rows| Pending::write(&disk, rows));
+    assert_eq!(first.result(), Ok(()));
+    for result in [second.result(), third.result()] {
+        assert!(matches!(result, Ok(()) | Err(DiskError::Full)), "{result:?}");
+    }
+    mount.unload();
+    repeat_while_full(|| Pending::write(&disk, large_rows(232..233)));
+    drop(ManuallyDrop::into_inner(disk));
+    let disk = open(&mount.data());
+    for number in [0_u32, 191, 232] {
+        assert!(disk.get(tables::OTHER, &number.to_be_bytes()).unwrap() == Some(object(0)), "row {number}");
+    }
+}
+
+#[test]
+fn writes_that_wait_for_a_compaction_without_room_are_refused_until_it_fits() {
+    let Some(mount) = Mount::new() else { return };
+    mount.load();
+    let disk = open_unclosed(&mount);
+    // A compaction needs 48 MiB, and 40 are free. The second file is too large for a compaction within level 0.
+    for numbers in [0..192, 0..32] {
+        Pending::load(&disk, large_rows(numbers)).result().unwrap();
+    }
+    // Each load adds a file to level 0. RocksDB stops writes at 36 files.
+    for _ in 0..40 {
+        repeat_while_full(|| Pending::load(&disk, vec![put(tables::OTHER, &0_u32.to_be_bytes(), b"")]));
+    }
+    let change = || Pending::write(&disk, vec![put(tables::KEYED, b"key", b"value")]);
+    assert_eq!(change().result(), Err(DiskError::Full));
+    assert_eq!(disk.get(tables::KEYED, b"key").unwrap(), None, "a refused batch changes nothing");
+    assert!(!disk.has_room() && disk.space().unwrap().is_full(), "the disk says that it is full");
+    mount.unload();
+    // A node starts no work on a full disk, so the disk must notice the end of the stall without a write.
+    let since = Instant::now();
+    while disk.space().unwrap().reserve_bytes != SMALL.reserve_bytes {
+        assert!(since.elapsed() < RECOVERY, "the reserve is still raised, although there is space");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert!(disk.has_room());
+    repeat_while_full(change);
+    drop(ManuallyDrop::into_inner(disk));
+}
+
+/// With 20 files in level 0, RocksDB limits the rate of writes. It counts refused tries, too.
+#[test]
+fn delayed_writes_get_their_turn() {
+    let Some(mount) = Mount::new() else { return };
+    mount.load();
+    let disk = open_unclosed(&mount);
+    // As above, no compaction fits, so the files stay.
+    for numbers in [0..192, 0..32] {
+        Pending::load(&disk, large_rows(numbers)).result().unwrap();
+    }
+    for _ in 0..20 {
+        repeat_while_full(|| Pending::load(&disk, vec![put(tables::OTHER, &0_u32.to_be_bytes(), b"")]));
+    }
+    for number in 0..8 {
+        repeat_while_full(|| Pending::write(&disk, large_rows(number..number + 1)));
+    }
+    drop(ManuallyDrop::into_inner(disk));
+}
+
+#[test]
+fn an_empty_synced_batch_finds_the_disk_full_after_the_log_has_run_out_of_space() {
+    let Some(mount) = Mount::of_size(30) else { return };
+    let disk = open_with_reserve(&mount.data(), 0);
+    // The value fits into the free space, but not together with the headers of the log's blocks.
+    let value = vec![1; disk.space().unwrap().free_bytes as usize - 64];
+    assert_eq!(write(&disk, Batch::synced(vec![put(tables::BULK, b"k", &value)])), Err(DiskError::Full));
+    assert_eq!(write(&disk, Batch::synced(Vec::new())), Err(DiskError::Full));
+}
+
+/// An existing database needs half of this reserve to start: 128 MiB.
+const LARGE_RESERVE: Options = Options { reserve_bytes: 256 << 20, ..SMALL };
+
+#[test]
+fn the_unfinished_files_of_a_crash_do_not_prevent_a_start() {
+    let Some(mount) = Mount::new() else { return };
+    write_object(&open(&mount.data()), 0).unwrap();
+    for file in ["database/000999.sst", "database/incoming/bulk"] {
+        fs::write(mount.data().join(file), vec![1; 48 << 20]).unwrap();
+    }
+    assert_holds_up_to(&RocksDisk::open(&mount.data(), &tables::ALL, LARGE_RESERVE).unwrap(), 1);
+}
+
+#[test]
+fn a_start_without_room_is_refused_and_loses_nothing() {
+    let Some(mount) = Mount::new() else { return };
+    write_object(&open(&mount.data()), 0).unwrap();
+    let assert_refused = || {
+        let error = RocksDisk::open(&mount.data(), &tables::ALL, LARGE_RESERVE).unwrap_err();
+        assert!(matches!(error, OpenError::Full { needed_mib: 128, .. }), "{error:?}");
+    };
+    // At first RocksDB cannot write at all. Then it can, but too little is free.
+    assert!(fs::write(mount.ballast(), vec![1; SYSTEM_MIB << 20]).is_err());
+    assert_refused();
+    mount.load();
+    assert_refused();
+    mount.unload();
+    assert_holds_up_to(&RocksDisk::open(&mount.data(), &tables::ALL, LARGE_RESERVE).unwrap(), 1);
 }
 
 /// RocksDB never resumes after it has failed to create a file of its log, so `Full` would be retried forever.
