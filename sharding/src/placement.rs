@@ -57,6 +57,7 @@ mod reports;
 mod targets;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, ShardId};
 
@@ -70,6 +71,10 @@ pub use options::{Options, REPLICATION_DEFAULT};
 use reports::Reports;
 use targets::Targets;
 
+/// How long a node that has started waits for moves between other nodes. Most moves end sooner, so no actor moves once
+/// all nodes are ready. But a move may take days, and one to a full disk never ends.
+const OTHER_MOVES_PATIENCE: Duration = Duration::from_secs(30);
+
 /// Tracks which nodes hold each shard, and which nodes should hold it.
 #[derive(Debug)]
 pub struct Placement {
@@ -82,6 +87,10 @@ pub struct Placement {
     moves: Moves,
     anti_entropy: AntiEntropy,
     is_in_series: bool,
+    /// When this node first knew the targets of the shards.
+    first_targets: Option<Instant>,
+    /// Whether [`OTHER_MOVES_PATIENCE`] has not passed since then.
+    is_patient: bool,
 }
 
 impl Placement {
@@ -96,6 +105,8 @@ impl Placement {
             moves: Moves::new(&options),
             anti_entropy: AntiEntropy::new(&options, rng),
             is_in_series: false,
+            first_targets: None,
+            is_patient: true,
         }
     }
 
@@ -189,13 +200,22 @@ impl Placement {
 
     /// The moves that must be complete before this node counts as settled. Two kinds do not count: the removal
     /// of surplus voters, and a transfer of leadership to a node other than this one. The current leader may
-    /// have a reason to keep the leadership.
+    /// have a reason to keep the leadership. New voters that are not essential count only for a limited time.
     pub fn awaited(&self) -> impl Iterator<Item = Move> + '_ {
         self.moves().filter(|it| match it.missing {
-            Missing::Leader | Missing::Voters => true,
+            Missing::Leader => true,
+            Missing::Voters => self.is_patient || self.is_essential(it),
             Missing::Handover => it.successor == self.me,
             Missing::Removal => false,
         })
+    }
+
+    /// Whether a move brings this node a replica, or its shard lacks a voter that is alive and stays. In the second
+    /// case, the shard may not survive the stop of the next node of a rolling restart.
+    fn is_essential(&self, planned: &Move) -> bool {
+        let is_newcomer = planned.to.contains(&self.me) && !planned.from.contains(&self.me);
+        let staying = planned.from.iter().filter(|voter| self.members.takes_shards(voter)).count();
+        is_newcomer || staying < planned.to.len()
     }
 
     /// The shards that have not reached their targets, in the order of their ranges. Empty while this node is
@@ -268,6 +288,11 @@ impl Placement {
         }
         if self.moves.begin_review(now) {
             self.review(now, out);
+        }
+        // The patience needs no deadline of its own, because the comparisons with peers cause regular ticks.
+        if self.targets.are_known() {
+            let since = *self.first_targets.get_or_insert(now);
+            self.is_patient = now < since + OTHER_MOVES_PATIENCE;
         }
         let is_needed = self.members.has_unfinished_drain() && self.is_needed();
         if self.members.finish_drain(is_needed) {

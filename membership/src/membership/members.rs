@@ -259,12 +259,10 @@ impl Members {
         self.broadcast(&[Message::Observation { members: vec![member] }], context);
     }
 
-    /// Sends messages directly to other members. Each receiver gets all of them.
+    /// Sends messages directly to a limited number of other members. Each receiver gets all of them.
     fn broadcast(&self, messages: &[Message<'_>], context: &mut Context) {
         let targets = self.other_active(context.options.limits.told, context);
-        for body in messages.iter().map(Message::encode) {
-            context.out.extend(targets.iter().map(|to| Effect::Send { to: *to, body: body.clone() }));
-        }
+        send_to_each(&targets, messages, context);
     }
 
     /// Other active members. If there are more than `limit`, a random selection.
@@ -293,6 +291,12 @@ impl Members {
             MemberState::Alive | MemberState::Unreachable => false,
         });
         down.filter_map(|(node, _)| shared.known.get(node)).map(|member| member.id().clone()).collect()
+    }
+}
+
+fn send_to_each(targets: &[NodeId], messages: &[Message<'_>], context: &mut Context) {
+    for body in messages.iter().map(Message::encode) {
+        context.out.extend(targets.iter().map(|to| Effect::Send { to: *to, body: body.clone() }));
     }
 }
 

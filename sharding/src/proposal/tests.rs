@@ -91,6 +91,19 @@ fn members_without_weight_get_no_shards_if_others_exist() {
 }
 
 #[test]
+fn a_member_that_is_alone_in_one_of_up_to_three_zones_holds_every_shard() {
+    let held = |weight: u16, other_zones: &[&str]| {
+        let others = (1..=6).zip(other_zones.iter().cycle()).map(|(number, zone)| zoned(number, 4, zone));
+        let alone = [zoned(0, weight, "alone")];
+        kept(&propose_replicas(shards(64), others.chain(alone.clone()), 3), &alone)[0]
+    };
+    assert_eq!(held(1, &[""]), 64, "members without a zone form one");
+    assert_eq!(held(1, &["a", "b"]), 64);
+    assert_eq!(held(0, &[""]), 0);
+    assert!(held(1, &["a", "b", "c"]) < 32, "with four zones, weights count again");
+}
+
+#[test]
 fn more_members_than_replicas() {
     let members = members(0, 100);
     let proposal = propose_replicas(shards(16), members.clone(), 3);

@@ -16,6 +16,7 @@ use crate::{BROADCAST_BYTES_MAX, Broadcast, Effect, Event, MemberState, Options,
 
 cases! {
     a_weight_and_a_stop_reach_every_member_at_once,
+    a_stop_goes_directly_to_all_active_members_of_a_large_cluster,
     the_news_of_a_leave_goes_directly_to_a_limited_number_of_active_members,
     a_packet_to_a_former_identity_still_brings_the_new_identity_of_its_sender,
     all_information_about_a_member_arrives_unchanged,
@@ -45,6 +46,23 @@ fn a_weight_and_a_stop_reach_every_member_at_once(seed: &Seed) {
     }
     for _ in 0..2 {
         expect(Event::AnnounceStop, (0, (!drains).then_some(weight)));
+    }
+}
+
+/// An idle node leaves before a member could ask for the list that announces the stop.
+fn a_stop_goes_directly_to_all_active_members_of_a_large_cluster(seed: &Seed) {
+    let (mut rng, mut options) = (seed.rng(), quiet());
+    let others = draw(&mut rng, 3, 8);
+    options.limits.told = 1;
+    let mut bench = Bench::member_with_options(seed, others, options);
+    bench.kill(3);
+    let effects = bench.handle(Event::AnnounceStop);
+    let messages = sent(&effects);
+    for number in 2..2 + others {
+        let mut received = messages.iter().filter(|(to, _)| *to == info(number).node_id);
+        let has_both = received.any(|(_, it)| matches!(it, Message::Observation { .. }))
+            && received.any(|(_, it)| matches!(it, Message::Types(_)));
+        assert_eq!(has_both, number != 3, "whether node {number} gets the identity and then the list");
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use gritmesh_runtime::{NodeId, NodeInfo, TypesDigest};
 
-use super::Members;
 use super::type_lists::{Hosted, RETRY, announced};
+use super::{Members, send_to_each};
 use crate::event::Effect;
 use crate::membership::alarm::Alarm;
 use crate::membership::context::Context;
@@ -52,7 +52,9 @@ impl Members {
         self.announce(types.clone(), 0, context);
         // The announcement of the stop is an entry in the list of types. Shard leaders must get the list together with
         // the weight 0. Otherwise they would assume a drain, and begin to replace this node.
-        self.broadcast(&[own_identity(context), Message::Types(types)], context);
+        // Gossip does not carry the list, and this node may be gone before a member asks for it. So all members get it.
+        let targets = self.other_active(usize::MAX, context);
+        send_to_each(&targets, &[own_identity(context), Message::Types(types)], context);
     }
 
     /// Sends this node's new weight directly to other members. Gossip alone is too slow: until it arrives, nodes that

@@ -1,12 +1,13 @@
 //! Scripts that put shards into drawn positions, and check the targets and reports that follow from them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use gritmesh_runtime::{Epoch, NodeId, Rng, Seed, ShardId};
 use gritmesh_testkit::pick;
 
 use super::subject::{ME, Subject, candidate, node, report};
-use crate::placement::{Candidate, Effect, Event, Missing, Move, Options, Placement};
+use crate::placement::{Candidate, Effect, Event, Missing, Move, OTHER_MOVES_PATIENCE, Options, Placement};
 use crate::proposal::propose_replicas;
 use crate::ring::RingMember;
 use crate::table::{Descriptor, ShardTable, TERM_JUMP_MAX, TERM_MAX, Version};
@@ -34,7 +35,7 @@ pub(super) fn awaited_moves(mut rng: Rng) {
         place(&mut it, *shard, Some(voters[0]), voters);
     }
     it.wait(options.settle_moves);
-    for (shard, voters) in proposal {
+    for (shard, voters) in proposal.clone() {
         assert!(it.machine.is_settled(|_| false) && it.machine.moves().count() == 0, "a placed shard moves");
         let surplus: Vec<NodeId> = (0..5).map(node).collect();
         let (missing, leader, replicas, is_awaited) = match rng.below(4) {
@@ -48,6 +49,36 @@ pub(super) fn awaited_moves(mut rng: Rng) {
         assert_eq!(moves, [(shard, missing, voters[0])], "the moves");
         assert_eq!(it.machine.is_settled(|_| false), !is_awaited, "whether a node is settled with {moves:?}");
         place(&mut it, shard, Some(voters[0]), &voters);
+    }
+    check_replacements(&mut it, &proposal, true);
+    it.wait(OTHER_MOVES_PATIENCE + options.summary_period * 2);
+    check_replacements(&mut it, &proposal, false);
+    // The replacement of a voter that has died or drains counts without a time limit.
+    let drains = rng.chance(0.5);
+    it.view.insert(4, Candidate { alive: drains, weight: u16::from(!drains), ..candidate(4) });
+    it.show_view();
+    it.wait(options.replace_after + options.summary_period);
+    let is_repair = |planned: &Move| planned.missing == Missing::Voters && planned.from.contains(&node(4));
+    let repairs = it.machine.moves().filter(is_repair).count();
+    assert_eq!(it.machine.awaited().filter(is_repair).count(), repairs, "the repairs that a node awaits");
+}
+
+/// Without patience, a node waits only for its own new replicas and for shards with too few voters.
+fn check_replacements(it: &mut Subject, proposal: &BTreeMap<ShardId, Vec<NodeId>>, is_patient: bool) {
+    for (shard, voters) in proposal {
+        let spare = (0..5).map(node).find(|other| !voters.contains(other)).expect("two nodes are no voters");
+        place(it, *shard, Some(voters[0]), &voters[..2]);
+        assert!(!it.machine.is_settled(|_| false), "a node is settled although {shard} lacks a voter");
+        for (stays, newcomer) in [(voters[1], voters[2]), (voters[2], voters[1])] {
+            place(it, *shard, Some(voters[0]), &[voters[0], stays, spare]);
+            let is_awaited = is_patient || newcomer == ME;
+            assert_eq!(
+                it.machine.is_settled(|_| false),
+                !is_awaited,
+                "whether a node is settled as {shard} moves"
+            );
+        }
+        place(it, *shard, Some(voters[0]), voters);
     }
 }
 

@@ -98,8 +98,10 @@ pub(super) const CONSTANTS: &[Constants] = &[
     Constants {
         reason: "it is documented for applications and operators, and their tests rely on it",
         names: &[
+            ("sharding/src/placement.rs", "OTHER_MOVES_PATIENCE"),
             ("actor/src/activation/host/step.rs", "SENDS_PER_STEP_MAX"),
             ("actor/src/activation/host/step.rs", "REMINDERS_MAX"),
+            ("actor/src/activation/host/step.rs", "REMINDER_ARGUMENTS_BYTES_MAX"),
             ("actor/src/api/described/operations.rs", "AT_ONCE_MAX"),
             ("actor/src/api/described/run.rs", "WAIT_MAX"),
             ("actor/src/api/described/uploads.rs", "UPLOADS_MAX"),
