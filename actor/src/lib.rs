@@ -38,7 +38,8 @@ pub use activation::host::collection::{Collection, Entries, Flushed, FlushedObje
 pub use activation::host::objects::{ATTACHMENTS, Attachment, ObjectAccess, ObjectDownload, ObjectUpload};
 pub use activation::host::persistence::{DedupResult, OnCommit, Persistence};
 pub use activation::host::step::{
-    Draft, Outgoing, REMINDERS_MAX, ReminderChange, SENDS_PER_STEP_MAX, STATE_BYTES_MAX,
+    Draft, Outgoing, REMINDER_ARGUMENTS_BYTES_MAX, REMINDERS_MAX, ReminderChange, SENDS_PER_STEP_MAX,
+    STATE_BYTES_MAX,
 };
 pub use activation::host::{DeadLetter, Host};
 pub use activation::options::{ActorOptions, KeptHistory};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gritmesh_runtime::NAME_BYTES_MAX;
 
-use crate::activation::host::step::ReminderChange;
+use crate::activation::host::step::{REMINDER_ARGUMENTS_BYTES_MAX, ReminderChange};
 use crate::activation::panics::catch_panic;
 use crate::activation::reminder_info::ReminderInfo;
 use crate::api::actor::{Durable, Handler};
@@ -112,6 +112,14 @@ impl Context<'_> {
         let every_ms = schedule.every.map(milliseconds);
         if every_ms == Some(0) {
             return Err(ReminderError::TooOften);
+        }
+        if arguments.len() > REMINDER_ARGUMENTS_BYTES_MAX {
+            let reason = format!(
+                "they need {} bytes, but may have at most {REMINDER_ARGUMENTS_BYTES_MAX}: keep the data in a \
+                 `Map`, and pass its key",
+                arguments.len()
+            );
+            return Err(ReminderError::BadArguments { reason });
         }
         let reminder = ReminderInfo {
             name: name.to_owned(),

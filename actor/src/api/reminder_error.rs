@@ -36,10 +36,10 @@ pub enum ReminderError {
     /// The period is less than a millisecond.
     #[error("a reminder cannot be due more often than every millisecond")]
     TooOften,
-    /// The arguments cannot be encoded.
+    /// The arguments cannot be encoded, or need more than 256 KiB.
     #[error("the arguments of the reminder cannot be encoded: {reason}")]
     BadArguments {
-        /// Why the encoder refused the arguments.
+        /// Why the arguments were refused.
         reason: String,
     },
     /// The actor has too many reminders. The turn is rolled back even if the handler ignores this error.

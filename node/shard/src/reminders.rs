@@ -227,13 +227,11 @@ impl Reminders {
 
     /// The commands that delete the dead letters from outside that were made before `before_unix_ms`.
     pub fn expired_letters(&self, before_unix_ms: u64) -> impl Iterator<Item = Command> {
-        // Without letters, there is no need to look at every reminder.
-        let old = (self.letters() > 0).then(|| self.index.letters_before(before_unix_ms));
-        old.into_iter().flatten().filter_map(PendingReminder::removal_of_outside_message)
+        self.index.letters_before(before_unix_ms).filter_map(PendingReminder::removal_of_outside_message)
     }
 
     /// The number of dead letters from outside.
-    pub const fn letters(&self) -> usize {
+    pub fn letters(&self) -> usize {
         self.index.letters()
     }
 

@@ -16,6 +16,10 @@ pub const SENDS_PER_STEP_MAX: usize = 1_000;
 /// reminders.
 pub const REMINDERS_MAX: usize = 1_000;
 
+/// Maximum size of the encoded arguments of a reminder that is set. The step of a refused firing may contain them
+/// twice, and the leader of the shard keeps them in memory.
+pub const REMINDER_ARGUMENTS_BYTES_MAX: usize = 256 * 1024;
+
 /// Maximum size of an actor's plain fields, which are all fields that are not collections. Each step that
 /// changes one of them writes all of them.
 pub const STATE_BYTES_MAX: usize = 1 << 20;

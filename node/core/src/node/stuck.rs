@@ -183,8 +183,11 @@ fn refused(engine: &Engine, query: &StuckQuery) -> (Vec<Found>, bool) {
     };
     let fits = |found: &Found| found.fits(query);
     for (messages, reminders) in engine.outputs().map(Outputs::refused) {
-        let messages = messages.map(Found::Message).filter(|_| wants(query, StuckKind::Message));
-        take(&mut messages.filter(fits));
+        if wants(query, StuckKind::Message) {
+            take(&mut messages.map(Found::Message).filter(fits));
+        } else if !wants(query, StuckKind::Reminder) {
+            break;
+        }
         let reminders = reminders.filter(|refused| match refused.reminder.is_from_outside() {
             true => wants(query, StuckKind::Message),
             false => wants(query, StuckKind::Reminder),

@@ -338,7 +338,7 @@ impl Outputs {
     }
 
     /// The number of dead letters from outside.
-    pub(crate) const fn count_letters_from_outside(&self) -> usize {
+    pub(crate) fn count_letters_from_outside(&self) -> usize {
         self.reminders.letters()
     }
 

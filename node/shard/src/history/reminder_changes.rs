@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gritmesh_actor::{MisfirePolicy, REMINDERS_MAX, ReminderChange, ReminderInfo, RetriedFiring};
+use gritmesh_actor::{
+    MisfirePolicy, REMINDER_ARGUMENTS_BYTES_MAX, REMINDERS_MAX, ReminderChange, ReminderInfo, RetriedFiring,
+};
 use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, Reads};
 use gritmesh_store::ObjectId;
 
@@ -85,7 +87,7 @@ impl ChangedReminders {
                 }
                 ReminderChange::Set { reminder, arguments } => {
                     let ReminderInfo { name, due_unix_ms, every_ms, misfire, method } = reminder;
-                    check(&name, &method, every_ms)?;
+                    check(&name, &method, every_ms, &arguments)?;
                     let set_by = ObjectId::from_bytes([0; 32]);
                     let arguments = Bytes::from(arguments);
                     let row = ReminderRow { due_unix_ms, every_ms, misfire, set_by, method, arguments };
@@ -136,7 +138,8 @@ impl ChangedReminders {
     }
 }
 
-fn check(name: &str, method: &str, every_ms: Option<u64>) -> Result<(), Failure> {
+/// Checks a reminder that a handler sets. Stored rows are not checked: an older build may have set larger ones.
+fn check(name: &str, method: &str, every_ms: Option<u64>, arguments: &[u8]) -> Result<(), Failure> {
     let fits = |text: &str| !text.is_empty() && text.len() <= NAME_BYTES_MAX;
     let detail = match (fits(name) && !name.starts_with(MARK), fits(method), every_ms) {
         (false, ..) => {
@@ -144,6 +147,9 @@ fn check(name: &str, method: &str, every_ms: Option<u64>) -> Result<(), Failure>
         }
         (_, false, _) => format!("a reminder's method has 1 to {NAME_BYTES_MAX} bytes"),
         (.., Some(0)) => "a reminder cannot recur every 0 ms".to_owned(),
+        _ if arguments.len() > REMINDER_ARGUMENTS_BYTES_MAX => {
+            format!("a reminder's arguments have at most {REMINDER_ARGUMENTS_BYTES_MAX} bytes")
+        }
         _ => return Ok(()),
     };
     Err(Failure::new(FailureCode::BadArguments, detail))

@@ -45,9 +45,11 @@ pub(super) struct ReminderIndex {
     limits: ReminderLimits,
     backoff: BackoffLimits,
     entries: BTreeMap<ReminderName, Entry>,
-    /// The number of entries that are dead letters from outside. They stay in the waiting state, but never
-    /// fire, so they are not in `due`.
-    letters: usize,
+    /// The entries that are dead letters from outside. They stay in the waiting state, but never fire, so they
+    /// are not in `due`.
+    letters: BTreeSet<ReminderName>,
+    /// The entries that have a failure. Listing them must not take a walk over millions of healthy reminders.
+    failed: BTreeSet<ReminderName>,
     /// The size of the messages from outside that wait.
     outside_bytes: usize,
     /// Waiting reminders, by their place: the due time, or a later time that has passed (see [`order`]).
@@ -91,7 +93,8 @@ impl ReminderIndex {
             limits,
             backoff,
             entries: BTreeMap::new(),
-            letters: 0,
+            letters: BTreeSet::new(),
+            failed: BTreeSet::new(),
             outside_bytes: 0,
             due: BTreeSet::new(),
             ready: BTreeMap::new(),
@@ -125,7 +128,7 @@ impl ReminderIndex {
         self.outside_bytes += reminder.waiting_outside_bytes();
         let place = reminder.earliest_unix_ms();
         if reminder.is_dead_letter() {
-            self.letters += 1;
+            self.letters.insert(name.clone());
         } else {
             self.due.insert((place, name.clone()));
         }
@@ -147,7 +150,8 @@ impl ReminderIndex {
             self.leave_list(name);
             let removed = self.entries.remove(name);
             self.outside_bytes -= removed.as_ref().map_or(0, |entry| entry.reminder.waiting_outside_bytes());
-            self.letters -= usize::from(removed.is_some_and(|entry| entry.reminder.is_dead_letter()));
+            self.letters.remove(name);
+            self.failed.remove(name);
         }
     }
 
@@ -178,6 +182,7 @@ impl ReminderIndex {
             return;
         }
         self.back_off(name, Some(&failure), context.now);
+        self.failed.insert(name.clone());
         let entry = self.entry(name);
         entry.failure =
             Some(Box::new(Failure { data: Vec::new(), detail: failure.detail.clone(), ..failure }));
@@ -331,7 +336,8 @@ impl ReminderIndex {
 
     /// Reminders whose current firing has been refused.
     pub(super) fn refused_reminders(&self) -> impl Iterator<Item = RefusedReminder> + '_ {
-        self.entries.values().filter_map(|entry| {
+        self.failed.iter().filter_map(|name| {
+            let entry = self.entries.get(name)?;
             let failure = entry.failure.as_deref()?.clone();
             Some(RefusedReminder { reminder: Arc::clone(&entry.reminder), failure })
         })
@@ -354,7 +360,7 @@ impl ReminderIndex {
 
     /// The dead letters from outside.
     pub(super) fn dead_letters(&self) -> impl Iterator<Item = StoredDeadLetter> + '_ {
-        self.entries.values().filter_map(|entry| entry.reminder.dead_letter())
+        self.letters.iter().filter_map(|name| self.entries.get(name)?.reminder.dead_letter())
     }
 
     /// The dead letters from outside that were made before a time.
@@ -362,16 +368,16 @@ impl ReminderIndex {
         let is_old = move |reminder: &&PendingReminder| {
             reminder.dead_letter().is_some_and(|letter| letter.row.time_unix_ms < unix_ms)
         };
-        self.entries.values().map(|entry| &*entry.reminder).filter(is_old)
+        self.letters.iter().filter_map(|name| self.entries.get(name)).map(|it| &*it.reminder).filter(is_old)
     }
 
-    pub(super) const fn letters(&self) -> usize {
-        self.letters
+    pub(super) fn letters(&self) -> usize {
+        self.letters.len()
     }
 
     /// Whether the shard may get another dead letter from outside.
-    pub(super) const fn has_room_for_letter(&self) -> bool {
-        self.letters < self.limits.letters_per_shard
+    pub(super) fn has_room_for_letter(&self) -> bool {
+        self.letters.len() < self.limits.letters_per_shard
     }
 
     /// Whether the shard has room for another message from outside, if those of its actor have `own_bytes`.

@@ -13,7 +13,9 @@ use super::faults::FAULT;
 use super::puppet::{Puppet, address, code, firing, pick};
 use crate::activation::host::objects::Attachment;
 use crate::activation::host::persistence::Persistence;
-use crate::activation::host::step::{Outgoing, REMINDERS_MAX, ReminderChange, SENDS_PER_STEP_MAX};
+use crate::activation::host::step::{
+    Outgoing, REMINDER_ARGUMENTS_BYTES_MAX, REMINDERS_MAX, ReminderChange, SENDS_PER_STEP_MAX,
+};
 use crate::activation::reminder_info::{MisfirePolicy, ReminderInfo};
 use crate::api::described::request::{GuestMessage, GuestOperation, ObjectPart};
 use crate::api::schedule::Schedule;
@@ -324,6 +326,12 @@ fn check_limits(puppet: &mut Puppet) {
         assert_eq!(failure, (sent == SENDS_PER_STEP_MAX).then_some(TooLarge), "message {sent}");
     }
     if puppet.schema.durable {
+        for excess in [0, 1] {
+            let arguments = vec![0; REMINDER_ARGUMENTS_BYTES_MAX + excess];
+            let result = puppet.access().remind("large", Schedule::at(UnixTime(1)), "edit", arguments);
+            assert_eq!(code(result).err(), (excess == 1).then_some(BadArguments), "{excess} bytes too many");
+        }
+        assert_eq!(puppet.access().cancel_reminder("large"), Ok(()));
         for set in puppet.host.inner.store().reminders().len()..=REMINDERS_MAX {
             let result =
                 puppet.access().remind(&set.to_string(), Schedule::at(UnixTime(1)), "edit", Vec::new());

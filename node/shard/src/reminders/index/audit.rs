@@ -11,6 +11,7 @@ impl Audit for ReminderIndex {
         let Self {
             entries,
             letters,
+            failed,
             outside_bytes,
             due,
             ready,
@@ -22,12 +23,12 @@ impl Audit for ReminderIndex {
             backoff: _,
             gone: _,
         } = self;
-        let (mut dead, mut waiting, mut backing_off) = (0_usize, 0_usize, 0_usize);
+        let (mut dead, mut waiting, mut backing_off) = (Vec::new(), 0_usize, 0_usize);
         let mut tickets = BTreeMap::new();
         let mut firings = FiringSlots::default();
         for (name, entry) in entries {
             match entry.state {
-                EntryState::Waiting { .. } if entry.reminder.is_dead_letter() => dead += 1,
+                EntryState::Waiting { .. } if entry.reminder.is_dead_letter() => dead.push(name),
                 EntryState::Waiting { .. } => waiting += 1,
                 EntryState::Ready { ticket } => {
                     tickets.insert(ticket, name);
@@ -43,8 +44,10 @@ impl Audit for ReminderIndex {
                 fits && matches!(entry.state, EntryState::Waiting { place } if place == *at)
             })
         });
+        let with_failure = entries.iter().filter(|(_, entry)| entry.failure.is_some()).map(|(name, _)| name);
         let rules = [
-            ("the dead letters are counted", *letters == dead),
+            ("exactly the dead letters are listed", letters.iter().eq(dead)),
+            ("exactly the reminders with a failure are listed", failed.iter().eq(with_failure)),
             (
                 "the size of the messages from outside is counted",
                 *outside_bytes

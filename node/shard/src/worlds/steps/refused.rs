@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use gritmesh_actor::{
-    DedupResult, Draft, InvocationSource, Outgoing, REMINDERS_MAX, ReminderChange, SENDS_PER_STEP_MAX,
+    DedupResult, Draft, InvocationSource, MisfirePolicy, Outgoing, REMINDER_ARGUMENTS_BYTES_MAX,
+    REMINDERS_MAX, ReminderChange, ReminderInfo, RetriedFiring, SENDS_PER_STEP_MAX,
 };
 use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, Rng};
 use gritmesh_store::PACK_BYTES_MAX;
@@ -23,14 +24,7 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
     let excess = usize::from(rng.chance(0.5));
     let name =
         if excess == 1 && rng.chance(0.5) { String::new() } else { "n".repeat(NAME_BYTES_MAX + excess) };
-    let send = |method: &str| Outgoing {
-        from: address("a"),
-        to: address("b"),
-        method: method.to_owned().into(),
-        arguments: Vec::new(),
-        durable: true,
-    };
-    let (mut draft, mut code, limit) = (call(), FailureCode::BadArguments, rng.below(9));
+    let (mut draft, mut code, limit) = (call(), FailureCode::BadArguments, rng.below(10));
     match limit {
         0 => draft.sends = (0..SENDS_PER_STEP_MAX + excess).map(|_| send("pay")).collect(),
         1 => draft.sends = vec![send("pay"), send(&name)],
@@ -67,6 +61,10 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
             draft.origin = message(&address("b"), 1, &vec![0; 500_000]);
             draft.dead_letter = Some(refusal());
         }
+        8 => {
+            refuse_largest_reminder(rng)?;
+            draft.reminders = vec![large_reminder(excess)];
+        }
         _ => {
             let mut state = vec![0; [PACK_BYTES_MAX / 8, PACK_BYTES_MAX + 1][excess]];
             rng.fill(&mut state);
@@ -86,6 +84,36 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
     let key = vec![b'k'; IDEMPOTENCY_KEY_BYTES_MAX + excess].into();
     let verdict = shard.open(&actor)?.deduplicate(&InvocationSource::Keyed { key, request: None });
     same("whether a call with a long key runs", verdict == DedupResult::Run, excess == 0)
+}
+
+fn send(method: &str) -> Outgoing {
+    let (from, to) = (address("a"), address("b"));
+    Outgoing { from, to, method: method.to_owned().into(), arguments: Vec::new(), durable: true }
+}
+
+/// The change that sets a recurring reminder whose arguments exceed their limit by `excess` bytes.
+fn large_reminder(excess: usize) -> ReminderChange {
+    let (name, method, misfire) = ("tick".to_owned(), "ring".to_owned(), MisfirePolicy::CatchUp);
+    let reminder = ReminderInfo { name, due_unix_ms: 5, every_ms: Some(10), misfire, method };
+    ReminderChange::Set { reminder, arguments: vec![0; REMINDER_ARGUMENTS_BYTES_MAX + excess] }
+}
+
+/// The step of a refused firing moves the reminder, and adds a retry or a letter. Both must fit for any reminder.
+fn refuse_largest_reminder(rng: &mut Rng) -> Checked {
+    let mut shard = SimpleShard::new(small_limits(rng));
+    let mut history = shard.open(&address("a"))?;
+    shard.step(&mut *history, Draft { reminders: vec![large_reminder(0)], ..call() })?;
+    let firing = |due_unix_ms: u64| {
+        let name = "tick".into();
+        let origin =
+            InvocationSource::Reminder { name, due_unix_ms, set_by: [0; 32], skip: false, refusals: 0 };
+        Draft::new("ring".into(), origin)
+    };
+    let name = RetriedFiring { reminder: "tick", due_unix_ms: 5, delay_ms: 3 }.name();
+    shard
+        .step(&mut *history, Draft { reminders: vec![ReminderChange::RetryFiring { name }], ..firing(5) })?;
+    shard.step(&mut *history, Draft { dead_letter: Some(refusal()), ..firing(15) })?;
+    same("the number of reminders, with the retry", history.reminders().len(), 2)
 }
 
 /// Makes the rows of one table unreadable. Nothing may run twice, and no step may build on what could not be read.
