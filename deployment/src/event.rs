@@ -70,7 +70,8 @@ pub enum DeploymentRequest {
 pub struct DeploymentSurvey {
     /// The actor types that the nodes host themselves.
     pub native: Vec<String>,
-    /// The number of actor types that the asked node hosts itself.
+    /// The number of actor types that the asked node hosts itself, and that no build has. Nodes of earlier releases
+    /// count all their types.
     pub own_types: usize,
     /// The number of actors whose state the build before the current one cannot read.
     pub unreadable: u64,

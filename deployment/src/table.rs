@@ -123,6 +123,13 @@ impl BuildTable {
         self.builds().any(|build| build.has_type(actor_type))
     }
 
+    /// Counts the types of a node for [`DeploymentSurvey::own_types`](crate::DeploymentSurvey::own_types). `new` are the
+    /// types of the requested build. The table adds the types of all builds, also of pruned ones, so they are left out here.
+    pub fn count_own_types<'a>(&self, own: impl Iterator<Item = &'a str>, new: &[String]) -> usize {
+        let deployed = || self.builds.iter().flat_map(|it| &it.build.types).chain(new);
+        own.filter(|name| !deployed().any(|other| other.as_str() == *name)).count()
+    }
+
     /// The build that runs the actors of a type, and the build that is being ramped up for them.
     pub fn of_type(&self, actor_type: &str) -> (Option<&DeployedBuild>, Option<&DeployedBuild>) {
         let builds = || self.builds().filter(|build| build.has_type(actor_type));

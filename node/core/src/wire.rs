@@ -9,10 +9,13 @@ pub(crate) mod refused_for;
 pub(crate) mod sender;
 
 use gritmesh_actor as actor;
+use gritmesh_runtime::frame::FRAME_BYTES_MAX;
 use gritmesh_runtime::{ActorAddress, AddressError, Epoch, Failure, NodeId};
 use gritmesh_shard::outside_origin;
 use gritmesh_sharding::Version;
 use rkyv::rancor;
+
+use crate::requests::NodeRefusal;
 
 pub(crate) use archive::{
     Answer, ArchivedOrigin, ArchivedWireMessage, Bulk, Call, Origin, Reply, Request, ShardLocation, Topic,
@@ -282,6 +285,19 @@ impl Reply {
     /// A reply with a failure. It is always small enough for a frame.
     pub(crate) const fn failed(slot: u64, incarnation: u64, failure: Failure) -> Self {
         Self { slot, incarnation, result: Err(failure) }
+    }
+}
+
+impl Answer {
+    /// Encodes the answer. If it fits into no frame, encodes a refusal instead, so that the asking node does not wait.
+    pub(crate) fn into_envelope(self) -> Vec<u8> {
+        let (number, incarnation) = (self.number, self.incarnation);
+        let body = WireMessage::Answer(self).to_bytes(0);
+        if body.len() <= FRAME_BYTES_MAX {
+            return body;
+        }
+        let result = Err(NodeRefusal::answer_too_large(body.len()));
+        WireMessage::Answer(Self { number, incarnation, result }).to_bytes(0)
     }
 }
 

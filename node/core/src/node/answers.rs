@@ -9,13 +9,13 @@ use super::{
 use crate::expression::Expression;
 use crate::requests::{NodeAnswer, NodeRefusal, NodeRequest};
 use crate::status::{StuckKind, StuckPage, StuckQuery};
-use crate::wire::{Answer, Request, WireMessage};
+use crate::wire::{Answer, Request};
 
 /// Answers a peer's request in a separate task, because the answer may require a scan of all actors.
 pub(super) fn received(node: &Node, from: NodeId, bytes: usize, request: Request) {
     let Request { number, incarnation, node: named, request } = request;
     let reply = move |node: &Node, result| {
-        let body = WireMessage::Answer(Answer { number, incarnation, result }).to_bytes(0);
+        let body = Answer { number, incarnation, result }.into_envelope();
         node.peers.send(TrafficClass::Calls, from, &body);
     };
     if let Err(refusal) = node.peers.begin_answer(named, bytes) {

@@ -79,7 +79,8 @@ impl Deployments {
     /// `dry_run`, only returns them.
     ///
     /// # Errors
-    /// If the given build does not exist or is needed, or if the deployment actor does not answer.
+    /// If the given build does not exist or is needed, or if the deployment actor does not answer. If some builds are
+    /// already deleted by then, the code is [`Unknown`](gritmesh_runtime::FailureCode::Unknown), and the detail names them.
     pub async fn prune(&self, build: Option<String>, dry_run: bool) -> Result<Vec<Build>, Failure> {
         if build.is_some() {
             return Ok(vec![self.decide(DeploymentRequest::Prune { build, dry_run }).await?]);
@@ -91,7 +92,8 @@ impl Deployments {
             match self.decide(request).await {
                 Ok(build) => pruned.push(build),
                 Err(failure) if is_needed_or_gone(&failure) => {}
-                Err(failure) => return Err(failure),
+                Err(failure) if dry_run || pruned.is_empty() => return Err(failure),
+                Err(failure) => return Err(pruned_in_part(&pruned, &failure)),
             }
         }
         Ok(pruned)
@@ -175,7 +177,8 @@ impl Deployments {
                 let loaded = follow::loaded(node, object).await?;
                 (*types, *schema) = (loaded.names(), loaded.schema_hash());
                 survey.native = types.iter().filter(|name| survey::is_native(node, name)).cloned().collect();
-                survey.own_types = node.hosting.types().native().names().count();
+                let table = node.hosting.builds.table();
+                survey.own_types = table.count_own_types(node.hosting.types().native().names(), types);
             }
             DeploymentRequest::Rollback { name, force: false } => {
                 let table = self.table().await;
@@ -223,6 +226,17 @@ impl fmt::Debug for Deployments {
 fn is_needed_or_gone(failure: &Failure) -> bool {
     failure.code == FailureCode::NotFound
         || matches!(DeploymentError::of(failure), Some(DeploymentError::Needed { .. }))
+}
+
+/// The failure of a request that has already pruned builds. The code of `cause` might say that nothing has changed.
+fn pruned_in_part(pruned: &[Build], cause: &Failure) -> Failure {
+    let ids: Vec<&str> = pruned.iter().map(|build| build.build_id.as_str()).collect();
+    let detail = format!(
+        "pruning has stopped, and can be repeated: {}. These builds are already removed: {}",
+        cause.detail,
+        ids.join(", ")
+    );
+    Failure::new(FailureCode::Unknown, detail)
 }
 
 /// Restores the deployed builds that this node knew before it stopped.

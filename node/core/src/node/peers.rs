@@ -144,7 +144,7 @@ impl Peers {
         match select(end, self.environment.spawn.sleep_until(deadline)).await {
             Either::Left((Ok(RequestOutcome::Answered(Ok(answer))), _)) => Ok(answer),
             Either::Left((Ok(RequestOutcome::Answered(Err(refusal))), _)) => {
-                Err(NodeRequestError::Refused { name, refusal })
+                Err(NodeRequestError::of_refusal(name, refusal))
             }
             Either::Left((Ok(RequestOutcome::Unsent), _)) => {
                 Err(NodeRequestError::NotDelivered { name, detail: lost() })

@@ -35,6 +35,7 @@ struct Facts {
 pub(super) fn play(seed: u64) -> Result<(), String> {
     play_moves(seed)?;
     fill_with_types(seed)?;
+    take_over_at_limit()?;
     decisions::play(seed)
 }
 
@@ -61,6 +62,32 @@ fn fill_with_types(seed: u64) -> Result<(), String> {
         return Err(format!(
             "beside {own_types} actor types, bundles of 10 types are accepted: {accepted:?}"
         ));
+    }
+    Ok(())
+}
+
+/// A type counts once, also if this build or an earlier one takes it over from the nodes.
+fn take_over_at_limit() -> Result<(), String> {
+    let own: Vec<String> = (0..999).map(|number| format!("own-{number}")).collect();
+    let mut table = BuildTable::default();
+    for (name, has_room) in [("own-0", true), ("new-0", true), ("own-1", true), ("new-1", false)] {
+        let types = vec![name.to_owned()];
+        let own_types = table.count_own_types(own.iter().map(String::as_str), &types);
+        let request = DeploymentRequest::Activate {
+            types,
+            name: name.to_owned(),
+            version: "1".to_owned(),
+            object: name.to_owned(),
+            schema: String::new(),
+            ramp: None,
+            if_current: None,
+            take_over: true,
+        };
+        let survey = DeploymentSurvey { own_types, ..DeploymentSurvey::default() };
+        let outcome = table.handle(0, DeploymentEvent::Requested(request, survey));
+        if outcome.is_ok() != has_room {
+            return Err(format!("beside 999 actor types, a bundle with the type `{name}` gets {outcome:?}"));
+        }
     }
     Ok(())
 }

@@ -1,15 +1,18 @@
 //! Builds and their bundles stay as long as anything needs them, and no longer. A rollback never strands a state
 //! unless it is forced.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_actor::codec;
+use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::{Build, BuildState, DEPLOYMENT_TENANT, DeploymentError, DeploymentRequest, NodeOptions};
 use gritmesh_runtime::{Failure, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
 use super::build_actors::{HOLDING, VERSIONED};
-use super::build_cluster::{BuildCluster, SOON, ask, call_of, host, insist, leader};
+use super::build_cluster::{BuildCluster, SOON, ask, call_of, decider, host, insist, leader};
 use super::build_lockers::{EXPIRING, FIRST, RELEASING};
 
 const BUNDLE_BYTES: u64 = 100;
@@ -47,7 +50,41 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     drill.lose_leader(&needed);
     finish(&drill.cluster.sim)?;
-    need_drained_build(seed)
+    need_drained_build(seed)?;
+    interrupt_pruning(seed)
+}
+
+/// A request that fails after it has pruned a build does not claim that nothing has changed.
+fn interrupt_pruning(seed: u64) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, prune_every: Duration::from_secs(15), ..NodeOptions::default() };
+    let mut cluster = BuildCluster::start(seed, 1, options);
+    let replaced = [1, 2, 3].map(|build| cluster.deploy(0, build, None));
+    cluster.deploy(0, 4, None);
+    cluster.expect_soon("builds without work are drained", |cluster| {
+        replaced.iter().all(|build| cluster.state(0, build) == Some(BuildState::Drained))
+    });
+    let deployments = cluster.sim.node(0).expect("the node runs").deployments();
+    let mut pruning = pin!(deployments.prune(None, false));
+    let (until, mut is_paused) = (cluster.sim.now() + SOON, false);
+    let outcome = loop {
+        if let Some(outcome) = pruning.as_mut().now_or_never() {
+            break outcome;
+        }
+        assert!(cluster.sim.now() < until, "a request to prune builds has no answer");
+        if !is_paused && deployments.known().len() <= replaced.len() {
+            ask(&mut cluster.sim, 0, |node| async move {
+                let pause = ActorCommand::Pause { reason: "a drill".to_owned() };
+                node.administer(&decider(), pause).await.expect("the deployment actor can be paused");
+            });
+            is_paused = true;
+        }
+        cluster.sim.advance(Duration::from_millis(5));
+    };
+    let failure = outcome.expect_err("a paused deployment actor prunes no builds");
+    // The newest build is pruned first.
+    let is_truthful = !failure.code.has_no_effect() && failure.detail.contains(&replaced[2].build_id);
+    assert!(is_truthful, "a request that has pruned a build fails with `{failure}`");
+    finish(&cluster.sim)
 }
 
 /// Work comes to need a drained build between two rounds of pruning. An operator then prunes all unneeded builds.
