@@ -22,6 +22,16 @@ fn every_documented_verb_exists() {
 }
 
 #[test]
+fn the_help_of_the_benchmarks_builds_nothing() {
+    // No build can use this folder, and it has no program.
+    let mut command = Command::new("bash");
+    command.current_dir(tree::root()).env("CARGO_TARGET_DIR", "/dev/null");
+    let output = command.args(["run", "bench", "help"]).output().expect("bash can be started");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("docs/contributing.md#benchmarks"));
+}
+
+#[test]
 fn an_unknown_verb_is_found() {
     let text = "# A\n```console\n$ ./run demo\n$ CI=true ./run tset --all\n./run output\n```\n";
     let unknown = unknown_verbs(&commands::of("a.md", text), &["demo".to_owned(), "test".to_owned()]);
