@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::error::CodecError;
-use super::value::{DEPTH_MAX, decode, encode};
+use super::value::{VARIANT_DEPTH_MAX, decode, encode};
 
 /// A field of an encoded struct.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,8 @@ pub(super) fn encoded_fields(bytes: &[u8]) -> Option<Vec<EncodedField>> {
     let mut fields = Vec::new();
     for _ in 0..count {
         let mut reader = rmp_serde::Deserializer::new(rest);
-        reader.set_max_depth(DEPTH_MAX);
+        // Without its type, a variant looks like a map and counts as a level. Every state that decodes must pass here.
+        reader.set_max_depth(VARIANT_DEPTH_MAX);
         let name = String::deserialize(&mut reader).ok()?;
         let value = rest.len() - reader.get_ref().len();
         IgnoredAny::deserialize(&mut reader).ok()?;
@@ -118,6 +119,15 @@ mod tests {
         let stored = encode(&serde_json::json!({ "note": "x", "total": "five" })).unwrap();
         let error = decode_fields::<Order>(&stored).unwrap_err().to_string();
         assert!(error.starts_with("field `total`: "), "{error}");
+    }
+
+    #[test]
+    fn a_deep_enum_hides_no_other_field() {
+        let rule = [&b"\x81\xa3Not".repeat(510)[..], b"\xa4True"].concat();
+        let own = [&b"\x81\xa4rule"[..], &rule].concat();
+        let stored = [&b"\x82\xa4rule"[..], &rule, b"\xa4note\xc0"].concat();
+        assert_eq!(crate::UnknownFields::other_than(|name| name == "rule", &stored).add_to(own), stored);
+        assert!(crate::has_empty_field(&stored, &["note"]));
     }
 
     #[test]

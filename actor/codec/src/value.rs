@@ -12,7 +12,7 @@ pub(super) const DEPTH_MAX: usize = 128;
 
 /// Maximum nesting depth if enum variants also count as levels. It is higher than [`DEPTH_MAX`], because stored states
 /// may exceed that limit when their variants are counted.
-const VARIANT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
+pub(super) const VARIANT_DEPTH_MAX: usize = 4 * DEPTH_MAX;
 
 /// Encodes a value.
 ///

@@ -42,10 +42,11 @@ impl ActorOptions {
         self
     }
 
-    /// Changes the maximum number of queued calls and messages per actor.
+    /// Changes the maximum number of queued calls and messages per actor. Zero counts as one, because the call that
+    /// loads an actor waits in the mailbox.
     #[must_use]
     pub const fn with_mailbox_capacity(mut self, capacity: usize) -> Self {
-        self.mailbox_capacity = capacity;
+        self.mailbox_capacity = if capacity == 0 { 1 } else { capacity };
         self
     }
 
@@ -60,5 +61,16 @@ impl ActorOptions {
 impl Default for ActorOptions {
     fn default() -> Self {
         Self::DEFAULT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mailbox_has_room_for_the_call_that_loads_its_actor() {
+        let capacity = |asked| ActorOptions::DEFAULT.with_mailbox_capacity(asked).mailbox_capacity;
+        assert_eq!([0, 1, 2].map(capacity), [1, 1, 2]);
     }
 }

@@ -97,6 +97,12 @@ fn pay_changes(env: &mut Env<'_>, changes: u64) -> Result<(), Stop> {
     pay(env, changes.saturating_mul(CHANGE_POINTS))
 }
 
+/// Charges the guest for the changed entries that a pass over a collection may have to skip.
+fn pay_skips(env: &mut Env<'_>) -> Result<(), Stop> {
+    let skipped = env.data().changes;
+    pay(env, skipped.saturating_mul(SKIP_POINTS))
+}
+
 fn take(mut env: Env<'_>, address: u32) -> Result<(), Stop> {
     let (data, store) = env.data_and_store_mut();
     let result = std::mem::take(&mut data.result);
@@ -138,8 +144,7 @@ fn remove(mut env: Env<'_>, collection: u32, collection_len: u32, key: u32, key_
 
 fn range(mut env: Env<'_>, address: u32, len: u32) -> Status {
     let range: RangeFrame = frame(&mut env, address, len)?;
-    let skipped = env.data().changes;
-    pay(&mut env, skipped.saturating_mul(SKIP_POINTS))?;
+    pay_skips(&mut env)?;
     let found = with_access(&mut env, |access| range.read(access));
     let entries = found.as_ref().map_or(0, Vec::len) as u64;
     pay(&mut env, entries * ENTRY_POINTS)?;
@@ -155,6 +160,10 @@ fn length(mut env: Env<'_>, collection: u32, collection_len: u32) -> Status {
 fn clear(mut env: Env<'_>, collection: u32, collection_len: u32) -> Status {
     let collection = text(&mut env, collection, collection_len)?;
     let entries = with_access(&mut env, |access| access.len(&collection)).unwrap_or_default();
+    // The node reads the entries to remove them.
+    if entries > 0 {
+        pay_skips(&mut env)?;
+    }
     pay_changes(&mut env, entries)?;
     let cleared = with_access(&mut env, |access| access.clear(&collection));
     finish_empty(&mut env, cleared)

@@ -168,6 +168,27 @@ fn collections_are_stored_with_the_step() {
     assert_eq!(surplus.unwrap_err().code, FailureCode::BadArguments);
 }
 
+#[test]
+fn clear_pays_for_the_changes_that_it_skips() {
+    let run = |rounds: u32| {
+        let mut guest = Guest::new(&format!(
+            "(local $round i32) (loop $again \
+             (local.set $round (i32.add (local.get $round) (i32.const 1))) \
+             (i32.store (i32.const 3100) (local.get $round)) \
+             (drop (call $put (i32.const 3072) (i32.const 3) (i32.const 3100) (i32.const 4) (i32.const 3100) (i32.const 1))) \
+             (drop (call $clear (i32.const 3072) (i32.const 3))) \
+             (br_if $again (i32.lt_u (local.get $round) (i32.const {rounds})))) \
+             (i64.const 0x000008000000000b)"
+        ));
+        guest.import("put", "(param i32 i32 i32 i32 i32 i32) (result i64)");
+        guest.import("clear", "(param i32 i32) (result i64)");
+        guest.data(2048, b"\x81\xa6answer\xc4\x01\x00").data(3072, b"log");
+        guest.state = json!({ "log": { "entries": ["u64", "text"] } });
+        actor(settings(), &guest.module()).call::<u64>("run", &()).map_err(|failure| failure.code)
+    };
+    assert_eq!([run(100), run(1_500)], [Ok(0), Err(FailureCode::FuelExhausted)]);
+}
+
 /// Calls a module that is loaded with these options.
 fn run_with(options: &GuestOptions, settings: GuestSettings, guest: &Guest) -> Result<u64, Failure> {
     let module = GuestHost::new(settings).load_with(&guest.module(), options.clone()).unwrap();
