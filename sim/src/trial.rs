@@ -29,7 +29,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant as RealInstant};
 
 pub use definition::Trial;
 
@@ -62,9 +62,10 @@ impl Trial {
     /// Runs the test with all seeds, or only the run that the environment selects.
     ///
     /// # Panics
-    /// If the test fails in any run.
+    /// If the test fails in any run, or has no seeds.
     #[track_caller]
     pub fn run(&self) {
+        assert!(self.seeds > 0, "`{}` has 0 seeds, so it would test nothing: give it at least 1", self.name);
         let results = match (std::env::var_os(OPTIONS_VARIABLE), std::env::var(SEED_VARIABLE)) {
             (Some(file), _) => self.try_all([options_in(self, Path::new(&file))]),
             (None, Ok(text)) => match text.parse::<u64>() {
@@ -111,7 +112,7 @@ impl Trial {
         let jobs = jobs().get();
         let (sender, receiver) = sync_channel(jobs);
         let (mut runs, mut running) = (runs.into_iter().enumerate(), BTreeMap::new());
-        let mut results = Results::default();
+        let (mut results, mut until_check) = (Results::default(), CHECK_EVERY);
         loop {
             while running.len() < jobs
                 && results.failures.is_empty()
@@ -122,7 +123,7 @@ impl Trial {
             if running.is_empty() {
                 return results;
             }
-            wait(&receiver, &mut running, &mut results);
+            wait(&receiver, &mut until_check, &mut running, &mut results);
         }
     }
 
@@ -221,19 +222,32 @@ fn print(text: &str) {
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
-/// Waits until a run has ended. If none ends in time, looks for blocked handlers.
-fn wait(ended: &Receiver<(usize, Ended)>, running: &mut BTreeMap<usize, Running>, results: &mut Results) {
-    if let Ok((number, ended)) = ended.recv_timeout(CHECK_EVERY) {
-        if let Some(Running { options, .. }) = running.remove(&number) {
-            results.add(number, options, ended);
-        }
+/// Waits until a run has ended, or until the next check for blocked runs is due. A run that ends does not delay the
+/// check. Otherwise a blocked run would stay unnoticed until all other seeds have ended.
+#[expect(clippy::disallowed_methods, reason = "only real time shows that a run is blocked")]
+fn wait(
+    ended: &Receiver<(usize, Ended)>,
+    until_check: &mut Duration,
+    running: &mut BTreeMap<usize, Running>,
+    results: &mut Results,
+) {
+    let begun = RealInstant::now();
+    if let Ok((number, ended)) = ended.recv_timeout(*until_check)
+        && let Some(Running { options, .. }) = running.remove(&number)
+    {
+        results.add(number, options, ended);
+    }
+    *until_check = until_check.saturating_sub(begun.elapsed());
+    if !until_check.is_zero() {
         return;
     }
-    let blocked = running.extract_if(.., |_, run| run.watchdog.is_over(&run.handlers));
-    for (number, Running { options, handlers, .. }) in blocked {
-        let failure = Failure { report: handlers.describe_hang(), ..Failure::default() };
-        results.failures.insert(number, (options, failure));
-    }
+    *until_check = CHECK_EVERY;
+    running.retain(|number, run| {
+        let Some(report) = run.watchdog.check(&run.handlers) else { return true };
+        let options = run.options.again(TraceOptions::default());
+        results.failures.insert(*number, (options, Failure { report, ..Failure::default() }));
+        false
+    });
 }
 
 /// The results of the runs.
@@ -270,5 +284,29 @@ impl Results {
             text.push_str("         The simulator does not control these calls, so a seed that fails may pass next time.\n");
         }
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blocked_run_is_found_while_other_runs_keep_ending() {
+        let begun = || Running {
+            options: RunOptions::of_seed("1"),
+            handlers: Arc::default(),
+            watchdog: Watchdog::default(),
+        };
+        let (sender, receiver) = sync_channel(1);
+        let (mut running, mut results) = (BTreeMap::from([(0, begun())]), Results::default());
+        for number in 1..1000 {
+            running.insert(number, begun());
+            assert!(sender.send((number, Ended { failure: None, uses: Vec::new() })).is_ok());
+            let mut until_check = Duration::ZERO;
+            wait(&receiver, &mut until_check, &mut running, &mut results);
+        }
+        assert!(running.is_empty());
+        assert_eq!(results.failures.into_keys().collect::<Vec<_>>(), [0]);
     }
 }

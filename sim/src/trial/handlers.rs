@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use gritmesh_actor::HandlerWatch;
-use gritmesh_runtime::{ActorAddress, Failure};
+use gritmesh_runtime::{ActorAddress, Failure, Instant};
 use gritmesh_sim_ambient::{HandlerName, within};
 use parking_lot::Mutex;
 
@@ -14,7 +14,7 @@ use crate::world::{PANIC, TraceWriter};
 /// number of checks. Normally, a poll takes microseconds.
 const HANDLER_CHECKS_MAX: u32 = 10;
 
-/// A test fails if its simulation makes no progress for this number of the watchdog's checks, which are a second apart.
+/// A test fails if no virtual time passes for this number of the watchdog's checks, which are a second apart.
 /// The limit is high, because a test may compute for some time.
 const TEST_CHECKS_MAX: u32 = 120;
 
@@ -23,28 +23,24 @@ const TEST_CHECKS_MAX: u32 = 120;
 pub(super) struct Handlers {
     /// The innermost handler whose poll has not returned.
     polled: Mutex<Option<HandlerName>>,
-    /// Increases with every poll, and while virtual time passes.
-    progress: AtomicU64,
+    /// Increases when a poll begins or ends.
+    polls: AtomicU64,
+    /// The virtual time of the last check of the invariants, in nanoseconds.
+    nanos: AtomicU64,
 }
 
 impl Handlers {
-    pub(super) fn note_progress(&self) {
-        self.progress.fetch_add(1, Ordering::Relaxed);
+    fn note_poll(&self) {
+        self.polls.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Describes why the simulation makes no progress.
-    pub(super) fn describe_hang(&self) -> String {
-        match *self.polled.lock() {
-            Some(handler) => format!(
-                "{handler} blocks its thread: it has neither returned nor awaited anything for {HANDLER_CHECKS_MAX} s of \
-                 real time. Look for a loop without an end, a lock, a blocking read or `std::thread::sleep`. A handler \
-                 waits with `.await`: for the sleep of its `Context`, or for another actor.\n"
-            ),
-            None => format!(
-                "the test has let no virtual time pass for {TEST_CHECKS_MAX} s of real time. If the test retries in a \
-                 loop, let time pass between the attempts with `sim.advance(..)`.\n"
-            ),
-        }
+    pub(super) fn note_time(&self, now: Instant) {
+        self.nanos.store(now.as_nanos(), Ordering::Relaxed);
+    }
+
+    /// The virtual time that the simulation has reached, in nanoseconds.
+    pub(super) fn nanos(&self) -> u64 {
+        self.nanos.load(Ordering::Relaxed)
     }
 }
 
@@ -61,11 +57,11 @@ impl HandlerWatch for NodeHandlers {
 
     fn polls(&self, actor_type: &'static str, method: &'static str, poll: &mut dyn FnMut()) {
         let handler = HandlerName { actor_type, method };
-        self.handlers.note_progress();
+        self.handlers.note_poll();
         let outer = self.handlers.polled.lock().replace(handler);
         within(handler, poll);
         *self.handlers.polled.lock() = outer;
-        self.handlers.note_progress();
+        self.handlers.note_poll();
     }
 
     fn panicked(&self, address: &ActorAddress, message: &str) {
@@ -82,20 +78,69 @@ impl HandlerWatch for NodeHandlers {
     }
 }
 
+/// Counts for how many checks a value has not changed.
+#[derive(Debug, Default)]
+struct Standstill {
+    value: u64,
+    checks: u32,
+}
+
+impl Standstill {
+    fn count(&mut self, value: u64) -> u32 {
+        self.checks = if value == self.value { self.checks + 1 } else { 0 };
+        self.value = value;
+        self.checks
+    }
+}
+
 /// Counts how long a simulation has made no progress.
 #[derive(Debug, Default)]
 pub(super) struct Watchdog {
-    progress: u64,
-    idle_checks: u32,
+    polls: Standstill,
+    time: Standstill,
 }
 
 impl Watchdog {
-    /// Checks for progress. Must be called once a second. Returns whether the simulation has been stuck for too long.
-    pub(super) fn is_over(&mut self, handlers: &Handlers) -> bool {
-        let progress = handlers.progress.load(Ordering::Relaxed);
-        let goes_on = progress != std::mem::replace(&mut self.progress, progress);
-        self.idle_checks = if goes_on { 0 } else { self.idle_checks + 1 };
-        let is_in_handler = handlers.polled.lock().is_some();
-        self.idle_checks >= if is_in_handler { HANDLER_CHECKS_MAX } else { TEST_CHECKS_MAX }
+    /// Checks for progress. Must be called once a second. Describes the hang if the simulation has been stuck for too
+    /// long.
+    pub(super) fn check(&mut self, handlers: &Handlers) -> Option<String> {
+        let polled = *handlers.polled.lock();
+        let without_polls = self.polls.count(handlers.polls.load(Ordering::Relaxed));
+        // Polls are no progress of the test. A call to an actor on the same node takes no virtual time, so a loop
+        // can repeat it forever.
+        let without_time = self.time.count(handlers.nanos());
+        match polled {
+            Some(handler) if without_polls >= HANDLER_CHECKS_MAX => Some(format!(
+                "{handler} blocks its thread: it has neither returned nor awaited anything for {HANDLER_CHECKS_MAX} s of \
+                 real time. Look for a loop without an end, a lock, a blocking read or `std::thread::sleep`. A handler \
+                 waits with `.await`: for the sleep of its `Context`, or for another actor.\n"
+            )),
+            _ if without_time >= TEST_CHECKS_MAX => Some(format!(
+                "the test has let no virtual time pass for {TEST_CHECKS_MAX} s of real time. If the test retries in a \
+                 loop, let time pass between the attempts with `sim.advance(..)`.\n"
+            )),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_that_runs_handlers_without_letting_time_pass_is_stuck() {
+        let (handlers, mut watchdog) = (Handlers::default(), Watchdog::default());
+        *handlers.polled.lock() = Some(HandlerName { actor_type: "hall", method: "buy" });
+        for nanos in 1..=u64::from(2 * TEST_CHECKS_MAX) {
+            handlers.note_poll();
+            handlers.note_time(Instant::from_nanos(nanos));
+            assert_eq!(watchdog.check(&handlers), None);
+        }
+        let hang = (0..TEST_CHECKS_MAX).find_map(|_| {
+            handlers.note_poll();
+            watchdog.check(&handlers)
+        });
+        assert!(hang.unwrap().contains("no virtual time"));
     }
 }

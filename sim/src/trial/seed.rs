@@ -87,7 +87,12 @@ pub(super) fn run(trial: &Trial, options: &RunOptions, handlers: &Arc<Handlers>)
 }
 
 /// Performs a run only to see how it ends. A run that has not ended by `limit` fails.
-pub(super) fn try_out(trial: &Trial, options: &RunOptions, limit: Instant) -> Outcome {
+pub(super) fn try_out(
+    trial: &Trial,
+    options: &RunOptions,
+    limit: Instant,
+    handlers: &Arc<Handlers>,
+) -> Outcome {
     let trace = TraceOptions { lines_kept: 0, ..TraceOptions::default() };
     let ends_in_time = move |sim: &Sim| match sim.now() <= limit {
         true => Ok(()),
@@ -95,7 +100,7 @@ pub(super) fn try_out(trial: &Trial, options: &RunOptions, limit: Instant) -> Ou
     };
     let limited =
         |sim: &mut Sim| sim.always("the run does not take much longer than the first one", ends_in_time);
-    let Performed { sim, panic, .. } = perform(trial, options, trace, &Arc::default(), limited);
+    let Performed { sim, panic, .. } = perform(trial, options, trace, handlers, limited);
     let invariant = sim.as_ref().and_then(|sim| sim.broken_invariant().map(str::to_owned));
     let at = sim.as_ref().map_or(Instant::ZERO, Sim::now);
     let dropped = catch_unwind(AssertUnwindSafe(|| drop(sim)));
@@ -214,7 +219,7 @@ fn start(trial: &Trial, options: &RunOptions, trace: TraceOptions, handlers: &Ar
         .start();
     let handlers = Arc::clone(handlers);
     sim.always("no code panics or spins, and stored states fit their types", move |sim| {
-        handlers.note_progress();
+        handlers.note_time(sim.now());
         sim.world().findings().first().map_or(Ok(()), |finding| Err(finding.to_string()))
     });
     let limit = Duration::from_secs(trial.seconds.saturating_add(trial.patience));

@@ -12,12 +12,14 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::mpsc::sync_channel;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant as RealInstant};
 
 use gritmesh_runtime::Instant;
 
+use super::handlers::Handlers;
 use super::seed::{Failure, try_out};
 use super::silence::SilentThreads;
 use super::{Trial, files, jobs, print};
@@ -28,8 +30,7 @@ use crate::shrink::{ShrinkProgress, smallest_failing};
 /// The environment variable with the longest duration of the search, in seconds.
 pub(super) const LIMIT_VARIABLE: &str = "GRITMESH_SHRINK_SECONDS";
 
-/// How long the search waits, in real time, for one of its parallel runs to end. A run usually takes less than
-/// a second.
+/// How long the search waits, in real time, for parallel runs in which no virtual time passes.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// How much longer than the original run a smaller one may take, in virtual time. After the last fault, a test may wait
@@ -127,20 +128,24 @@ impl<'a> Attempts<'a> {
     /// Performs several runs in parallel. For each one that fails, returns how and when.
     fn failures(&self, runs: &[RunOptions]) -> BTreeMap<usize, (Cause, Instant)> {
         let (sender, receiver) = sync_channel(runs.len());
+        let mut watched = Vec::new();
         for (number, options) in runs.iter().enumerate() {
+            let handlers = Arc::new(Handlers::default());
+            watched.push(Arc::clone(&handlers));
             let name = self.threads.name(self.runs.replace(self.runs.get() + 1));
             let (trial, until, ended) = (*self.trial, self.until, sender.clone());
             let options = options.again(TraceOptions::default());
             let thread = thread::Builder::new().name(name.clone());
             let run = move || {
                 // The send fails if the search has stopped waiting for this run. That error is ignored.
-                let _ = ended.send((number, name, try_out(&trial, &options, until)));
+                let _ = ended.send((number, name, try_out(&trial, &options, until, &handlers)));
             };
             thread.spawn(run).expect("the system can start a thread for each core");
         }
         drop(sender);
         let mut failures = BTreeMap::new();
-        while let Ok((number, thread, outcome)) = receiver.recv_timeout(WAIT_MAX) {
+        let progress = || watched.iter().map(|handlers| handlers.nanos()).sum::<u64>();
+        while let Some((number, thread, outcome)) = next_outcome(&receiver, WAIT_MAX, progress) {
             let place = self.threads.take_place(&thread);
             if outcome.has_failed {
                 let cause = Cause { place, invariant: outcome.invariant };
@@ -148,5 +153,37 @@ impl<'a> Attempts<'a> {
             }
         }
         failures
+    }
+}
+
+/// Waits for the outcome of a run, however long the run is. Returns `None` if all runs have ended, or if `progress`
+/// has not changed for the time `limit`.
+fn next_outcome<T>(ended: &Receiver<T>, limit: Duration, progress: impl Fn() -> u64) -> Option<T> {
+    loop {
+        let before = progress();
+        match ended.recv_timeout(limit) {
+            Err(RecvTimeoutError::Timeout) if progress() != before => {}
+            received => return received.ok(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_waits_for_a_long_run_but_not_for_a_blocked_one() {
+        let (sender, receiver) = sync_channel(1);
+        let time = Cell::new(0_u64);
+        let progress = || {
+            time.set(time.get() + 1);
+            if time.get() == 10 {
+                sender.send("failed").unwrap();
+            }
+            time.get()
+        };
+        assert_eq!(next_outcome(&receiver, Duration::ZERO, progress), Some("failed"));
+        assert_eq!(next_outcome(&receiver, Duration::ZERO, || 7), None);
     }
 }
