@@ -238,7 +238,7 @@ impl Consensus {
         };
         let limit = self.log().truncation_for(index, entries_max, bytes_max);
         let (cut, base) = (index.min(self.min_matched()).max(limit), self.log().base().0);
-        if cut < base + limits.cut_entries {
+        if cut < base + limits.cut_entries && !self.log().exceeds(cut, limits.kept_bytes) {
             return None;
         }
         self.log_mut().truncate(cut);

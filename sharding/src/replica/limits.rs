@@ -21,7 +21,7 @@ limits! {
         /// Maximum number of applied entries that are kept in memory and on disk for followers that lack
         /// them. The limit must cover the entries that are written while a follower stalls or reconnects.
         kept_entries: usize = 4096, small ["50", "200"];
-        /// Maximum bytes of the applied entries that are kept for followers. 64 shards hold at most 256 MiB,
+        /// Maximum bytes of the applied entries that are kept for followers. 64 shards keep at most 256 MiB for them,
         /// and only while followers lag.
         kept_bytes: usize = 4 * 1024 * 1024, small ["400000"];
         /// Until a follower has fetched a snapshot and caught up, `kept_bytes` is multiplied by this number, and
@@ -29,7 +29,8 @@ limits! {
         /// follower would need yet another snapshot.
         kept_while_pulling: usize = 8, small ["1"];
         /// A log is truncated by at least this many entries at a time, because each truncation writes a
-        /// record.
+        /// record. Fewer entries suffice if they take more than `kept_bytes`. So a log holds at most that many bytes
+        /// of entries that it need not keep.
         cut_entries: u64 = 64, small ["1", "5"];
         /// A learner that lacks at most this many entries may become a voter. Under load, a healthy learner lags
         /// that far because of the entries in flight.

@@ -90,6 +90,12 @@ impl Log {
         cut
     }
 
+    /// Whether the entries up to and including `index` take more than this many bytes.
+    pub(super) fn exceeds(&self, index: u64, bytes: usize) -> bool {
+        let entries = self.entries.iter().take_while(|entry| entry.index <= index);
+        self.bytes > bytes && entries.map(size).sum::<usize>() > bytes
+    }
+
     /// Truncates the log up to and including this entry.
     pub(super) fn truncate(&mut self, index: u64) {
         while self.base.0 < index {

@@ -102,11 +102,18 @@ impl Offers {
 
     /// Whether any follower still needs the entries after an offered snapshot. These entries pile up during the
     /// snapshot transfer, so the follower needs them until it has caught up.
+    ///
+    /// A follower answers nothing while it installs a large snapshot, so it looks like a dead one. It therefore counts
+    /// as long as the snapshot is offered and usable. The caller withdraws a snapshot that nobody fetches.
     pub(super) fn is_any_catching_up(&mut self, consensus: &Consensus) -> bool {
         let enough = consensus.applied().0.saturating_sub(consensus.setup().limits.caught_up_entries);
+        let log = consensus.log();
+        let is_offer_usable = log.offered().is_some_and(|meta| meta.index >= log.base().0);
         let lags = |replica: &ReplicaId| {
-            let progress = consensus.raft().prs().get(replica.0);
-            progress.is_some_and(|it| it.matched < enough) && !is_behind_log(*replica, consensus)
+            if is_behind_log(*replica, consensus) {
+                return is_offer_usable;
+            }
+            consensus.raft().prs().get(replica.0).is_some_and(|it| it.matched < enough)
         };
         let members = consensus.config().members.iter().map(|member| member.replica);
         let catches_up =

@@ -107,6 +107,12 @@ impl SnapshotAssembly {
         Self { complete_heads, is_restarted: true, ..new }
     }
 
+    /// Restarts with an older snapshot, which a new leader may offer. That leader may lack the received heads, and
+    /// would then search for them beyond the oldest step of a history. So the replica no longer lists them.
+    pub fn restart_with_older(self) -> Self {
+        Self { complete_heads: BTreeMap::new(), ..self.restart() }
+    }
+
     /// Whether the replica must send a request before the leader can send more chunks: it has sent none yet,
     /// or the transfer has passed the actors that the last request covered.
     pub fn needs_request(&self) -> bool {

@@ -211,7 +211,7 @@ impl ChunkBuilder<'_> {
         let known = self.known(&actor, &head)?.map(|known| known.head);
         let left = match next {
             NextPack::Step(step) => self.walk(&actor, &head, known, step)?.map(NextPack::Step),
-            NextPack::Object(id) => self.scan(&actor, id)?.map(NextPack::Object),
+            NextPack::Object(id) => self.scan(&actor, &head, id)?.map(NextPack::Object),
             NextPack::Loose(id) => self.loose(&actor, id)?.map(NextPack::Loose),
         };
         let lacks_loose = head.horizon.is_some() && known.is_none();
@@ -248,9 +248,17 @@ impl ChunkBuilder<'_> {
         Ok(None)
     }
 
-    /// Adds all packs of an actor, starting at an id. Returns the first one that did not fit.
-    fn scan(&mut self, actor: &ActorKey, from: ObjectId) -> Result<Option<ObjectId>, ShardStateError> {
-        let (mut from, end) = (keys::object(actor.token(), &from), keys::indexed_step(actor.token(), 0));
+    /// Adds the packs of an actor, starting at an id. Returns the first one that did not fit.
+    ///
+    /// A snapshot can leave any number of outdated packs on a disk, but a replica accepts only a few packs too many. So
+    /// only packs with the number of a kept step are sent.
+    fn scan(
+        &mut self,
+        actor: &ActorKey,
+        head: &HeadRow,
+        first: ObjectId,
+    ) -> Result<Option<ObjectId>, ShardStateError> {
+        let (mut from, end) = (keys::object(actor.token(), &first), keys::indexed_step(actor.token(), 0));
         loop {
             let Some((key, row)) = self.next_object(&from, &end)? else { return Ok(None) };
             from = key_after(&key);
@@ -263,6 +271,14 @@ impl ChunkBuilder<'_> {
             let step = Pack::peek(&row).map_err(|_| damaged)?;
             // A damaged pack may name another actor, so the pack is checked before its actor is compared.
             self.verify_pack(actor, &id, &row)?;
+            if !(head.oldest()..=head.number).contains(&step.number()) {
+                // Skipped packs fill the chunk, too. Otherwise it could take so long that the replica gives up.
+                if id != first && self.bytes > self.limits.chunk_bytes {
+                    return Ok(Some(id));
+                }
+                self.bytes += row.len();
+                continue;
+            }
             let is_own = actor.has_address(step.actor_key());
             if is_own && !self.add(Item::Pack(row.into())) {
                 return Ok(Some(id));

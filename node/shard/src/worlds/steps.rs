@@ -11,6 +11,7 @@ mod backlog;
 mod caches;
 mod copies;
 mod copy_edges;
+mod cut_sizes;
 mod encodings;
 mod failed_reads;
 mod firing_order;
@@ -32,7 +33,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 34] = [
+const EPISODES: [(&str, Episode); 37] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -67,6 +68,9 @@ const EPISODES: [(&str, Episode); 34] = [
     ("a damaged head", stored_objects::play_damaged_head),
     ("repair of a large pack", stored_objects::play_large_pack),
     ("room for pages of letters", room::play_pages),
+    ("copy from an older snapshot", copy_edges::play_older_snapshot),
+    ("copy without outdated packs", copy_edges::play_outdated_packs),
+    ("size of a cut", cut_sizes::play),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

@@ -17,7 +17,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 29] = [
+const SCRIPTS: [fn(Rng); 30] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -47,6 +47,7 @@ const SCRIPTS: [fn(Rng); 29] = [
     electing::death_during_hibernation,
     moving::stalled_learner,
     throttling::outrun_learners,
+    following::large_entries,
 ];
 
 /// Plays each script once.

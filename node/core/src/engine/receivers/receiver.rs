@@ -137,10 +137,13 @@ impl SnapshotReceiver {
             return false;
         }
         let Some((from, meta)) = self.newer.take() else { return false };
+        // A new leader may have applied fewer entries than the former one.
+        let is_older = meta.index < self.meta.index;
+        let restart = if is_older { SnapshotAssembly::restart_with_older } else { SnapshotAssembly::restart };
         (self.from, self.meta) = (from, meta);
         (self.gone, self.asked, self.held.row_bytes) = (false, 0, 0);
         self.end_stream();
-        self.assembly = self.assembly.take().map(SnapshotAssembly::restart);
+        self.assembly = self.assembly.take().map(restart);
         context.out.push(Effect::Reach(self.shard, Mark::FetchesLaterState));
         self.check(None, context);
         true

@@ -1,7 +1,7 @@
 //! A transfer copies exactly the rows of its shard, however few they are. The replica does not trust what it gets.
 
 use gritmesh_actor::KEY_BYTES_MAX;
-use gritmesh_runtime::{ActorAddress, Change, NAME_BYTES_MAX, Rng, Token};
+use gritmesh_runtime::{ActorAddress, Change, NAME_BYTES_MAX, Reads, Rng, Token};
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{MemoryDisk, TableRows, pick};
 
@@ -48,6 +48,7 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
     same("a wrong row after a transfer", different, None)?;
     verify_actor(&*replica.tables, actor, u64::MAX)?;
     (0..3).try_for_each(|_| check_damaged_leader(rng, leader))?;
+    check_damaged_name(leader, actor)?;
     check_wrong_chunks(rng, leader, token)?;
     check_wrong_head(rng, leader, actor)
 }
@@ -87,15 +88,7 @@ fn check_damaged_leader(rng: &mut Rng, intact: &MemoryDisk) -> Checked {
     let is_lost = is_object && is_pack(&key) && rng.chance(0.5);
     leader.apply(&[if is_lost { Change::delete(table, key) } else { Change::put(table, key, row) }]);
     if is_object && !is_lost {
-        // A leader that verifies finds the damage itself, in either order of packs.
-        let limits = TransferLimits { scanned_steps: 99 * (at as u64 % 2), ..TransferLimits::PRODUCTION };
-        let request = SnapshotAssembly::new(ALL, limits)
-            .request(&*replica.tables)?
-            .ok_or("a new transfer has no request")?;
-        let error = next_chunk(&leader, &request, &request.cursor, true, &limits).err();
-        demand(error.as_ref().is_some_and(|it| it.damage().is_some()), || {
-            format!("a verification ends with {error:?}")
-        })?;
+        check_verification(&leader, 99 * (at as u64 % 2))?;
     }
     let is_refused = transfer(rng, &leader, ALL, &mut replica).is_err();
     demand(is_refused && replica.tables.rows_of(disk_tables::HEAD) == 0, || {
@@ -103,6 +96,31 @@ fn check_damaged_leader(rng: &mut Rng, intact: &MemoryDisk) -> Checked {
             "a snapshot is accepted with damage in the table {}; the row is lost: {is_lost}",
             table.as_str()
         )
+    })
+}
+
+/// Damage can make a pack look like that of another actor. A leader that verifies must not skip it.
+fn check_damaged_name(intact: &MemoryDisk, actor: &ActorAddress) -> Checked {
+    let newest = head(intact, actor)?.ok_or("an actor has no head")?;
+    let (key, actor_key) = (keys::object(actor.token(), &newest.id), ActorKey::of(actor));
+    let mut pack = Reads::get(intact, disk_tables::OBJECT, &key)?.ok_or("a head has no pack")?;
+    let name = &actor_key.as_bytes()[TOKEN_BYTES..actor_key.as_bytes().len() - 1];
+    let at = pack.windows(name.len()).position(|it| it == name).ok_or("a pack does not name its actor")?;
+    pack[at + name.len() - 1] ^= 1;
+    let leader = intact.copy();
+    leader.apply(&[Change::put(disk_tables::OBJECT, key, pack)]);
+    [0, 99].into_iter().try_for_each(|scanned_steps| check_verification(&leader, scanned_steps))
+}
+
+/// A leader that verifies finds its damage itself. `scanned_steps` decides in which order it reads the packs.
+fn check_verification(leader: &MemoryDisk, scanned_steps: u64) -> Checked {
+    let limits = TransferLimits { scanned_steps, ..TransferLimits::PRODUCTION };
+    let request = SnapshotAssembly::new(ALL, limits)
+        .request(&MemoryDisk::default())?
+        .ok_or("a new transfer has no request")?;
+    let error = next_chunk(leader, &request, &request.cursor, true, &limits).err();
+    demand(error.as_ref().is_some_and(|it| it.damage().is_some()), || {
+        format!("a verification ends with {error:?}")
     })
 }
 

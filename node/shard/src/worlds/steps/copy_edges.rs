@@ -10,6 +10,7 @@ use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::stock::ITEMS;
 use crate::fixtures::ALL;
+use crate::keys::{ID_BYTES, TOKEN_BYTES};
 use crate::worlds::histories::object_rows::check_object_rows;
 use crate::worlds::simple_shard::{SimpleShard, address, call};
 use crate::worlds::violation::{Checked, demand, same};
@@ -103,6 +104,42 @@ pub(super) fn play_known_steps(rng: &mut Rng) -> Checked {
     demand(is_own, || format!("a damaged index of the replica is reported as: {error}"))
 }
 
+/// A transfer continues with the snapshot of a new leader, which lacks steps that the replica has received already.
+pub(super) fn play_older_snapshot(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    (0..3).try_for_each(|_| step(&mut shard, &actor, new_state(rng)))?;
+    shard.cut(&actor, &KeptHistory { steps: Some(1 + rng.below(2)), age: None })?;
+    let (older, disk) = (shard.replica.tables.copy(), MemoryDisk::default());
+    (0..=rng.below(2)).try_for_each(|_| step(&mut shard, &actor, new_state(rng)))?;
+    let assembly = fetch(&shard, &disk)?.restart_with_older();
+    disk.apply(&complete(assembly, &older, &disk, &LIMITS)?.finish());
+    same("a head after a transfer", head(&disk, &actor)?, head(&older, &actor)?)?;
+    check_object_rows(&disk, &ActorKey::of(&actor), &BTreeSet::new())
+}
+
+/// A leader has more packs before and after its history than a replica would accept. It sends none of them.
+pub(super) fn play_outdated_packs(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    let packs = |shard: &SimpleShard| -> Vec<Change> {
+        let rows = shard.replica.tables.rows().into_iter();
+        let packs = rows.filter(|((table, key), row)| {
+            *table == disk_tables::OBJECT && key.len() == TOKEN_BYTES + ID_BYTES && row.len() != ID_BYTES
+        });
+        packs.map(|((table, key), row)| Change::put(table, key, row)).collect()
+    };
+    (0..8).try_for_each(|_| step(&mut shard, &actor, new_state(rng)))?;
+    let before_cut = packs(&shard);
+    shard.cut(&actor, &KeptHistory { steps: Some(2), age: None })?;
+    let (leader, disk) = (shard.replica.tables.copy(), MemoryDisk::default());
+    (0..rng.below(7)).try_for_each(|_| step(&mut shard, &actor, new_state(rng)))?;
+    leader.apply(&before_cut);
+    leader.apply(&packs(&shard));
+    let limits = TransferLimits { scanned_steps: 2, chunk_bytes: pick(rng, &[1, 16_000]), ..LIMITS };
+    disk.apply(&complete(SnapshotAssembly::new(ALL, limits), &leader, &disk, &limits)?.finish());
+    same("a head after a transfer", head(&disk, &actor)?, head(&leader, &actor)?)?;
+    check_object_rows(&disk, &ActorKey::of(&actor), &BTreeSet::new())
+}
+
 fn new_state(rng: &mut Rng) -> Draft {
     Draft { state: Some(rng.next_u64().to_le_bytes().repeat(250)), ..call() }
 }
@@ -115,10 +152,19 @@ fn step(shard: &mut SimpleShard, actor: &ActorAddress, draft: Draft) -> Checked 
 
 /// Fetches all chunks, as the network would carry them, and writes their objects. Installs nothing.
 fn fetch(leader: &SimpleShard, disk: &MemoryDisk) -> Checked<SnapshotAssembly> {
-    let mut assembly = SnapshotAssembly::new(ALL, LIMITS);
+    complete(SnapshotAssembly::new(ALL, LIMITS), &leader.replica.tables, disk, &LIMITS)
+}
+
+/// Like [`fetch`], but continues a transfer.
+fn complete(
+    mut assembly: SnapshotAssembly,
+    leader: &MemoryDisk,
+    disk: &MemoryDisk,
+    limits: &TransferLimits,
+) -> Checked<SnapshotAssembly> {
     while let Some(request) = assembly.request(disk)? {
         let request = TransferRequest::decode(request.encode().into())?;
-        let chunk = next_chunk(leader.reads(), &request, &request.cursor, false, &LIMITS)?.encode();
+        let chunk = next_chunk(leader, &request, &request.cursor, false, limits)?.encode();
         let fits = chunk.len() <= LIMITS.chunk_bytes + FRAME_BYTES;
         demand(fits, || format!("a chunk of small items has {} bytes", chunk.len()))?;
         disk.apply(&assembly.take(Chunk::decode(chunk.into())?, disk)?);

@@ -21,6 +21,9 @@ use crate::{
 /// The position of the first command's length in an entry: after the version and the tag.
 const LENGTH_AT: usize = 2;
 
+/// Each byte of a row up to this size is damaged in turn. Longer rows would take too long.
+const SHORT_ROW_BYTES: usize = 128;
+
 pub(super) fn play(rng: &mut Rng) -> Checked {
     let (mut shard, _) = filled_shard(rng)?;
     make_long_step(&mut shard)?;
@@ -149,6 +152,9 @@ fn check_rows(rng: &mut Rng) -> Checked {
     let content = rng.chance(0.7).then(|| bytes.clone());
     let row = OutboxRow { id, message: bytes.clone(), content: content.clone() };
     check_row(&row, &row.encode(), OutboxRow::decode)?;
+    // This row is always short, and its flag is set.
+    let row = OutboxRow { id, message: Bytes::new(), content: Some(Bytes::new()) };
+    check_row(&row, &row.encode(), OutboxRow::decode)?;
     let reminder = (content.is_some() && rng.chance(0.5)).then(|| "tick".to_owned());
     let row =
         DeadLetterRow { id, time_unix_ms, method: method.clone(), failure, arguments: content, reminder };
@@ -172,6 +178,15 @@ fn check_row<T: Debug + PartialEq>(
     same("a row of another version", decode(other_version(bytes)).ok(), None)?;
     for wrong in [[bytes, &[0]].concat(), bytes[..bytes.len() - 1].to_vec()] {
         demand(decode(wrong).ok().as_ref() != Some(row), || "the length of a row is ignored".into())?;
+    }
+    if bytes.len() > SHORT_ROW_BYTES {
+        return Ok(());
+    }
+    // A row has only one encoding. So a flag or a tag with an unknown value is not read as a known one.
+    for (at, bit) in (0..bytes.len()).flat_map(|at| [(at, 2_u8), (at, 0x80)]) {
+        let mut wrong = bytes.to_vec();
+        wrong[at] ^= bit;
+        demand(decode(wrong).ok().as_ref() != Some(row), || format!("byte {at} of {row:?} is ignored"))?;
     }
     Ok(())
 }

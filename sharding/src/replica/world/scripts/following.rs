@@ -153,6 +153,23 @@ pub(super) fn short_log(mut rng: Rng) {
     assert_eq!((after.truncated, after.applied, after.last), (before.truncated, before.applied, before.last));
 }
 
+/// A few large entries are enough for a truncation, but not each of them causes one.
+pub(super) fn large_entries(rng: Rng) {
+    let mut it = Subject::new(rng, |limits| limits.kept_bytes = 9_000);
+    let (is_member_absent, mut truncations) = (it.rng.chance(0.5), 0);
+    for round in 1..20 {
+        let last = it.append(1, 2_000, true);
+        // Four commands fit into the bytes. As many may wait for the next truncation.
+        let (min_matched, length_max) = if is_member_absent { (0, 8) } else { (last, 4) };
+        it.receive(LEADER, TERM, Body::Heartbeat { commit: last, round, min_matched, hibernate: false });
+        truncations += u64::from(it.replica.compact(last));
+        it.pump();
+        let length = last - it.replica.status().truncated;
+        assert!(length <= length_max, "the log keeps {length} large entries");
+    }
+    assert!(truncations <= 3, "the log is truncated {truncations} times");
+}
+
 /// A follower installs only a snapshot that it needs, and works as before afterwards, however its disk groups the
 /// writes.
 pub(super) fn snapshot(rng: Rng) {

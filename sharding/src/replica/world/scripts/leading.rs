@@ -212,9 +212,18 @@ pub(super) fn slow_snapshot(mut rng: Rng) {
         );
     }
     assert!((2..5).contains(&led.peers[slow].offers.len()), "the offers are {:?}", led.peers[slow].offers);
+    // The installation of a large snapshot keeps the follower silent for several election timeouts.
+    led.peers[slow].health = Health::Down;
+    for _ in 0..pick(&mut led.it.rng, &[0, 60]) {
+        led.write(1);
+        check_kept(&led);
+    }
     if led.it.rng.chance(0.3) {
-        led.peers[slow].health = Health::Down;
-        return led.until("the log is kept for a dead follower", |led| length(led) < kept + cut);
+        return led.until("the log is kept for a dead follower", |led| {
+            // A node drops a snapshot that nobody fetches.
+            led.it.replica.withdraw_offer_unless(|_| false);
+            length(led) < kept + cut
+        });
     }
     let installed = Body::AppendAnswer { index, commit: index, reject: false, hint: 0, log_term: 0 };
     (led.peers[slow].health, led.peers[slow].has) = (Health::Stalled, index);
@@ -240,6 +249,7 @@ pub(super) fn hibernation(rng: Rng) {
     let mut led = Led::new(rng, |limits| limits.hibernate_after = idle);
     let (peer, term) = (led.it.some_peer(), led.it.replica.status().term);
     let hibernates = |led: &mut Led| led.it.replica.next_deadline().is_none();
+    withdraw_announcement(&mut led, peer);
     led.peers[peer].health = pick(&mut led.it.rng, &[Health::Stalled, Health::Down]);
     led.write(1);
     led.run(3 * idle);
@@ -271,4 +281,20 @@ pub(super) fn hibernation(rng: Rng) {
             return assert_eq!(led.it.replica.transfer(led.it.now, node(peer)), refused);
         }
     }
+}
+
+/// A leader that is woken after it has announced hibernation wakes its followers at once, not with its next tick.
+fn withdraw_announcement(led: &mut Led, peer: usize) {
+    led.until("an idle leader announces no hibernation", |led| led.peers[peer].hibernates);
+    let cause = led.it.rng.below(4);
+    match cause {
+        0 => assert_eq!(led.propose(8), Ok(())),
+        1 => led.it.replica.request_lease(led.it.now),
+        2 => led.it.replica.check_leadership(led.it.now),
+        _ => led.it.replica.wake(led.it.now),
+    }
+    led.it.pump();
+    let wakes = led.it.has_sent(|body| matches!(body, Body::Heartbeat { hibernate: false, .. }));
+    assert!(wakes, "cause {cause} does not withdraw the announcement of hibernation");
+    led.until_applied();
 }

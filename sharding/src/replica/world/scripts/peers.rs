@@ -30,6 +30,8 @@ pub(super) struct Peer {
     pub(super) has: u64,
     /// When the newest heartbeat that it has answered was sent.
     pub(super) answered: Instant,
+    /// Whether the last heartbeat that it has answered told it to hibernate.
+    pub(super) hibernates: bool,
     /// The index of each snapshot that it was offered.
     pub(super) offers: Vec<u64>,
 }
@@ -51,6 +53,7 @@ impl Led {
             health: Health::Well,
             has: if at < it.voters { BASE } else { 0 },
             answered: Instant::ZERO,
+            hibernates: false,
             offers: Vec::new(),
         };
         let peers = (0..NODES).map(peer).collect();
@@ -154,6 +157,7 @@ impl Led {
             (Body::Heartbeat { commit, round, hibernate, .. }, _) => {
                 assert!(*commit <= peer.has, "a heartbeat commits an entry that the follower lacks");
                 peer.answered = peer.answered.max(sent.at);
+                peer.hibernates = *hibernate;
                 Body::HeartbeatAnswer { commit: 0, round: *round, hibernating: *hibernate }
             }
             (_, Health::Stalled) => return,
