@@ -26,6 +26,8 @@
 mod leaders;
 mod quotas;
 mod voters;
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
 
 use std::collections::BTreeMap;
 

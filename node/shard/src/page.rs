@@ -15,6 +15,9 @@ limits! {
         /// Maximum number of outbox rows in one read, when the sender-receiver pairs are listed. If every row
         /// of a read belongs to a different pair, the next read requests twice as many rows, up to this limit.
         pairs_at_once: usize = 256, small ["1", "2"];
+        /// Maximum number of heads or reminders that are scanned for one page of a list, including those that do not
+        /// match. This takes some milliseconds.
+        scanned_rows: usize = 10_000, small ["50"];
     }
 }
 

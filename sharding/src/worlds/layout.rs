@@ -10,6 +10,7 @@ use gritmesh_runtime::{Epoch, NodeId, Rng, Seed, ShardId, Token};
 use gritmesh_testkit::pick;
 
 use crate::proposal::propose_replicas;
+use crate::proposal::world::unmet_quotas;
 use crate::ring::{Ring, RingMember};
 use crate::routing::{Hosting, Route, Routing, RoutingMember};
 use crate::table::{
@@ -31,6 +32,7 @@ pub fn play(seed: u64) {
     routes(rng);
     tables(rng);
     ranges(rng);
+    unmet_quotas(rng);
 }
 
 fn some_node(rng: &mut Rng) -> NodeId {

@@ -38,6 +38,7 @@ mod schemas;
 mod scripted_guest;
 mod shape_change;
 mod stored_states;
+mod successive_builds;
 mod turn_model;
 mod turns;
 mod types;

@@ -138,12 +138,17 @@ fn a_silent_minority_is_declared_down_exactly_on_time(seed: &Seed) {
 
 fn a_node_whose_probes_all_fail_waits_longer_but_not_forever(seed: &Seed) {
     let others = draw(&mut seed.rng(), 2, 4);
-    let mut prober = Prober::new(seed, others, Options::default());
-    prober.silence((2..2 + others).collect());
-    prober.run(millis(2_200));
-    assert_eq!(prober.bench.machine.view().active().count(), usize::from(others) + 1);
-    prober.run(Duration::from_secs(20));
-    assert_eq!(prober.bench.machine.view().active().count(), 1);
+    // A large cluster times its suspicions in another way.
+    let mut large = Options::default();
+    large.limits.small_members = 0;
+    for options in [Options::default(), large] {
+        let mut prober = Prober::new(seed, others, options);
+        prober.silence((2..2 + others).collect());
+        prober.run(millis(2_200));
+        assert_eq!(prober.bench.machine.view().active().count(), usize::from(others) + 1);
+        prober.run(Duration::from_secs(20));
+        assert_eq!(prober.bench.machine.view().active().count(), 1);
+    }
 }
 
 fn a_member_is_probed_through_others_before_it_is_suspected(seed: &Seed) {

@@ -15,6 +15,7 @@ use crate::{ClusterEvent, Effect, Event, MemberState, Options};
 
 cases! {
     a_reset_and_two_failed_dials_prove_a_death,
+    a_death_is_proven_whatever_happens_to_another_lost_connection,
     two_simultaneous_failed_dials_count_once,
     failed_dials_long_after_a_reset_prove_nothing,
     only_answers_to_the_current_identity_begin_and_end_a_detour,
@@ -46,6 +47,28 @@ fn a_reset_and_two_failed_dials_prove_a_death(seed: &Seed) {
     assert!(effects.contains(&Effect::Notify(ClusterEvent::NodeDown(info(3)))));
     let told = sent(&effects).iter().filter(|(_, m)| matches!(m, Message::Observation { .. })).count();
     assert_eq!(told, 3, "all other members are notified");
+}
+
+fn a_death_is_proven_whatever_happens_to_another_lost_connection(seed: &Seed) {
+    let options = Options::default();
+    for fate in ["returns", "dies", "expires"] {
+        let mut bench = Bench::without_probes(seed, 4);
+        bench.handle(Event::Lost { peer: info(4).node_id, reason: LossReason::Reset });
+        if fate == "expires" {
+            bench.advance(options.reset_window - options.redial_after / 2);
+        }
+        bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Reset });
+        bench.handle(Event::DialFailed { address: &address(3) });
+        match fate {
+            "returns" => bench.connect(4),
+            "dies" => bench.kill(4),
+            _ => {}
+        }
+        bench.advance(options.redial_after);
+        bench.handle(Event::DialFailed { address: &address(3) });
+        bench.advance(millis(1));
+        assert_eq!(bench.state(3), Some(MemberState::Down), "another lost connection {fate}");
+    }
 }
 
 fn two_simultaneous_failed_dials_count_once(seed: &Seed) {

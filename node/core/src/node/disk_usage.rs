@@ -15,6 +15,8 @@
 
 mod pieces;
 pub(super) mod tenants;
+#[cfg(any(test, feature = "worlds"))]
+pub(super) mod world;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

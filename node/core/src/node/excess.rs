@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::stored::{FIXED_BYTES, Heads, SCANNED_MAX, fits, join};
+use super::stored::{FIXED_BYTES, Heads, fits, join};
 use super::{Node, history_cuts};
 use crate::admin::yield_once;
 use crate::requests::LISTED_BYTES_MAX;
@@ -20,6 +20,7 @@ const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) async fn page(node: &Node, query: &StoredQuery, limit: usize) -> ExcessPage {
     let mut page = ExcessPage { actors: Vec::new(), scanned_to: None };
     let until = node.environment.clock.now() + PAGE_TIME_MAX;
+    let scanned_max = node.options.limits.shard.read.scanned_rows;
     let (mut scanned, mut size) = (0, 0);
     for (key, address, _) in Heads::after(node, query) {
         scanned += 1;
@@ -36,7 +37,7 @@ pub(super) async fn page(node: &Node, query: &StoredQuery, limit: usize) -> Exce
             }
         }
         let is_full = page.actors.len() >= limit || size >= LISTED_BYTES_MAX;
-        if is_full || scanned >= SCANNED_MAX || node.environment.clock.now() >= until {
+        if is_full || scanned >= scanned_max || node.environment.clock.now() >= until {
             page.scanned_to = Some(address.to_string());
             break;
         }

@@ -165,6 +165,10 @@ async fn report(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+
+    use gritmesh_testkit::ManualClock;
+
     use super::*;
 
     fn message() -> FailedMessage {
@@ -183,5 +187,31 @@ mod tests {
         queue.push(message());
         queue.push(message());
         assert_eq!((reported(), reported()), (Some(3), Some(0)));
+    }
+
+    #[test]
+    fn messages_that_fail_on_several_threads_are_all_reported_or_counted() {
+        let (threads, each) = (4, 50_000);
+        let (sender, messages) = mpsc::channel(1);
+        let failed = FailedMessages {
+            clock: Arc::new(ManualClock::default()),
+            metrics: Arc::new(Metrics::new()),
+            methods: Mutex::default(),
+            queue: Some(Mutex::new(Queue { sender, not_reported: 0 })),
+            paused_lines: Mutex::default(),
+        };
+        let actor: ActorAddress = "counter/a".parse().unwrap();
+        let (failure, start) = (Failure::new(FailureCode::ActorError, "no"), Barrier::new(threads));
+        std::thread::scope(|scope| {
+            for _ in 0..threads {
+                scope.spawn(|| {
+                    start.wait();
+                    (0..each).for_each(|_| failed.report(&actor, "add", &failure, Consequence::Retry));
+                });
+            }
+        });
+        let counted = failed.queue.as_ref().unwrap().lock().not_reported as usize;
+        drop(failed);
+        assert_eq!(messages.count().now_or_never(), Some(threads * each - counted));
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_actor::schema::{MethodSchema, Schema, TypeSchema};
-use gritmesh_membership::View;
+use gritmesh_membership::{Member, MemberState, View};
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, NodeId, Rng, Seed};
 use gritmesh_testkit::{ManualClock, pick};
 
+use super::disk_usage::world::check_short_sample;
 use super::operator_log::OperatorLog;
 use super::skips::Skips;
 use super::ticker::Ticker;
@@ -40,14 +41,24 @@ pub fn play(seed: u64) {
     };
     let joined = FoundPage::joined(versions.map(page).into(), 1);
     assert_eq!(joined.type_version, versions.into_iter().flatten().max(), "the newest of {versions:?}");
+    check_short_sample(rng);
 }
 
 /// Runs `check` while a node sees a member as one of an older release, which announces no build. No time may pass in
 /// `check`, because the earlier view is restored afterwards.
 pub fn with_older_member<T>(node: &Node, older: NodeId, check: impl FnOnce() -> T) -> T {
+    with_changed_member(node, older, |member| member.build = None, check)
+}
+
+/// Runs `check` while a node wrongly sees a member as down. No time may pass in `check`.
+pub fn with_member_down<T>(node: &Node, down: NodeId, check: impl FnOnce() -> T) -> T {
+    with_changed_member(node, down, |member| member.state = MemberState::Down, check)
+}
+
+fn with_changed_member<T>(node: &Node, id: NodeId, change: fn(&mut Member), check: impl FnOnce() -> T) -> T {
     let real: Arc<View> = Arc::clone(&node.cluster.members());
     let mut forged = View::clone(&real);
-    forged.members.entry(older).and_modify(|member| member.build = None);
+    forged.members.entry(id).and_modify(change);
     node.cluster.set_members(Arc::new(forged));
     let result = check();
     node.cluster.set_members(real);

@@ -17,9 +17,6 @@ use crate::disk_tables;
 use crate::requests::{LISTED_BYTES_MAX, NodeRefusal, NodeRequestError};
 use crate::status::{ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus};
 
-/// The maximum number of rows that are read for one page, including those that do not match.
-const SCANNED_MAX: usize = 10_000;
-
 /// The number of rows in one read.
 const READ_AT_ONCE: usize = 500;
 
@@ -54,7 +51,8 @@ pub(super) async fn page(
                     bytes += status.actor.len() + status.name.len() + status.method.len() + FIXED_BYTES;
                     page.reminders.push(status);
                 }
-                if page.reminders.len() >= limit || scanned >= SCANNED_MAX || bytes >= LISTED_BYTES_MAX {
+                let is_full = page.reminders.len() >= limit || bytes >= LISTED_BYTES_MAX;
+                if is_full || scanned >= limits.scanned_rows {
                     page.scanned_to = Some(position(&reminder));
                     return Ok(page);
                 }

@@ -12,7 +12,7 @@ use gritmesh_runtime::ActorAddress;
 use gritmesh_shard::{ActorKey, ShardStateError, is_deleted, newest_state};
 
 use super::Node;
-use super::stored::{FIXED_BYTES, Heads, SCANNED_MAX, fits, join};
+use super::stored::{FIXED_BYTES, Heads, fits, join};
 use crate::admin::yield_once;
 use crate::expression::Expression;
 use crate::requests::LISTED_BYTES_MAX;
@@ -38,6 +38,7 @@ pub(super) async fn page(
     let type_version = type_version(node, query);
     let mut page = FoundPage { actors: Vec::new(), scanned_to: None, evaluated: 0, type_version, shards: 0 };
     let until = node.environment.clock.now() + PAGE_TIME_MAX;
+    let scanned_max = node.options.limits.shard.read.scanned_rows;
     let (mut scanned, mut bytes) = (0, 0);
     let mut heads = Heads::after(node, query);
     for (key, address, head) in &mut heads {
@@ -54,7 +55,7 @@ pub(super) async fn page(
             }
         }
         let is_full = page.actors.len() >= limit || bytes >= LISTED_BYTES_MAX;
-        let is_over = scanned >= SCANNED_MAX || page.evaluated >= EVALUATED_MAX;
+        let is_over = scanned >= scanned_max || page.evaluated >= EVALUATED_MAX;
         if is_full || is_over || node.environment.clock.now() >= until {
             page.scanned_to = Some(address.to_string());
             break;

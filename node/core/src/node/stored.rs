@@ -13,10 +13,6 @@ use super::Node;
 use crate::requests::LISTED_BYTES_MAX;
 use crate::status::{StoredPage, StoredQuery, StoredStatus};
 
-/// The maximum number of heads that are scanned for one page, including those that do not match. This takes some
-/// milliseconds.
-pub(super) const SCANNED_MAX: usize = 10_000;
-
 /// The number of heads in one read.
 const READ_AT_ONCE: usize = 500;
 
@@ -36,7 +32,8 @@ pub(super) fn page(node: &Node, query: &StoredQuery, limit: usize) -> StoredPage
             bytes += status.actor.len() + status.node.len() + FIXED_BYTES;
             page.actors.push(status);
         }
-        if page.actors.len() >= limit || scanned >= SCANNED_MAX || bytes >= LISTED_BYTES_MAX {
+        let is_full = page.actors.len() >= limit || bytes >= LISTED_BYTES_MAX;
+        if is_full || scanned >= node.options.limits.shard.read.scanned_rows {
             page.scanned_to = Some(address.to_string());
             break;
         }

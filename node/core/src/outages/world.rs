@@ -1,5 +1,7 @@
 //! Episodes in which a node must log an outage, or must stay silent.
 
+mod levels;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ pub(crate) fn check_outages(rng: &mut Rng) {
     let episode = pick(rng, episodes);
     episode(rng);
     short_outages_do_not_add_up(rng);
+    levels::check();
 }
 
 /// A node that reports its state every second, in virtual time.

@@ -18,7 +18,7 @@ use crate::node::forgetting::world::check_postponements;
 use crate::node::history_cuts::world::check_pace_of_rounds;
 use crate::node::lifecycle::world::check_lifecycle;
 use crate::node::newest_rows::world::check_newest_rows;
-use crate::options::NodeOptions;
+use crate::options::{ENGINES_MAX, NodeOptions, engines_for};
 use crate::outages::world::check_outages;
 use crate::records;
 use crate::shard::audit::leader_world::{
@@ -43,6 +43,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     check_newest_rows(rng)?;
     check_clock(rng);
     check_kept_history(rng);
+    check_recommended_engines(rng);
     check_peers(rng);
     check_writer(rng);
     check_moves(rng);
@@ -179,4 +180,12 @@ fn check_kept_history(rng: &mut Rng) {
         [own, node, (node.0.min(tenant.0), node.1.min(tenant.1))].map(kept),
         "the kept histories"
     );
+}
+
+/// A node can start with the recommended number of engines on any machine. Each engine serves up to four cores.
+fn check_recommended_engines(rng: &mut Rng) {
+    for cores in [0, 1, 4, 5, rng.below(8 * ENGINES_MAX as u64) as usize, usize::MAX] {
+        let enough = (1..ENGINES_MAX).find(|engines| 4 * engines >= cores).unwrap_or(ENGINES_MAX);
+        assert_eq!(engines_for(cores), enough, "the engines for {cores} cores");
+    }
 }

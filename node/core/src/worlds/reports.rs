@@ -13,6 +13,7 @@ use gritmesh_testkit::{ManualClock, MemoryDisk, pick};
 
 use crate::admin::{self, ActorQuery};
 use crate::events::Subscribers;
+use crate::metrics::Metrics;
 use crate::refusals::Refusals;
 use crate::status::{LetterStatus, ReminderPosition, StuckKind, StuckPage, StuckPosition, StuckStatus};
 
@@ -24,6 +25,7 @@ pub(super) fn check(rng: &mut Rng) {
     check_unreadable_disk(rng);
     check_subscribers(rng);
     check_refusals(rng);
+    check_tenant_metrics(rng);
 }
 
 /// Different numbers give different work, which may differ in only one field.
@@ -217,4 +219,34 @@ fn check_refusals(rng: &mut Rng) {
             assert!(note.starts_with(&start) && note.chars().count() < 360, "`{note}` is not `{start}`");
         }
     }
+}
+
+/// The metrics show only the last measurement of the tenants. A measurement is due every ten minutes.
+fn check_tenant_metrics(rng: &mut Rng) {
+    let (metrics, mut due_s) = (Metrics::new(), 60_u32);
+    let mut sizes = Vec::new();
+    for _ in 0..3 {
+        let now_s = due_s + pick(rng, &[0_u32, 1, 5_000]);
+        let due = [due_s - 1, now_s, now_s].map(|second| metrics.storage.is_measurement_due(second));
+        assert_eq!(due, [false, true, false], "a measurement that is due at {due_s} s, at {now_s} s");
+        due_s = now_s + 600;
+        sizes.clear();
+        for (tenant, kind) in [("acme", "answers"), ("acme", "history"), ("default", "history")] {
+            if rng.chance(0.5) {
+                sizes.push((tenant.to_owned(), kind.to_owned(), rng.below(1 << 40)));
+            }
+        }
+        metrics.storage.set_tenants(sizes.clone());
+    }
+    if sizes.is_empty() {
+        sizes.push(("default".to_owned(), "history".to_owned(), 0));
+    }
+    let (text, name) = (metrics.to_text(), "gritmesh_tenant_data_bytes");
+    let mut shown: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(name)).collect();
+    shown.sort_unstable();
+    let expected: Vec<String> = sizes
+        .iter()
+        .map(|(tenant, kind, bytes)| format!("{{tenant=\"{tenant}\",kind=\"{kind}\"}} {bytes}"))
+        .collect();
+    assert_eq!(shown, expected, "the metrics of the tenants");
 }

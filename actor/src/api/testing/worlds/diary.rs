@@ -13,6 +13,7 @@ use super::album::Ending;
 use crate::api::collections::List;
 use crate::api::context::Context;
 use crate::api::testing::{Request, TestActor};
+use crate::call::error::CallError;
 
 /// What a handler does, in the order of the fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -89,6 +90,7 @@ pub fn play_tested_actor(seed: u64) {
     let mut world = World { rng, diary, pages };
     (1..20).for_each(|number| world.play_turn(number));
     world.sleep_at_once();
+    world.reuse_answers();
 }
 
 impl World {
@@ -150,6 +152,20 @@ impl World {
         let ended = self.diary.call(|diary| diary.nap(millis.clone())).map_err(|error| error.code());
         assert_eq!(ended, Ok(millis.len()), "how many of the sleeps of {millis:?} ms end");
         assert_eq!(self.diary.unix_time().0, end, "the time after sleeps of {millis:?} ms");
+    }
+
+    /// A prepared answer or error serves each equal call, until the test replaces it.
+    fn reuse_answers(&mut self) {
+        let script = Script { number: 1, sleep_ms: 0, sends: 0, deletes: false, ending: Ending::Reply };
+        let other = self.diary.actor::<Diary>("other");
+        for prepared in [Some(self.rng.below(100)), None] {
+            let answer = prepared.ok_or_else(|| CallError::Unknown { detail: "the answer is lost".into() });
+            self.diary.answer(other.add(script.number), answer);
+            for _ in 0..2 {
+                let answer = self.diary.call(|diary| diary.act(script.clone()));
+                assert_eq!(answer.map_err(|error| error.code()), Ok(prepared), "a prepared answer");
+            }
+        }
     }
 
     /// Uses one idempotency key for two equal calls and for another one.

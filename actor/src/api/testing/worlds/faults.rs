@@ -25,7 +25,7 @@ pub(super) struct Probe {
     pub(super) has_confirmed: bool,
     /// The collection and the size of each value that the newest call has written.
     pub(super) written: Vec<(String, usize)>,
-    /// How many parts of large objects are stored before one fails. `None` again after that failure.
+    /// How many parts of large objects are stored or read before one fails. `None` again after that failure.
     pub(super) spared_parts: Option<u64>,
     /// Receives the callback of the next commit, whose step is then not stored.
     pub(super) undecided: Option<oneshot::Sender<OnCommit>>,

@@ -7,6 +7,7 @@ use gritmesh_runtime::{Failure, FailureCode, Rng};
 use super::faults::FAULT;
 use super::puppet::{Puppet, address, code, firing, pick};
 use super::scripted_guest::{ANSWER, reply};
+use crate::api::described::access::GuestAccess;
 use crate::api::described::program::{GuestProgress, GuestRefusal, GuestReply};
 use crate::api::described::request::{EndedOperation, GuestOperation};
 use crate::call::caller::Caller;
@@ -20,6 +21,7 @@ pub(super) fn check_turns(rng: &mut Rng, puppet: &mut Puppet) {
     check_wait_limit(rng, puppet);
     check_waiting_query(rng, puppet);
     puppet.begin(puppet.header("edit"));
+    check_random_bits(puppet.access());
     puppet.record().is_unreadable = true;
     assert!(puppet.access().get("log", &[0]).is_err(), "a collection without a store is read");
     puppet.record().is_unreadable = false;
@@ -28,6 +30,13 @@ pub(super) fn check_turns(rng: &mut Rng, puppet: &mut Puppet) {
     if puppet.schema.durable {
         check_fields(rng);
     }
+}
+
+/// Each of the 64 bits takes both values. With this many draws, chance never makes one constant.
+fn check_random_bits(access: &GuestAccess) {
+    let first = access.random();
+    let changed = (0..100).fold(0, |changed, _| changed | (first ^ access.random()));
+    assert_eq!(changed, u64::MAX, "the random bits that change");
 }
 
 /// Draws a call, a one-way message or a reminder.
@@ -56,7 +65,6 @@ fn check_ending(rng: &mut Rng, puppet: &mut Puppet) {
         durable.then_some(32),
     );
     assert_eq!((access.caller(), access.time_left(), access.invocation().map(|it| it.len())), expected);
-    assert_ne!(access.random(), access.random());
     (0..2).for_each(|_| access.add_cost(cost));
     let refusal = GuestRefusal { message: FAULT.into(), data: vec![cost as u8], is_terminal: kind == 2 };
     let failure = match kind {

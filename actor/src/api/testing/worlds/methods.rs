@@ -1,20 +1,26 @@
 //! Checks the methods of a Rust type: a new build renames one and adds a parameter, and a reminder gets arguments that
 //! cannot be stored. The store fails for a collection that a method has taken, and for a one-way message.
+//! A method reads a large object of which a part fails, and another one calls with and without a key.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gritmesh_actor_macros::{actor, handlers};
 use gritmesh_runtime::{Failure, FailureCode, Rng, Seed};
 use serde::{Deserialize, Serialize};
 
+use super::album::{CONTENT, attachment};
 use super::faults::{FAULT, Fault};
 use super::node::LoneNode;
+use super::object_faults::PART_BYTES;
+use crate::api::attachments::AttachmentError;
 use crate::api::collections::{List, StateError};
 use crate::api::context::Context;
 use crate::api::registry::Registry;
 use crate::api::reminder_error::ReminderError;
 use crate::api::schedule::Schedule;
 use crate::api::testing::TestActor;
+use crate::durable::large_blob::LargeBlob;
 
 #[actor(name = "album", crate = crate)]
 #[derive(Default, Serialize, Deserialize)]
@@ -85,7 +91,57 @@ impl Drawer {
     }
 }
 
-/// Checks aliases, default arguments, the arguments of reminders, and failures of the store.
+#[actor(name = "album", crate = crate)]
+#[derive(Default, Serialize, Deserialize)]
+struct Viewer {
+    cover: LargeBlob,
+    calls: u64,
+}
+
+#[handlers(crate = crate)]
+impl Viewer {
+    /// Reads a large blob if `kind` is zero, and else a named object.
+    async fn view(
+        &mut self,
+        kind: u64,
+        start: u64,
+        ctx: &mut Context<'_>,
+    ) -> Result<Vec<u8>, AttachmentError> {
+        let (objects, id) = (ctx.objects(), attachment(0).id);
+        if kind == 0 {
+            self.cover = objects.keep_blob(&id).await?;
+            return objects.read_blob(&self.cover, start..100).await;
+        }
+        objects.attach("picture", &id).await?;
+        objects.read("picture", start..100).await
+    }
+
+    /// Calls once with this key, and twice without one. Answers with the keys that the receiver has got.
+    async fn shout(&mut self, key: u64, ctx: &mut Context<'_>) -> Vec<Vec<u8>> {
+        self.calls += 3;
+        let echo = ctx.actor::<Echo>("1");
+        let own = echo.resound().key(key.to_le_bytes()).await.unwrap_or_default();
+        let first = echo.resound().await.unwrap_or_default();
+        let second = echo.resound().await.unwrap_or_default();
+        vec![own, first, second]
+    }
+}
+
+/// Only the type of a receiver. The node answers in its place, with the idempotency key of the call.
+#[actor(name = "echo", crate = crate)]
+#[derive(Default, Serialize, Deserialize)]
+struct Echo {
+    sound: Vec<u8>,
+}
+
+#[handlers(crate = crate)]
+impl Echo {
+    fn resound(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.sound)
+    }
+}
+
+/// Checks aliases, default arguments, the arguments of reminders, failures of the store, and the keys of calls.
 ///
 /// # Panics
 /// At the first broken promise.
@@ -95,6 +151,35 @@ pub fn play_methods(seed: u64) {
     check_reminders(rng);
     check_taken_collection(rng);
     check_lost_message();
+    let mut node = LoneNode::new();
+    node.deploy(Registry::new().with::<Viewer>());
+    check_downloads(rng, &mut node);
+    check_call_keys(rng, &mut node);
+}
+
+/// A read gives the whole range or an error, whichever part fails.
+fn check_downloads(rng: &mut Rng, node: &mut LoneNode) {
+    let start = rng.below(4);
+    let whole = &CONTENT[start as usize..];
+    for kind in [0, 1] {
+        for failing in (0..whole.len().div_ceil(PART_BYTES) as u64).map(Some).chain([None]) {
+            node.probe().spared_parts = failing;
+            let expected = if failing.is_some() { Err(FailureCode::ActorError) } else { Ok(whole.to_vec()) };
+            let answer = node.request::<Vec<u8>>("view", &[kind, start], None);
+            assert_eq!(answer, expected, "the read of kind {kind} with the failing part {failing:?}");
+        }
+    }
+}
+
+/// A key that a handler has chosen arrives unchanged in each turn. Each other call gets a key of its own.
+fn check_call_keys(rng: &mut Rng, node: &mut LoneNode) {
+    let (key, mut derived) = (rng.next_u64(), BTreeSet::new());
+    for _ in 0..2 {
+        let mut keys = node.request::<Vec<Vec<u8>>>("shout", &[key], None).expect("the handler cannot fail");
+        assert_eq!(keys.remove(0), key.to_le_bytes(), "the key that a handler has chosen");
+        derived.extend(keys);
+    }
+    assert_eq!(derived.len(), 4, "the keys of calls without a chosen one: {derived:?}");
 }
 
 /// A failed read undoes the turn, even if its collection is no longer in the state.

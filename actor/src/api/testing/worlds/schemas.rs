@@ -65,6 +65,7 @@ pub fn play_schemas(seed: u64) {
         remove_collection(&mut rng);
     }
     change_types(&mut rng);
+    (0..32).for_each(lose_field);
     CHANGES.split("\n\n").for_each(check_listed);
     check_rust_collections();
     check_fragile_parameters();
@@ -204,6 +205,20 @@ fn remove_collection(rng: &mut Rng) {
     new.removed.push("part".to_owned());
     new.older_form = (is_readable && rng.chance(0.5)).then(|| new.state.clone());
     check_part(&old, &new, &[(is_readable, Impact::Note)]);
+}
+
+/// A rollout waits for a lost field if and only if the old build needs it, and loads the states of the new build.
+fn lose_field(case: u8) {
+    let [is_required, is_raised, is_readable, migrates, is_removed] =
+        [1, 2, 4, 8, 16].map(|bit| case & bit > 0);
+    let old = with_part(if is_required { Shape::Required(Shape::U8.into()) } else { Shape::U8 });
+    let (version, readable_from) = (1 + u32::from(is_raised), u32::from(is_raised && is_readable));
+    let mut new = TypeSchema { version, readable_from, migrates, ..old.clone() };
+    new.state.clear();
+    new.removed.extend(is_removed.then(|| "part".to_owned()));
+    let (is_shared, is_migrated) = (!is_raised || is_readable, is_raised && migrates);
+    let (waits, matters) = (is_required && is_shared, is_shared || !is_removed);
+    check_part(&old, &new, &[(waits, Impact::Waits), (matters && !waits && !is_migrated, Impact::Note)]);
 }
 
 /// Adds and removes whole types.

@@ -8,6 +8,7 @@ use gritmesh_runtime::{Failure, FailureCode, Rng, Seed, UnixTime};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::successive_builds::check_successive_builds;
 use super::turn_model::{address, firing, pick};
 use crate::activation::host::objects::ATTACHMENTS;
 use crate::activation::host::persistence::Persistence;
@@ -56,6 +57,7 @@ pub fn play_stored_states(seed: u64) -> Result<(), String> {
     check_wrappers(rng);
     check_field_names(rng);
     check_failed_visits();
+    check_successive_builds(&mut Seed::from_number(seed).rng());
     check_first_save(rng).map_err(|error| error.to_string())?;
     migrate_bare().map_err(|error| error.to_string())?;
     load_without_fields().map_err(|error| error.to_string())?;

@@ -8,7 +8,7 @@ use gritmesh_actor::{
     Collection, DedupResult, Draft, InvocationSource, OnCommit, Outgoing, Persistence, ReminderInfo,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Rng, Seed};
-use gritmesh_shard::DETAIL_BYTES_MAX;
+use gritmesh_shard::{DETAIL_BYTES_MAX, PausedRow};
 use gritmesh_sharding::ShardTable;
 use gritmesh_testkit::pick;
 
@@ -26,12 +26,23 @@ pub fn play(seed: u64) {
     check_commands(rng);
     check_markers(rng);
     assert!(TypePauses::read("no pauses").is_empty(), "an unreadable text pauses something");
+    check_long_reasons(rng);
+}
+
+/// A reason is accepted exactly if the marker's row keeps all of it, however many bytes its characters take there.
+fn check_long_reasons(rng: &mut Rng) {
+    let (letter, width) = pick(rng, &[("x", 1), ("\"", 2), ("\u{e9}", 2), ("\u{20ac}", 3), ("\u{1f600}", 4)]);
     let mut pauses = TypePauses::default();
     pauses.set(None, Some(""));
     let room = DETAIL_BYTES_MAX - pauses.to_text().expect("an empty reason fits").len();
     for (bytes, expected) in [(room, None), (room + 1, Some(FailureCode::TooLarge))] {
-        pauses.set(None, Some(&"x".repeat(bytes)));
-        assert_eq!(pauses.to_text().err().map(|it| it.code), expected, "a reason of {bytes} bytes");
+        pauses.set(None, Some(&[letter.repeat(bytes / width), "x".repeat(bytes % width)].concat()));
+        assert_eq!(pauses.to_text().err().map(|it| it.code), expected, "{bytes} bytes of `{letter}`");
+        if let Ok(reason) = pauses.to_text() {
+            let row =
+                PausedRow::decode(PausedRow { time_unix_ms: 0, reason }.encode()).expect("the row is intact");
+            assert_eq!(TypePauses::read(&row.reason), pauses, "the pauses in the row of a marker");
+        }
     }
 }
 

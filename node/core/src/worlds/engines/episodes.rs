@@ -91,6 +91,7 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("no reserve", disks::leader_without_reserve),
     ("deposed", leaders::deposed_while_committing),
     ("overtaken", transfers::overtaken),
+    ("slow batch", disks::slow_batch),
 ];
 
 /// Runs the episodes of one seed.

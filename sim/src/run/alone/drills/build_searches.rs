@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use gritmesh_actor::Registry;
 use gritmesh_core::admin::ActorCommand;
-use gritmesh_core::{Build, DeploymentError, DeploymentRequest, NodeOptions};
+use gritmesh_core::{Build, DeploymentError, DeploymentRequest, NodeOptions, disk_tables};
 use gritmesh_runtime::{Failure, FailureCode, Rng};
+use gritmesh_shard::ActorKey;
 
 use super::bounds::{choices, finish};
 use super::build_cluster::{BuildCluster, Defect, SOON, ask, call_of, host};
@@ -64,8 +65,34 @@ fn roll_back_take_over(seed: u64) -> Result<(), String> {
 fn roll_back_added_type(seed: u64) -> Result<(), String> {
     let mut cluster = BuildCluster::start(seed, 1, NodeOptions { shards: 1, ..NodeOptions::default() });
     cluster.deploy(0, CARTS, None);
-    cluster.deploy(0, THIRD.number, Some(10));
-    expect_stranded(&mut cluster, "a type that the ramp has added")
+    let added = cluster.deploy(0, THIRD.number, Some(10));
+    expect_stranded(&mut cluster, "a type that the ramp has added")?;
+    keep_for_removed_type(&mut cluster, &added);
+    keep_for_unreadable_row(&mut cluster);
+    finish(&cluster.sim)
+}
+
+/// The states and reminders of a type that no code runs any more keep the build that has stored them.
+fn keep_for_removed_type(cluster: &mut BuildCluster, added: &Build) {
+    cluster.answer::<u64>(0, "locker/held", "hold");
+    let rollback = DeploymentRequest::Rollback { name: "cluster".to_owned(), force: true };
+    cluster.decide(0, rollback).expect("a forced rollback is accepted");
+    cluster.expect_soon("the state and the reminder of a removed type keep its build", |cluster| {
+        let needs = cluster.needs(0, added);
+        assert!(!needs.is_empty(), "the only build with the type of stored work seems unneeded");
+        ["cannot read the state of locker/", "reminder `hold` of locker/held"]
+            .iter()
+            .all(|reason| needs.iter().any(|need| need.contains(*reason)))
+    });
+}
+
+/// A row of stuck work that cannot be read may need any build.
+fn keep_for_unreadable_row(cluster: &mut BuildCluster) {
+    let unused = cluster.deploy(0, CARTS + 1, Some(0));
+    cluster.expect_soon("a build without work is unneeded", |cluster| cluster.needs(0, &unused).is_empty());
+    let key = ActorKey::of(&call_of("cart/damaged", "run").address);
+    cluster.sim.world_mut().damage_record(NodeIndex(0), disk_tables::PAUSED, key.as_bytes());
+    assert!(!cluster.needs(0, &unused).is_empty(), "a partial list of stuck work counts as a whole one");
 }
 
 /// Lets the ramp write one state, and expects that this prevents a rollback.

@@ -2,9 +2,11 @@
 //! paused, or the node has restarted and lacks code.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_actor::{Caller, Principal, Registry, codec};
 use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::{Build, DeploymentError, DeploymentRequest, DynamicCall, NodeOptions, ObjectId};
@@ -42,6 +44,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut drill = Drill { cluster, rng, deployed };
     let lockers = drill.keep_for_reminders();
     drill.make_volatile(lockers);
+    drill.decide_during_rollback();
+    drill.query_paused_actor();
     drill.fetch_bundles();
     drill.keep_for_unreadable_actors();
     drill.pause_decider();
@@ -93,6 +97,7 @@ impl Drill {
     fn make_volatile(&mut self, lockers: u64) {
         self.promote(VOLATILE);
         self.check_needs(FIRST.number, &["cannot read the state", "`release`, and its type is volatile"]);
+        self.count_actors();
         self.call_directly();
         self.promote(RELEASING.number);
         self.check_needs(VOLATILE, &[]);
@@ -103,6 +108,57 @@ impl Drill {
         assert_eq!(refusal, Err(Some(stranded)), "a rollback to volatile code");
         self.promote(VOLATILE);
         self.cluster.decide(0, rollback).expect("a rollback of volatile code strands no state");
+    }
+
+    /// The actors in memory are counted exactly, also at both ends of the tokens.
+    fn count_actors(&mut self) {
+        let (first, between) = (self.rng.below(1_000_000), 1 + self.rng.below(254));
+        for first_byte in [0, between, 255] {
+            let mut lockers = (first..u64::MAX).map(|id| format!("locker/{id}"));
+            let locker = lockers.find(|it| call_of(it, "release").address.token().0 >> 56 == first_byte);
+            self.cluster.answer::<u64>(0, &locker.expect("tokens are spread evenly"), "release");
+        }
+        let needs = self.cluster.needs(0, &self.deployed[&VOLATILE]);
+        let is_exact = needs.iter().any(|need| need.starts_with("3 actors in the memory"));
+        assert!(is_exact, "three actors run a build, but: {needs:?}");
+    }
+
+    /// The count of unreadable states holds only for the builds that a rollback has examined.
+    fn decide_during_rollback(&mut self) {
+        self.promote(THIRD.number);
+        let deployments = self.cluster.sim.node(0).expect("the node runs").deployments();
+        let rollback = DeploymentRequest::Rollback { name: "cluster".to_owned(), force: false };
+        let mut rolling_back = pin!(deployments.decide(rollback));
+        // The request reads the table of builds, and then waits longer than this before it counts.
+        for _ in 0..10 {
+            assert!(
+                rolling_back.as_mut().now_or_never().is_none(),
+                "a rollback does not wait for the tables"
+            );
+            self.cluster.sim.advance(Duration::from_millis(10));
+        }
+        self.promote(RELEASING.number);
+        let outcome = self.cluster.sim.block_on(rolling_back).expect("a rollback has an outcome");
+        let refusal = outcome.map_err(|failure| DeploymentError::of(&failure));
+        let is_outdated = matches!(refusal, Err(Some(DeploymentError::NotCurrent { .. })));
+        assert!(is_outdated, "a rollback that has counted for other builds ends with {refusal:?}");
+    }
+
+    /// The node's records of an actor do not apply to a direct call, so an operator can try a build on a paused actor.
+    fn query_paused_actor(&mut self) {
+        self.cluster.answer::<()>(0, "locker/paused", "release");
+        let (query, id) = (call_of("locker/paused", "releases"), &self.deployed[&EXPIRING.number].build_id);
+        ask(&mut self.cluster.sim, 0, |node| async move {
+            let (locker, pause) =
+                (query.address.clone(), ActorCommand::Pause { reason: "a drill".to_owned() });
+            node.administer(&locker, pause).await.expect("a locker can be paused");
+            let direct = node.deployments().call(id, query.clone()).await;
+            let releases = direct.map(|answer| codec::decode::<u64>(&answer).ok());
+            assert_eq!(releases, Ok(Some(1)), "a direct query of a paused actor");
+            let regular = node.call_dynamic(query).await.map_err(|failure| failure.code);
+            assert_eq!(regular, Err(FailureCode::Paused), "a regular query after a direct one");
+            node.administer(&locker, ActorCommand::Resume).await.expect("a locker can be resumed");
+        });
     }
 
     /// The handler of a direct call sees its caller, its deadline and the node. Its messages reach the regular actor.

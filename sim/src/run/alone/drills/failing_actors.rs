@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gritmesh_actor::{CallError, Consequence, Context, FailedMessage, Registry, actor, codec, handlers};
 use gritmesh_core::{NodeOptions, StuckKind, StuckQuery};
-use gritmesh_runtime::{ActorAddress, FailureCode};
+use gritmesh_runtime::{ActorAddress, DiskSpace, FailureCode};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,7 @@ use super::letter_cluster::call_of;
 use super::repair_cluster::metric;
 use super::worker_cluster::{SECOND, WorkerCluster, ids};
 use crate::cluster::Sim;
+use crate::world::NodeIndex;
 
 /// More actors than a chain of calls may have.
 const LEVELS: u64 = 80;
@@ -187,6 +188,7 @@ fn keep_panicking(cluster: &mut WorkerCluster, reports: &Mutex<Vec<FailedMessage
             cluster.wait("a call of `order`", async { chief.order(id.clone()).await })
         });
     }
+    refuse_pauses(cluster, reports);
     let clerks: Vec<ActorAddress> =
         clerks.iter().map(|id| ActorAddress::new("clerk", id).expect("the id is valid")).collect();
     expect_listed(cluster, StuckKind::Paused, &clerks, FailureCode::Paused);
@@ -202,6 +204,17 @@ fn keep_panicking(cluster: &mut WorkerCluster, reports: &Mutex<Vec<FailedMessage
         let counted = metric(&cluster.sim, 0, &format!("gritmesh_{name}"));
         assert!(counted >= clerks.len() as u64, "{name} is {counted} after the pauses of {clerks:?}");
     }
+}
+
+/// A full disk refuses the pauses of failing actors. Nobody is told of a pause that was not committed.
+fn refuse_pauses(cluster: &mut WorkerCluster, reports: &Mutex<Vec<FailedMessage>>) {
+    let space = |free_mib: u64| DiskSpace { free_bytes: free_mib << 20, reserve_bytes: 1 << 30 };
+    cluster.sim.world_mut().set_disk_space(NodeIndex(0), space(900));
+    // With the short backoff of this drill, a pause is due after four seconds.
+    cluster.sim.advance(5 * SECOND);
+    let pauses = reports.lock().iter().filter(|report| report.consequence == Consequence::Pause).count();
+    assert_eq!(pauses, 0, "the pauses that are reported while the disk is full");
+    cluster.sim.world_mut().set_disk_space(NodeIndex(0), space(100_000));
 }
 
 /// A call does not wait for another build if any actor of its chain keeps the shard from moving.

@@ -34,7 +34,11 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
     let history = KeptHistory { steps: Some(KEPT), age: None };
     let shards = 3 + rng.below(4) as u32;
-    let options = NodeOptions { shards, history, history_dry_run: true, ..NodeOptions::default() };
+    let mut options = NodeOptions { shards, history, history_dry_run: true, ..NodeOptions::default() };
+    if rng.chance(0.8) {
+        // Many pages then end at a row that does not match.
+        options.limits.shard.read.scanned_rows = 3 + rng.below(3) as usize;
+    }
     let mut cluster = WorkerCluster::start(seed, rng, 3, options);
     let all: Vec<Stored> =
         (0..15 + cluster.rng.below(10)).map(|number| create(&mut cluster, number)).collect();
@@ -69,6 +73,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         &[],
         shards,
     );
+    check_empty_pages(&mut cluster);
     // A deleted actor is neither listed nor searched.
     cluster.add("a-deleted");
     let node = cluster.any_node();
@@ -207,6 +212,22 @@ fn list_reminders(cluster: &mut WorkerCluster, query: &ReminderQuery, matches: &
         let page = ReminderPage::joined(with_repeat(pages), limit);
         (page.reminders.into_iter().map(|it| (it.actor, it.name)).collect(), page.scanned_to)
     });
+}
+
+/// A page that is not full ends at the same row with any filter, even if it has no match.
+fn check_empty_pages(cluster: &mut WorkerCluster) {
+    for number in cluster.running() {
+        let node = cluster.node(number);
+        let id = node.info().node_id;
+        let [all, none] = [None, Some("porter".to_owned())].map(|actor_type| {
+            let query = ReminderQuery { actor_type: actor_type.clone(), ..ReminderQuery::default() };
+            let reminders = cluster.succeed("a page", node.reminders_of(id, &query, 100, 5 * SECOND));
+            let query = StoredQuery { actor_type, ..StoredQuery::default() };
+            let stored = cluster.succeed("a page", node.stored_of(id, &query, 100, 5 * SECOND));
+            (reminders.scanned_to, stored.scanned_to)
+        });
+        assert_eq!(none, all, "the ends of the pages of n{number} without a match");
+    }
 }
 
 /// Paused actors are listed page by page. The messages that wait for them are found by each filter.

@@ -86,7 +86,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     ask_about_unhosted_type(&mut cluster);
     overfill_queue(&mut cluster);
     // A duplicate may also arrive over the next connection.
-    cluster.sim.world_mut().reset_connections(NodeIndex(receiver));
+    reset_during_call(&mut cluster);
     cluster.sim.advance(5 * SECOND);
     cluster.sim.settle();
     repeat_high_numbers(&mut cluster, receiver);
@@ -224,6 +224,23 @@ fn overfill_queue(cluster: &mut WorkerCluster) {
         (runs + dead == MESSAGES).then_some(()).ok_or((runs, dead))
     });
     assert_eq!(cluster.journal.runs(21), 0, "a refused call has run");
+}
+
+/// A call that was sent ends with its connection, and does not wait for its deadline.
+fn reset_during_call(cluster: &mut WorkerCluster) {
+    let call =
+        DynamicCall { timeout: Some(30 * SECOND), ..call_of(&porter(), "linger", encoded(&(40, 4_000))) };
+    let (gateway, journal) = (cluster.node(GATEWAY), Arc::clone(&cluster.journal));
+    let answer = cluster.spawn(GATEWAY, async move { gateway.call_dynamic(call).await });
+    cluster.until("a slow call begins", |_| journal.runs(40) > 0);
+    let (host, begun) = (cluster.host(&porter()), cluster.sim.now());
+    cluster.sim.world_mut().reset_connections(NodeIndex(host));
+    let failure = cluster.succeed("a call whose connection is lost", answer).err().map(|it| it.code);
+    let took = cluster.sim.now() - begun;
+    assert!(
+        failure == Some(FailureCode::Unknown) && took < 3 * SECOND,
+        "a sent call ends with {failure:?}, {took:?} after the loss of its connection"
+    );
 }
 
 /// A node keeps running after it has announced its departure, because calls of distant nodes may still be on their way.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::FutureExt;
 use futures::future::join_all;
 use gritmesh_actor::codec;
-use gritmesh_core::worlds::{forged_answers, forged_message, with_older_member};
+use gritmesh_core::worlds::{forged_answers, forged_message, with_member_down, with_older_member};
 use gritmesh_core::{Client, DynamicCall, Node, NodeOptions, NodeRefusal, NodeRequestError};
 use gritmesh_runtime::frame::{FRAME_BYTES_MAX, Frames};
 use gritmesh_runtime::{
@@ -36,6 +36,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     answer_earlier_process(&mut cluster, &pair);
     ask_about_memory(&mut cluster, &pair);
     ask_older_release(&pair);
+    forget_living_node(&mut cluster, &pair);
     refuse_calls(&mut cluster, &pair);
     flood(&mut cluster, &pair);
     run_client(&mut cluster, &pair);
@@ -115,6 +116,21 @@ fn ask_older_release(Pair { asked, asker, .. }: &Pair) {
     assert!(
         matches!(error, Some(NodeRequestError::Refused { .. })),
         "the error of a request to an older release is {error:?}"
+    );
+}
+
+/// The command to forget a member fails if any node sees it alive, even if the operator's node does not.
+fn forget_living_node(cluster: &mut WorkerCluster, Pair { host, asked, through, asker }: &Pair) {
+    let mut command = asker.forget_member(*asked, 5 * SECOND).boxed_local();
+    let at_once = with_member_down(asker, *asked, || command.as_mut().now_or_never());
+    assert_eq!(at_once, None, "a command to forget a member does not wait for the other nodes");
+    let answer = cluster.wait("a command to forget a member", command);
+    let (name, refusal) =
+        (format!("n{}", 3 - *host - *through), NodeRefusal::Alive { name: format!("n{host}") });
+    assert_eq!(
+        answer,
+        Err(NodeRequestError::Refused { name, refusal }),
+        "a member that another node sees alive"
     );
 }
 

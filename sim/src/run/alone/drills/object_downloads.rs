@@ -13,6 +13,7 @@ use gritmesh_store::LEAF_BYTES;
 use super::bounds::{choices, finish};
 use super::object_cluster::{Content, FULL_INDEX, ObjectCluster, Outcome, drawn_options, refused};
 use crate::cluster::Sim;
+use crate::world::NodeIndex;
 
 const NODES: u16 = 5;
 
@@ -180,6 +181,19 @@ fn bystander_is_down(bench: &mut ObjectCluster, content: &Content) {
     bench.calm_down();
 }
 
+/// A question that the network refuses says nothing about the piece, which only the first node has.
+fn question_is_not_sent(bench: &mut ObjectCluster, reader: u16, content: &Content) {
+    let (objects, first) = (bench.objects(reader), bench.sim.node(0).expect("the node runs").info().clone());
+    let network = bench.sim.world().environment(NodeIndex(reader)).network;
+    // The network refuses envelopes for an unknown peer. The cut keeps that peer from connecting again.
+    bench.sim.world_mut().cut_pair(NodeIndex(reader), NodeIndex(0), false);
+    network.remove_peer(first.node_id);
+    let completed = bench.wait(objects.complete(objects.new_upload(), content.id));
+    refused("an object whose only copy cannot be asked for", completed, FailureCode::NoAnswer);
+    network.add_peer(&first);
+    bench.sim.world_mut().mend_pair(NodeIndex(reader), NodeIndex(0));
+}
+
 /// A node that is down may have the only copy of a piece. One holder is enough for a download, even without a catalog.
 fn nodes_that_are_down(bench: &mut ObjectCluster, early: &[Content]) {
     let (content, writer) = (bench.leaves(0), bench.anywhere());
@@ -187,6 +201,7 @@ fn nodes_that_are_down(bench: &mut ObjectCluster, early: &[Content]) {
     bench.await_copies(&content.parts);
     let reader = 1 + bench.rng.below(u64::from(NODES) - 1) as u16;
     let objects = bench.objects(reader);
+    question_is_not_sent(bench, reader, &early[0]);
     bench.sim.crash(0);
     for has_noticed in [false, true] {
         let sees = |sim: &Sim| {

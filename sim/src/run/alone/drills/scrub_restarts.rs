@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use gritmesh_core::NodeOptions;
+use gritmesh_runtime::Rng;
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{draw_pieces, metric, seconds, store, usage};
@@ -45,6 +46,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
             let [first, second] = [(); 2].map(|()| read_at_end_of_round(&mut sim));
             let read = (second - first) as usize / PIECE_BYTES;
             assert!(read.abs_diff(PIECES) <= 4, "a round reads {read} of {PIECES} pieces");
+            check_long_pause(&mut sim, &mut rng);
             return finish(&sim);
         }
     }
@@ -52,6 +54,30 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         "the scrubber completes no round in {LIVES} lives of its node: {:?}",
         usage(&mut sim, 0).scrub
     ))
+}
+
+/// The scrubber pauses for as long as its rate demands, also after a piece that is worth many seconds.
+fn check_long_pause(sim: &mut Sim, rng: &mut Rng) {
+    let large = RATE * (5 + rng.below(5));
+    store(sim, 0, &draw_pieces(rng, 1, large as usize));
+    let scrubbed = |sim: &Sim| metric(sim, 0, "gritmesh_scrubbed_bytes_total");
+    let (mut total, mut last, mut earliest) = (scrubbed(sim), 0, sim.now());
+    for _ in 0..120 {
+        let begun = sim.now();
+        sim.advance(seconds(1));
+        let read = scrubbed(sim) - total;
+        if read == 0 {
+            continue;
+        }
+        assert!(sim.now() >= earliest, "the scrubber pauses too briefly after {last} bytes");
+        if last >= large {
+            return;
+        }
+        // A tenth is left for rounding and for the drift of the node's clock.
+        earliest = begun + Duration::from_millis(read * 900 / RATE);
+        (total, last) = (total + read, read);
+    }
+    panic!("the scrubber does not get past a piece of {large} bytes");
 }
 
 /// Waits until a round has ended. Returns the bytes that the scrubber has read since the node started.

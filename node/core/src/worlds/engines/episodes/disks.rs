@@ -57,6 +57,27 @@ pub(super) fn full_replicas(bench: &mut Bench) {
     finish(bench, &[0, 1, 2]);
 }
 
+/// The steps that queue up behind a slow write are all committed, in entries that keep to the limit of their size.
+pub(super) fn slow_batch(bench: &mut Bench) {
+    // The answer of each step has 640 bytes.
+    let (entry_bytes, steps_per_entry) = pick(&mut bench.rng, &[(1, 1), (2_000, 3)]);
+    bench.limits.engine.entry_bytes = entry_bytes;
+    bench.found(3);
+    let last = |bench: &Bench| bench.replica(0).expect("the leader has a replica").status.last;
+    bench.hold(0, Queue::Batch);
+    let mut outcomes = vec![try_step(bench, 0)];
+    let (before, steps) = (last(bench), 8 + bench.rng.below(4));
+    outcomes.extend((0..steps).map(|_| try_step(bench, 0)));
+    bench.release(0, Queue::Batch);
+    bench.wait("the steps behind a slow write are committed", 5_000, |_| outcomes.iter().all(Outcome::is_ok));
+    let entries = last(bench) - before;
+    assert!(
+        entries * steps_per_entry >= steps,
+        "{entries} entries of {entry_bytes} bytes have {steps} steps"
+    );
+    finish(bench, &[0, 1, 2]);
+}
+
 /// One full node of three keeps its reserve, and the shard accepts steps, unless it needs that node.
 pub(super) fn one_full_node(bench: &mut Bench) {
     bench.limits.replica.kept_entries = pick(&mut bench.rng, &[4, 4_096]);

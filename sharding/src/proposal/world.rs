@@ -1,0 +1,36 @@
+//! The choice of leaders among replicas that cannot meet the quotas. Random rings seldom have such replicas.
+
+use gritmesh_runtime::{NodeId, Rng};
+
+use super::leaders::choose;
+use super::voters::Placed;
+use crate::ring::RingMember;
+
+/// The number of heavy members. They come first.
+const HEAVY: usize = 2;
+
+/// The heavy members share a few shards, so they cannot use up their quotas. The light members hold all other shards,
+/// and must share the excess evenly.
+pub(crate) fn unmet_quotas(rng: &mut Rng) {
+    let count = HEAVY + 2 + rng.below(3) as usize;
+    let member = |at: usize| RingMember {
+        node: NodeId([at as u8; 32]),
+        weight: if at < HEAVY { 1_000 } else { 1 },
+        zone: String::new(),
+    };
+    let members: Vec<RingMember> = (0..count).map(member).collect();
+    let mut sets: Vec<Vec<Placed>> = Vec::new();
+    for (holders, shards) in [(0..HEAVY, 2 + rng.below(4)), (HEAVY..count, 8 + rng.below(12))] {
+        for _ in 0..shards {
+            sets.push(holders.clone().map(|member| Placed { distance: rng.next_u64(), member }).collect());
+        }
+    }
+    rng.shuffle(&mut sets);
+    let leaders = choose(&members, &sets);
+    for (set, leader) in sets.iter().zip(&leaders) {
+        assert!(set.iter().any(|it| it.member == *leader), "member {leader} leads {set:?}");
+    }
+    let loads: Vec<usize> = (HEAVY..count).map(|at| leaders.iter().filter(|it| **it == at).count()).collect();
+    let spread = loads.iter().max().unwrap_or(&0) - loads.iter().min().unwrap_or(&0);
+    assert!(spread <= 1, "equal members with the same replicas lead {loads:?} shards");
+}
