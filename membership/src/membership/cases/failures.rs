@@ -138,8 +138,9 @@ fn simultaneous_resets_by_most_members_prove_nothing(seed: &Seed) {
 }
 
 fn a_stall_shifts_every_deadline(seed: &Seed) {
-    let mut bench = Bench::member(seed, 4);
+    let [mut bench, mut unstalled] = [(); 2].map(|()| Bench::member(seed, 4));
     bench.advance(millis(50));
+    unstalled.advance(millis(50));
     let due = bench.machine.next_deadline().expect("a member has periodic work");
     bench.now = due + Duration::from_secs(2);
     let effects = bench.handle_tick();
@@ -147,6 +148,11 @@ fn a_stall_shifts_every_deadline(seed: &Seed) {
     let grace = Options::default().stall_grace;
     assert_eq!(bench.machine.next_deadline(), Some(bench.now + grace));
     assert_eq!(bench.machine.counters().stalls, 1);
+    let shifted = bench.machine.context.take_alarms();
+    for (earlier, _) in unstalled.machine.context.take_alarms() {
+        let expected = earlier + (bench.now + grace - due);
+        assert!(shifted.iter().any(|(at, _)| *at == expected), "the alarm for {earlier:?} is not shifted");
+    }
 }
 
 fn a_restarted_member_is_active_as_soon_as_it_introduces_itself(seed: &Seed) {
