@@ -37,13 +37,11 @@ pub(crate) struct Stall {
     is_likely: bool,
     /// RocksDB's count of background errors when the stall began.
     errors_before: Option<u64>,
-    /// Whether the stall has made the disk count as full.
-    is_full: bool,
 }
 
 impl Stall {
     pub(crate) const fn new(space: Space) -> Self {
-        Self { space, is_likely: false, errors_before: None, is_full: false }
+        Self { space, is_likely: false, errors_before: None }
     }
 
     /// Waits until RocksDB is likely to accept a write. Fails with `Full` if that needs more free space.
@@ -55,7 +53,7 @@ impl Stall {
         while !self.try_write(database, WriteBatch::default(), false)? {
             let errors = database.property_int_value(BACKGROUND_ERRORS).ok().flatten().unwrap_or(0);
             if errors >= *self.errors_before.get_or_insert(errors) + FAILED_COMPACTIONS {
-                if !std::mem::replace(&mut self.is_full, true) {
+                if !self.space.is_reserve_raised() {
                     tracing::warn!("the disk has no room for a compaction: enlarge the file system");
                 }
                 self.space.raise_reserve();
@@ -68,7 +66,7 @@ impl Stall {
 
     /// Lets the disk have room again if the stall that has made it full is over.
     pub(crate) fn probe(&mut self, database: &DB) {
-        if self.is_full {
+        if self.space.is_reserve_raised() {
             // The next write gets the same error, and has a caller.
             let _ = self.try_write(database, WriteBatch::default(), false);
         }
@@ -87,7 +85,7 @@ impl Stall {
         match database.write_opt(write, &options) {
             Ok(()) => {
                 self.errors_before = None;
-                if std::mem::take(&mut self.is_full) {
+                if self.space.is_reserve_raised() {
                     self.space.restore_reserve();
                 }
                 Ok(true)
