@@ -248,13 +248,32 @@ fn large_rows(numbers: Range<u32>) -> Vec<Change> {
     numbers.map(|number| put(tables::OTHER, &number.to_be_bytes(), &value)).collect()
 }
 
-fn repeat_while_full(start: impl Fn() -> Pending) {
+/// RocksDB signals neither its recovery nor the end of a stall, so the tests must ask.
+fn wait_until(what: &str, holds: impl Fn() -> bool) {
     let since = Instant::now();
-    while let Err(error) = start().result() {
-        assert_eq!(error, DiskError::Full);
-        assert!(since.elapsed() < RECOVERY, "the disk is still full, although there is space");
+    while !holds() {
+        assert!(since.elapsed() < RECOVERY, "there is space, but the test still waits until {what}");
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+fn repeat_while_full(start: impl Fn() -> Pending) {
+    let is_accepted = || start().result().inspect_err(|error| assert_eq!(*error, DiskError::Full)).is_ok();
+    wait_until("the disk is no longer full", is_accepted);
+}
+
+/// Opens a disk on which no compaction fits, and adds this number of small files to level 0.
+fn open_with_uncompacted_files(mount: &Mount, files: usize) -> ManuallyDrop<RocksDisk> {
+    mount.load();
+    let disk = open_unclosed(mount);
+    // A compaction needs 48 MiB, and 40 are free. The second file is too large for a compaction within level 0.
+    for numbers in [0..192, 0..32] {
+        Pending::load(&disk, large_rows(numbers)).result().unwrap();
+    }
+    for _ in 0..files {
+        repeat_while_full(|| Pending::load(&disk, vec![put(tables::OTHER, &0_u32.to_be_bytes(), b"")]));
+    }
+    disk
 }
 
 #[test]
@@ -281,27 +300,15 @@ fn a_write_that_waits_for_a_failing_flush_is_refused_and_the_disk_recovers() {
 #[test]
 fn writes_that_wait_for_a_compaction_without_room_are_refused_until_it_fits() {
     let Some(mount) = Mount::new() else { return };
-    mount.load();
-    let disk = open_unclosed(&mount);
-    // A compaction needs 48 MiB, and 40 are free. The second file is too large for a compaction within level 0.
-    for numbers in [0..192, 0..32] {
-        Pending::load(&disk, large_rows(numbers)).result().unwrap();
-    }
-    // Each load adds a file to level 0. RocksDB stops writes at 36 files.
-    for _ in 0..40 {
-        repeat_while_full(|| Pending::load(&disk, vec![put(tables::OTHER, &0_u32.to_be_bytes(), b"")]));
-    }
+    // RocksDB stops writes at 36 files in level 0.
+    let disk = open_with_uncompacted_files(&mount, 40);
     let change = || Pending::write(&disk, vec![put(tables::KEYED, b"key", b"value")]);
     assert_eq!(change().result(), Err(DiskError::Full));
     assert_eq!(disk.get(tables::KEYED, b"key").unwrap(), None, "a refused batch changes nothing");
     assert!(!disk.has_room() && disk.space().unwrap().is_full(), "the disk says that it is full");
     mount.unload();
     // A node starts no work on a full disk, so the disk must notice the end of the stall without a write.
-    let since = Instant::now();
-    while disk.space().unwrap().reserve_bytes != SMALL.reserve_bytes {
-        assert!(since.elapsed() < RECOVERY, "the reserve is still raised, although there is space");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait_until("the reserve is as usual", || disk.space().unwrap().reserve_bytes == SMALL.reserve_bytes);
     assert!(disk.has_room());
     repeat_while_full(change);
     drop(ManuallyDrop::into_inner(disk));
@@ -311,15 +318,7 @@ fn writes_that_wait_for_a_compaction_without_room_are_refused_until_it_fits() {
 #[test]
 fn delayed_writes_get_their_turn() {
     let Some(mount) = Mount::new() else { return };
-    mount.load();
-    let disk = open_unclosed(&mount);
-    // As above, no compaction fits, so the files stay.
-    for numbers in [0..192, 0..32] {
-        Pending::load(&disk, large_rows(numbers)).result().unwrap();
-    }
-    for _ in 0..20 {
-        repeat_while_full(|| Pending::load(&disk, vec![put(tables::OTHER, &0_u32.to_be_bytes(), b"")]));
-    }
+    let disk = open_with_uncompacted_files(&mount, 20);
     for number in 0..8 {
         repeat_while_full(|| Pending::write(&disk, large_rows(number..number + 1)));
     }
