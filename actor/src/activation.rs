@@ -119,7 +119,7 @@ impl<S> Activation<S> {
 
     /// The failure of a call that finds the mailbox full.
     pub(crate) fn overloaded(&self) -> Failure {
-        self.info.overloaded(self.mailbox_capacity())
+        self.info.overloaded(self.mailbox_capacity(), self.limits().mailbox_bytes)
     }
 
     /// The answers of this activation that wait for a commit.
@@ -143,7 +143,8 @@ impl<S> Activation<S> {
         if mailbox.is_closed() {
             return Entered::Closed;
         }
-        if mailbox.queued() >= self.mailbox_capacity() {
+        if mailbox.queued() >= self.mailbox_capacity() || mailbox.queued_bytes() > self.limits().mailbox_bytes
+        {
             return Entered::Full;
         }
         let woken = mailbox.push(make());

@@ -129,6 +129,7 @@ impl<S: Send + 'static> Recipient for Activation<S> {
             let failure = Failure::new(FailureCode::UnknownMethod, detail);
             return self.info.host.answer(call.payload.reply_to, Err(failure));
         }
+        call.header.argument_bytes = u32::try_from(call.payload.arguments.len()).unwrap_or(u32::MAX);
         call.header.origin.keep_arguments(call.payload.arguments);
         self.behaviour.receive(&self, call);
     }

@@ -73,11 +73,13 @@ impl ActivationInfo {
     }
 
     /// The failure of a call that finds the mailbox full.
-    pub(crate) fn overloaded(&self, capacity: usize) -> Failure {
+    pub(crate) fn overloaded(&self, capacity: usize, bytes: u64) -> Failure {
         /// The time after which a refused caller may try again. With fast handlers, a full mailbox is empty
         /// by then. With slow handlers, the caller is refused again, and should wait longer each time.
         const RETRY_AFTER_MS: u32 = 50;
-        let detail = format!("the mailbox of {} holds {capacity} messages and is full", self.address);
+        let address = &self.address;
+        let detail =
+            format!("the mailbox of {address} is full: it takes {capacity} messages or {bytes} bytes");
         Failure { retry_after_ms: RETRY_AFTER_MS, ..Failure::new(FailureCode::Overloaded, detail) }
     }
 }

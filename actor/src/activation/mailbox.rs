@@ -28,6 +28,8 @@ pub(crate) trait Queued {
 pub(crate) struct Mailbox<S, J: ?Sized> {
     phase: Phase<S>,
     queue: Jobs<J>,
+    /// The size of the encoded arguments of all queued jobs.
+    queued_bytes: u64,
     last_used_s: u32,
     /// The number of calls that found the actor idle since the node last read this counter.
     direct_calls: u32,
@@ -75,6 +77,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         Self {
             phase: Phase::New,
             queue: VecDeque::new(),
+            queued_bytes: 0,
             last_used_s,
             direct_calls: 0,
             waiting_queries: 0,
@@ -103,6 +106,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
     /// can run while the turn waits, or the job's deadline is earlier than the task's next check.
     pub(crate) fn push(&mut self, job: Box<J>) -> Option<Waker> {
         let (deadline, is_query) = (job.header().deadline, job.is_query());
+        self.queued_bytes += bytes_of(&*job);
         self.queue.push_back(job);
         let (alarm, waker) = self.alarm.as_mut().filter(|(alarm, _)| deadline < *alarm || is_query)?;
         *alarm = deadline.min(*alarm);
@@ -123,7 +127,9 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
     /// Removes and returns the first query that is allowed to run now.
     pub(crate) fn take_query(&mut self, is_allowed: impl Fn(&Header) -> bool) -> Option<Box<J>> {
         let at = self.queue.iter().position(|job| job.is_query() && is_allowed(job.header()))?;
-        self.queue.remove(at)
+        let job = self.queue.remove(at)?;
+        self.queued_bytes -= bytes_of(&*job);
+        Some(job)
     }
 
     /// Records that a query waits in its own task.
@@ -141,7 +147,9 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
 
     /// Removes and returns the next job. Called between turns, when no deadline check is scheduled.
     pub(crate) fn pop(&mut self) -> Option<Box<J>> {
-        self.queue.pop_front()
+        let job = self.queue.pop_front()?;
+        self.queued_bytes -= bytes_of(&*job);
+        Some(job)
     }
 
     /// Puts the state back. The queue must be empty.
@@ -172,6 +180,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
     /// Closes the mailbox permanently. Returns the queued jobs and the pending commits.
     pub(crate) fn close(&mut self) -> (Jobs<J>, Option<Arc<PendingCommits>>) {
         self.phase = Phase::Closed;
+        self.queued_bytes = 0;
         (std::mem::take(&mut self.queue), self.commits.take())
     }
 
@@ -205,6 +214,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         let (late, kept): (Jobs<J>, Jobs<J>) =
             queue.into_iter().partition(|job| job.header().deadline <= now);
         self.queue = kept;
+        self.queued_bytes -= late.iter().map(|job| bytes_of(&**job)).sum::<u64>();
         late
     }
 
@@ -257,6 +267,10 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         self.queue.len()
     }
 
+    pub(crate) const fn queued_bytes(&self) -> u64 {
+        self.queued_bytes
+    }
+
     pub(crate) fn take_direct_calls(&mut self) -> u64 {
         u64::from(std::mem::take(&mut self.direct_calls))
     }
@@ -271,4 +285,8 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         let outstanding = self.commits.as_ref().map_or(0, |commits| commits.outstanding());
         ActivationStatus { phase, queued: self.queue.len(), outstanding, last_used_s: self.last_used_s }
     }
+}
+
+fn bytes_of<J: Queued + ?Sized>(job: &J) -> u64 {
+    u64::from(job.header().argument_bytes)
 }

@@ -30,6 +30,9 @@ pub struct Header {
     pub origin: InvocationSource,
     /// The time since the handler first refused this message or reminder. Zero if it has not.
     pub refused_for: Duration,
+    /// The size of the encoded arguments, which counts towards the limit of a mailbox. Zero until they reach an
+    /// activation, and for arguments that were never encoded.
+    pub(crate) argument_bytes: u32,
 }
 
 impl Header {
@@ -46,6 +49,7 @@ impl Header {
             one_way: false,
             origin: InvocationSource::Call,
             refused_for: Duration::ZERO,
+            argument_bytes: 0,
         }
     }
 

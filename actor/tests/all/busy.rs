@@ -51,7 +51,7 @@ fn a_full_mailbox_refuses_calls_with_a_retry_delay() {
         let Err(error) = refused else { panic!("a full mailbox must refuse the call") };
         assert!(error.is_not_executed());
         let CallError::Overloaded { detail, retry_after } = error else { panic!("{error}") };
-        assert_eq!(detail, "the mailbox of probe/a holds 4 messages and is full");
+        assert_eq!(detail, "the mailbox of probe/a is full: it takes 4 messages or 67108864 bytes");
         assert!(retry_after > Duration::ZERO);
     }
     world.advance(100 * MS);

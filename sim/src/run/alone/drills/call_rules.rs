@@ -34,6 +34,7 @@ impl OtherWorker {
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut options = NodeOptions { shards: 6, ..NodeOptions::default() };
     options.limits.actor.mailbox = 8;
+    options.limits.actor.mailbox_bytes = 10_000;
     let mut cluster = WorkerCluster::start(seed, choices(seed), 3, options);
     for round in 0..2 {
         close_cycle(&mut cluster, round);
@@ -46,6 +47,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         assert!(is_refused && hops.len() > 32, "a chain of 80 calls ends with {:?}", hops.last());
     }
     call_busy_actor(&mut cluster);
+    call_busy_actor_with_loads(&mut cluster);
     call_stalled_node(&mut cluster);
     if cluster.rng.chance(0.5) {
         call_over_relay(&mut cluster);
@@ -199,6 +201,28 @@ fn call_busy_actor(cluster: &mut WorkerCluster) {
     assert_eq!(counts, Vec::from_iter(2..10_u64), "a mailbox for 8 calls gives these answers: {answers:?}");
     assert_eq!(cluster.journal.runs(200), 0, "a call has run after its deadline");
     assert_eq!(cluster.succeed("a slow call", napping), Ok(()));
+}
+
+/// A few large calls fill a mailbox, but one of any size fits. Calls that have run or expired leave their room.
+fn call_busy_actor_with_loads(cluster: &mut WorkerCluster) {
+    let through = (cluster.host(&ActorAddress::new("porter", "slow").expect("the id is valid")) + 1) % 3;
+    for (bytes, fitting) in [(4_000, 3), (15_000, 1)] {
+        let porter = cluster.node(through).actor::<Porter>("slow");
+        let lingering = cluster.spawn(through, async move { porter.linger(400, 2_000).await });
+        cluster.sim.advance(SECOND / 5);
+        let porter = cluster.node(through).actor::<Porter>("slow");
+        let porter = &porter;
+        let late = async { porter.carry(0, "x".repeat(bytes)).deadline(SECOND / 5).await };
+        let late = cluster.wait("a large call with a short deadline", late);
+        assert!(late.is_err(), "a call to a busy actor with a short deadline gets {late:?}");
+        cluster.sim.advance(SECOND / 5);
+        let calls = (0..5).map(|_| async move { porter.carry(0, "x".repeat(bytes)).await });
+        let answers = cluster.wait("large calls to a busy actor", join_all(calls));
+        let ran = answers.iter().flatten().count();
+        let refused = answers.iter().filter(|it| matches!(it, Err(CallError::Overloaded { .. }))).count();
+        assert_eq!((ran, refused), (fitting, 5 - fitting), "calls of {bytes} bytes get {answers:?}");
+        assert_eq!(cluster.succeed("a slow call", lingering), Ok(true));
+    }
 }
 
 /// Large calls to a stalled node expire together. Some were sent and run later, the others certainly never run.
