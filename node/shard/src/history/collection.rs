@@ -27,12 +27,14 @@ pub(super) struct TreeCollection {
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The failure of a read that left `len` wrong. The next flush returns it, because the changes may depend on `len`.
     failure: Option<Failure>,
+    /// The number under which the pool keeps the flushed objects. `None` before the first flush.
+    number: Option<u64>,
 }
 
 impl TreeCollection {
     pub(super) fn open(pool: Arc<ObjectPool>, root: Option<ObjectId>) -> Result<Self, Failure> {
         let len = SortedMap::tree(&*pool, root).len().map_err(|error| pool.read_failed(error))?;
-        Ok(Self { pool, root, len, changes: BTreeMap::new(), failure: None })
+        Ok(Self { pool, root, len, changes: BTreeMap::new(), failure: None, number: None })
     }
 
     fn tree(&self) -> SortedMap<'_> {
@@ -158,12 +160,22 @@ impl Collection for TreeCollection {
             return Err(failure.clone());
         }
         let edited = self.edit().map_err(|error| self.pool.read_failed(error))?;
-        self.pool.add_flushed(&edited.new);
+        let number = *self.number.get_or_insert_with(|| self.pool.number_collection());
+        self.pool.add_flushed(number, &edited.new);
         self.root = edited.root;
         self.changes.clear();
         self.len = self.tree().len().map_err(|error| self.pool.read_failed(error))?;
         let root = self.root.map(|id| *id.as_bytes());
         Ok(Flushed { root, entries: self.len, objects: edited.new.iter().map(flushed).collect() })
+    }
+}
+
+/// A turn may fail after its flush, and then no step takes the objects. Its rollback drops the collection.
+impl Drop for TreeCollection {
+    fn drop(&mut self) {
+        if let Some(number) = self.number {
+            self.pool.drop_flushed(number);
+        }
     }
 }
 

@@ -36,11 +36,19 @@ struct InMemory {
     /// The id and the objects of each step that may not be on disk yet, oldest first. A step without objects is added
     /// only if the queue is not empty.
     steps: VecDeque<(ObjectId, Vec<ObjectId>)>,
-    /// Objects that a collection flushed but that belong to no step yet.
-    flushed: BTreeMap<ObjectId, Object>,
+    /// Objects that belong to no step yet, by the number of the collection that flushed them.
+    flushed: BTreeMap<u64, BTreeMap<ObjectId, Object>>,
+    /// How many collections have got a number.
+    collections: u64,
     /// The cache of objects that were read from disk.
     recent: BTreeMap<ObjectId, Arc<[u8]>>,
     recent_bytes: usize,
+}
+
+impl InMemory {
+    fn flushed(&self, id: &ObjectId) -> Option<&Object> {
+        self.flushed.values().find_map(|objects| objects.get(id))
+    }
 }
 
 impl ObjectPool {
@@ -71,15 +79,27 @@ impl ObjectPool {
         DiskObjects::new(&*self.reads, self.token)
     }
 
-    /// Adds objects that a collection flushed. The next step may include them.
-    pub(super) fn add_flushed(&self, objects: &[Object]) {
+    /// Returns a number that no other collection of this history has.
+    pub(super) fn number_collection(&self) -> u64 {
         let mut memory = self.memory.lock();
-        memory.flushed.extend(objects.iter().map(|object| (object.id(), object.clone())));
+        memory.collections += 1;
+        memory.collections
+    }
+
+    /// Adds objects that a collection flushed. The next step may include them.
+    pub(super) fn add_flushed(&self, collection: u64, objects: &[Object]) {
+        let objects = objects.iter().map(|object| (object.id(), object.clone()));
+        self.memory.lock().flushed.entry(collection).or_default().extend(objects);
+    }
+
+    /// Drops the objects that a collection has flushed since the last step.
+    pub(super) fn drop_flushed(&self, collection: u64) {
+        self.memory.lock().flushed.remove(&collection);
     }
 
     /// An object that a collection flushed.
     pub(super) fn flushed(&self, id: &ObjectId) -> Option<Object> {
-        self.memory.lock().flushed.get(id).cloned()
+        self.memory.lock().flushed(id).cloned()
     }
 
     /// Adds a step and those of its objects that later steps may refer to.
@@ -179,7 +199,7 @@ impl Objects for ObjectPool {
     fn read(&self, id: &ObjectId) -> Result<Arc<[u8]>, ReadError> {
         let memory = self.memory.lock();
         let unpersisted = || memory.unpersisted.get(id).map(|(_, bytes)| bytes);
-        let flushed = || memory.flushed.get(id).map(Object::bytes);
+        let flushed = || memory.flushed(id).map(Object::bytes);
         if let Some(bytes) = unpersisted().or_else(flushed).or_else(|| memory.recent.get(id)) {
             return Ok(Arc::clone(bytes));
         }

@@ -39,7 +39,18 @@ pub(super) fn play_memory(rng: &mut Rng) -> Checked {
         shard.step(&mut *history, call())?;
     }
     let kept = objects.iter().filter(|object| object.strong_count() > 0).count();
-    same("the objects of written steps in memory", kept, 0)
+    same("the objects of written steps in memory", kept, 0)?;
+    // A turn that fails after its flush makes no step. Another collection with the same objects stays readable.
+    let (mut undone, mut other) = (history.read(ITEMS)?, history.read(ITEMS)?);
+    for items in [&mut undone, &mut other] {
+        items.put(&[1], vec![7; length]);
+        objects.extend(items.flush()?.objects.iter().map(|object| Arc::downgrade(&object.bytes)));
+    }
+    drop(undone);
+    same("a flushed value", other.get(&[1])?, Some(vec![7; length]))?;
+    drop(other);
+    let kept = objects.iter().filter(|object| object.strong_count() > 0).count();
+    same("the objects of an undone turn in memory", kept, 0)
 }
 
 /// A flipped bit in the newest state may leave its pack well-formed. The actor must load again after one repair.
