@@ -18,9 +18,10 @@ pub(crate) fn repeated_key(key: &[u8], repeats: u32) -> Arc<[u8]> {
 }
 
 /// Whether the key looks like one that was derived for a handler's call: a hash and a count, perhaps with the suffix of
-/// [`repeated_key`]. The count has a zero byte, which no client can send.
+/// [`repeated_key`]. The last byte of the count is zero, which no client can send. The zero in the suffix does not
+/// suffice, because a repeated UUID has it too.
 fn is_derived(key: &[u8]) -> bool {
-    matches!(key.len(), 36 | 41) && key.contains(&0)
+    matches!(key.get(35..), Some([0] | [0, 0, _, _, _, _]))
 }
 
 /// Identifies a request: the first half of a BLAKE3 hash of the client, the method and the arguments. For a handler's

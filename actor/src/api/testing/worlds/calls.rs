@@ -184,6 +184,8 @@ fn check_bound_keys(rng: &mut Rng) {
     for key in [&derived[..], &repeated_key(&derived, 1)[..]] {
         assert_eq!(bound(&chains[0], key, "pay", None, 0), None, "a derived key is bound");
     }
+    let uuid = repeated_key(b"67e55044-10b1-426f-9247-bb680e5fe0c8", 1);
+    assert!(bound(&chains[0], &uuid[..], "pay", None, 0).is_some(), "a repeated UUID is not bound");
     let [first, second] = [1, 2].map(|repeats| repeated_key(&own, repeats));
     assert!(first != second && first.len() <= KEY_BYTES_MAX, "the repeated keys of {} bytes", own.len());
     assert_eq!(&*repeated_key(b"key", 1), b"key\0\x01\0\0\0", "stored answers have such keys");
