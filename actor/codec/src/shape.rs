@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{DeserializeOwned, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The shape of a type in its encoded form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,10 +50,19 @@ pub enum Shape {
     Struct(BTreeMap<String, Self>),
     /// A struct's field without a default. Data without the field cannot be read.
     Required(Box<Self>),
-    /// A struct's field that has aliases in addition to its name.
-    Aliased(Box<Self>),
+    /// A struct's field that has aliases in addition to its name. It is listed under each of them. If it has no
+    /// default, the entry of its own name contains `Required`. Schemas of earlier releases, of other nodes and of
+    /// guests omit that.
+    Aliased(#[serde(serialize_with = "aliased")] Box<Self>),
     /// An enum, with the content of each variant.
     Enum(#[serde(deserialize_with = "variants")] BTreeMap<String, Self>),
+}
+
+/// Writes the content of `Aliased`. Earlier releases take a `Required` in it for another type. So only JSON has it, and
+/// not the MessagePack that a node gets from other nodes and from guests.
+fn aliased<S: Serializer>(field: &Shape, serializer: S) -> Result<S::Ok, S::Error> {
+    let written = if serializer.is_human_readable() { field } else { field.value() };
+    written.serialize(serializer)
 }
 
 /// Reads the variants of an enum. Schemas of earlier releases contain only their names.
@@ -90,8 +99,16 @@ impl Shape {
     /// The shape of a field's value.
     pub fn value(&self) -> &Self {
         match self {
-            Self::Required(value) | Self::Aliased(value) => value,
+            Self::Required(value) | Self::Aliased(value) => value.value(),
             _ => self,
+        }
+    }
+
+    /// Whether the shape is that of a field without a default.
+    pub fn is_required(&self) -> bool {
+        match self {
+            Self::Aliased(field) => field.is_required(),
+            _ => matches!(self, Self::Required(_)),
         }
     }
 
@@ -264,7 +281,7 @@ mod tests {
             "name": { "required": "text" },
             "seats": "u32",
             "city": { "optional": "text" },
-            "code": { "aliased": "u32" },
+            "code": { "aliased": { "required": "u32" } },
             "zip": { "aliased": "u32" },
             "kind": { "required": { "enum": {
                 "Hall": { "struct": { "rows": { "required": "u32" } } },

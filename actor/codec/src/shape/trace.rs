@@ -135,11 +135,8 @@ impl Search {
         let shape = |(name, part): (&&'static str, &Part)| {
             let same = fields.iter().filter(|other| other.field == part.field).count();
             let shape = part.shape.clone();
-            let shape = match same {
-                1 if required.contains(name) => Shape::Required(Box::new(shape)),
-                1 => shape,
-                _ => Shape::Aliased(Box::new(shape)),
-            };
+            let shape = if required.contains(name) { Shape::Required(Box::new(shape)) } else { shape };
+            let shape = if same == 1 { shape } else { Shape::Aliased(Box::new(shape)) };
             ((*name).to_owned(), shape)
         };
         Shape::Struct(names.iter().zip(fields).map(shape).collect())

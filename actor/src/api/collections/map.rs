@@ -76,12 +76,18 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// build may have written them.
     ///
     /// # Errors
-    /// If the store fails, or the key or the value cannot be encoded.
+    /// If the store fails, if the key or the value cannot be encoded, or if a new key cannot be decoded again.
     pub fn insert<Q: Serialize + ?Sized>(&mut self, key: &Q, value: &V) -> Result<(), StateError>
     where
         K: Borrow<Q>,
     {
-        self.contents.set(Self::encode(key)?, value)
+        let key = Self::encode(key)?;
+        if let Err(error) = Self::check_readable::<Q>(&key)
+            && self.contents.get(&key)?.is_none()
+        {
+            return Err(error);
+        }
+        self.contents.set(key, value)
     }
 
     /// Removes a key, and returns its value if it has one.
@@ -115,8 +121,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// ```
     ///
     /// # Errors
-    /// If the key or the new value cannot be encoded, if the store fails, or if the old value is of another
-    /// type. In all these cases nothing changes.
+    /// If the key or the new value cannot be encoded, if a new key cannot be decoded again, if the store fails,
+    /// or if the old value is of another type. In all these cases nothing changes.
     pub fn update<Q: Serialize + ?Sized, R>(
         &mut self,
         key: &Q,
@@ -130,7 +136,12 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         let mut value = old.as_deref().map(|old| self.contents.values().decode(old)).transpose()?;
         let result = change(&mut value);
         match value {
-            Some(value) => self.contents.replace(key, old.as_deref(), &value)?,
+            Some(value) => {
+                if old.is_none() {
+                    Self::check_readable::<Q>(&key)?;
+                }
+                self.contents.replace(key, old.as_deref(), &value)?;
+            }
             None if old.is_some() => self.contents.remove(&key),
             None => {}
         }
@@ -185,12 +196,23 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// not find the entry.
     fn encode<Q: Serialize + ?Sized>(key: &Q) -> Result<Vec<u8>, StateError> {
         let bytes = key::encode(key)?;
-        if size_of::<&Q>() > size_of::<&()>() && key::decode::<K>(&bytes).is_err() {
+        if is_unsized::<Q>() && key::decode::<K>(&bytes).is_err() {
             let detail =
                 "the borrowed key is no valid key of this map; for an array, pass the array and not a slice";
             return Err(StateError::InvalidData { detail: detail.into() });
         }
         Ok(bytes)
+    }
+
+    /// Refuses a key that cannot be decoded, because each `range` and `page` that reaches it would fail. This applies
+    /// only to new keys: an entry that another build has stored can still be changed.
+    fn check_readable<Q: ?Sized>(bytes: &[u8]) -> Result<(), StateError> {
+        // `encode` has already decoded an unsized form.
+        if is_unsized::<Q>() {
+            return Ok(());
+        }
+        let Err(error) = key::decode::<K>(bytes) else { return Ok(()) };
+        Err(StateError::InvalidData { detail: format!("the key cannot be read back: {error}") })
     }
 
     fn read(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<(K, V)>, StateError> {
@@ -210,6 +232,11 @@ impl<K, V> Map<K, V> {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+}
+
+/// Whether `Q` is a type such as `str` or a slice. A reference to it also holds a length.
+const fn is_unsized<Q: ?Sized>() -> bool {
+    size_of::<&Q>() > size_of::<&()>()
 }
 
 /// Returns the smallest key that sorts after `key`.

@@ -1,7 +1,7 @@
 //! Compares the methods of a type in two builds.
 
 use super::findings::{Findings, Impact};
-use super::shapes::{ignored_field, incompatibility, lost_field};
+use super::shapes::{ignored_field, incompatibility, lost_default, lost_field};
 use crate::api::schema::{MethodSchema, Parameter, TypeSchema};
 
 pub(super) fn of_methods(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeSchema) {
@@ -71,6 +71,14 @@ fn of_method(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &Met
             let detail = format!(
                 "the field `{field}` of argument `{}` is gone: messages and reminders of the old build run without it. \
                  If it was renamed, add `#[serde(rename = \"{field}\")]` to the new field",
+                is.name
+            );
+            found.add(Impact::Note, name, detail);
+        }
+        if let Some(field) = lost_default(&is.name, &was.shape, &is.shape) {
+            let detail = format!(
+                "the field `{field}` of argument `{}` has lost its default: make sure that no caller omits it, and that \
+                 no stored message or reminder lacks it",
                 is.name
             );
             found.add(Impact::Note, name, detail);

@@ -44,11 +44,41 @@ pub(super) fn incompatibility(was: &Shape, is: &Shape) -> Option<String> {
 }
 
 fn of_fields(old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>) -> Option<String> {
-    new.iter().find_map(|(name, is)| match (old.get(name), is) {
-        (Some(was), _) => incompatibility(was, is).map(|reason| format!("in `{name}`, {reason}")),
-        (None, Shape::Required(_)) => Some(format!("`{name}` is missing and has no `#[serde(default)]`")),
-        (None, _) => None,
+    new.iter().find_map(|(name, is)| match old.get(name) {
+        Some(was) => incompatibility(was, is).map(|reason| format!("in `{name}`, {reason}")),
+        None => {
+            is_needed(name, new, old).then(|| format!("`{name}` is missing and has no `#[serde(default)]`"))
+        }
     })
+}
+
+/// Whether a build with the fields `reader` needs the field `name`, which a build with the fields `writer` lacks. It
+/// does not if the field has a default, or if the writer stores it under one of its aliases.
+pub(super) fn is_needed(
+    name: &str,
+    reader: &BTreeMap<String, Shape>,
+    writer: &BTreeMap<String, Shape>,
+) -> bool {
+    let Some(field) = reader.get(name).filter(|field| field.is_required()) else { return false };
+    if !matches!(field, Shape::Aliased(_)) {
+        return true;
+    }
+    let alias = Shape::Aliased(Box::new(field.value().clone()));
+    let written: Vec<Option<&Shape>> = reader
+        .iter()
+        .filter(|(other, shape)| **shape == alias && parent_of(other, reader) == parent_of(name, reader))
+        .map(|(other, _)| writer.get(other))
+        .collect();
+    // Shapes do not say to which field an alias belongs. One that is the same in both builds is taken for another
+    // field's, unless the writer knows them all: at least one belongs to this field.
+    let knows_all = !written.is_empty() && written.iter().all(Option::is_some);
+    !knows_all && written.into_iter().flatten().all(|shape| *shape == alias)
+}
+
+/// The struct or the collection to which a field belongs: `venue` for `venue.city`.
+pub(super) fn parent_of<'a>(field: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a str> {
+    let (parent, _) = field.rsplit_once('.')?;
+    state.contains_key(parent).then_some(parent)
 }
 
 /// Whether two types encode the keys of a map in the same way. An enum may have more variants at its end. The
@@ -102,6 +132,30 @@ fn missing_field(was: &Shape, is: &Shape, counts: fn(&Shape) -> bool) -> Option<
         }),
         (Shape::Enum(old), Shape::Enum(new)) => {
             old.iter().find_map(|(name, was)| missing_field(was, new.get(name)?, counts))
+        }
+        _ => None,
+    }
+}
+
+/// Finds a field that has a default in the old shape `was`, but none in the new shape `is`. This is the part `name`
+/// itself, or a field inside it.
+pub(super) fn lost_default<'a>(name: &'a str, was: &'a Shape, is: &Shape) -> Option<&'a str> {
+    // An entry of a field with aliases may lack `Required`, although the field has no default.
+    if is.is_required() && !matches!(was, Shape::Required(_) | Shape::Aliased(_)) {
+        return Some(name);
+    }
+    match (was.value(), is.value()) {
+        (Shape::Optional(was), is) => lost_default(name, was, is),
+        (was, Shape::Optional(is)) => lost_default(name, was, is),
+        (Shape::List(was), Shape::List(is))
+        | (Shape::Map(was), Shape::Map(is))
+        | (Shape::Value(was), Shape::Value(is))
+        | (Shape::Entries(_, was), Shape::Entries(_, is)) => lost_default(name, was, is),
+        (Shape::Tuple(old), Shape::Tuple(new)) => {
+            old.iter().zip(new).find_map(|(was, is)| lost_default(name, was, is))
+        }
+        (Shape::Struct(old), Shape::Struct(new)) | (Shape::Enum(old), Shape::Enum(new)) => {
+            old.iter().find_map(|(name, was)| lost_default(name, was, new.get(name)?))
         }
         _ => None,
     }

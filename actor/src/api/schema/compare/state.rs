@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::findings::{Findings, Impact};
-use super::shapes::{are_same_keys, ignored_field, incompatibility, lost_field, rounded_integer};
+use super::shapes::{
+    are_same_keys, ignored_field, incompatibility, is_needed, lost_default, lost_field, parent_of,
+    rounded_integer,
+};
 use crate::api::schema::{Shape, TypeSchema};
 
 /// A durable type in the old and in the new build.
@@ -94,7 +97,10 @@ impl Findings<'_> {
         let parent = parent_of(name, &new.state);
         let is_compared = parent.is_none_or(|parent| lists_fields_of(parent, &old.state));
         let is_former_name = |(other, shape): &(&String, &Shape)| {
-            *shape == is && old.state.contains_key(*other) && parent_of(other, &new.state) == parent
+            matches!(shape, Shape::Aliased(_))
+                && shape.value() == is.value()
+                && old.state.contains_key(*other)
+                && parent_of(other, &new.state) == parent
         };
         if matches!(is, Shape::Aliased(_))
             && is_compared
@@ -115,7 +121,7 @@ impl Findings<'_> {
             let detail = format!("the state was a struct and is now {is}: stored states do not load");
             self.add(Impact::Breaks, name, detail);
         }
-        if is_compared && matches!(is, Shape::Required(_)) {
+        if is_compared && is_needed(name, &new.state, &old.state) {
             let detail = "the new field has no default, so stored data without it does not load. Add \
                           `#[serde(default)]` to the field or its struct";
             self.add(Impact::Breaks, name, detail);
@@ -170,7 +176,7 @@ impl Findings<'_> {
             }
             let reason = match new.get(name) {
                 Some(is) => incompatibility(is, was),
-                None => matches!(was, Shape::Required(_)).then(|| "a required field is missing".to_owned()),
+                None => is_needed(name, old, new).then(|| "a required field is missing".to_owned()),
             };
             if let Some(reason) = reason {
                 let detail = format!(
@@ -270,7 +276,9 @@ impl Findings<'_> {
         }
         let old_keeps_fields = lists_fields_of(name, &builds.old.state);
         let new_keeps_fields = lists_fields_of(name, &builds.new.state);
-        let (was, is) = match old_keeps_fields && new_keeps_fields {
+        let are_listed = old_keeps_fields && new_keeps_fields;
+        let now_required = lost_default(name, was, is).filter(|field| *field == name || !are_listed);
+        let (was, is) = match are_listed {
             // Both schemas list the inner fields as entries of their own, so this comparison leaves them out.
             true => (was.without_fields(), is.without_fields()),
             false => (was.clone(), is.clone()),
@@ -306,6 +314,10 @@ impl Findings<'_> {
                 self.add(Impact::Breaks, name, detail);
             }
         }
+        if let Some(field) = now_required {
+            let detail = format!("`{field}` has lost its default: make sure that no stored data lacks it");
+            self.add(Impact::Note, name, detail);
+        }
         if let Some(change) = rounded_integer(&was, &is) {
             let detail = format!("{change}: make sure that no stored value is that large");
             self.add(Impact::Note, name, detail);
@@ -335,7 +347,7 @@ impl Findings<'_> {
             return self.add(Impact::Breaks, name, detail);
         }
         if builds.new.removed.iter().any(|removed| removed == name) {
-            return self.of_removed_field(builds, name, was);
+            return self.of_removed_field(builds, name);
         }
         let parent = parent_of(name, old);
         let renamed = new.iter().find(|(other, is)| {
@@ -345,11 +357,9 @@ impl Findings<'_> {
             let stored = parent.map_or(name, |parent| &name[parent.len() + 1..]);
             format!(". If it was renamed to `{other}`, add `#[serde(rename = \"{stored}\")]` to that field")
         });
-        let (impact, needed) = match was {
-            Shape::Required(_) if builds.share_form(name) => {
-                (Impact::Waits, ", and the old build cannot load new data without it")
-            }
-            _ => (Impact::Note, ""),
+        let (impact, needed) = match is_needed(name, old, new) && builds.share_form(name) {
+            true => (Impact::Waits, ", and the old build cannot load new data without it"),
+            false => (Impact::Note, ""),
         };
         let detail = format!(
             "the field is gone{needed}: its values remain in the stored states, but are not read. Declare \
@@ -359,11 +369,11 @@ impl Findings<'_> {
     }
 
     /// Reports a field that the new build deletes, although the old build has it.
-    fn of_removed_field(&mut self, builds: Builds<'_>, name: &str, was: &Shape) {
-        let (impact, effect) = match was {
+    fn of_removed_field(&mut self, builds: Builds<'_>, name: &str) {
+        let (impact, effect) = match is_needed(name, &builds.old.state, &builds.new.state) {
             _ if !builds.share_form(name) => return,
-            Shape::Required(_) => (Impact::Waits, "cannot load data without it"),
-            _ => (Impact::Note, "then reads its default"),
+            true => (Impact::Waits, "cannot load data without it"),
+            false => (Impact::Note, "then reads its default"),
         };
         let detail = format!(
             "steps of the new build delete the field, and the old build {effect}. If a rollback needs the values, \
@@ -377,12 +387,6 @@ impl Findings<'_> {
 fn collection_of<'a>(part: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a str> {
     let field = part.split_once('.').map_or(part, |(field, _)| field);
     state.get(field).is_some_and(Shape::is_collection).then_some(field)
-}
-
-/// The struct or the collection to which a field belongs: `venue` for `venue.city`.
-fn parent_of<'a>(field: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a str> {
-    let (parent, _) = field.rsplit_once('.')?;
-    state.contains_key(parent).then_some(parent)
 }
 
 /// Whether the schema lists the inner fields of the field `name`, which is a struct or a collection of structs. If so,

@@ -31,6 +31,13 @@ struct OldItem {
     count: u64,
 }
 
+/// A key that has the bytes of its number, and cannot be decoded.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged {
+    Number(u8),
+}
+
 /// Changes collections at random, and panics at the first difference from their models.
 ///
 /// # Errors
@@ -108,6 +115,19 @@ fn play_map(rng: &mut Rng) -> Result<(), StateError> {
     }
     let mut pairs = Map::<[u8; 2], u8>::default();
     assert!(pairs.insert(&[1_u8, 2][..], &1).is_err(), "a slice is accepted for an array");
+    assert!(pairs.get(&[1_u8, 2][..]).is_err(), "a slice is looked up instead of an array");
+    check_unreadable_keys()
+}
+
+/// A map accepts no new key that it cannot decode. Entries that already have such a key stay usable.
+fn check_unreadable_keys() -> Result<(), StateError> {
+    let (mut map, key) = (Map::<Untagged, u8>::default(), Untagged::Number(7));
+    assert!(map.insert(&key, &1).is_err(), "`insert` accepts a key that cannot be decoded");
+    assert!(map.update(&key, |it| it.replace(1)).is_err(), "`update` accepts a key that cannot be decoded");
+    assert!(map.is_empty(), "a refused key is stored");
+    as_type(&mut map, |map: &mut Map<u8, u8>| map.insert(&7_u8, &1))?;
+    map.insert(&key, &2)?;
+    assert_eq!(map.remove(&key)?, Some(2), "the value of a stored key that cannot be decoded");
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use super::shape_change::{self, Side};
 use crate::api::collections::Map;
 use crate::api::registry::Registry;
 use crate::api::schema::{Finding, Impact, MethodSchema, Parameter, Schema, Shape, TypeSchema};
+use crate::call::codec;
 use crate::durable::state_error::StateError;
 
 /// Each paragraph has four lines: a title, the old schema, the new schema, and the findings with parts of their texts.
@@ -43,6 +44,18 @@ impl TextShelf {
     }
 }
 
+#[derive(Serialize, Deserialize)]
+struct Street {
+    street: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Address {
+    street: String,
+    #[serde(alias = "zip")]
+    code: u32,
+}
+
 /// A number whose `Deserialize` code expects only real values, and panics on each sample.
 struct Fragile;
 
@@ -69,6 +82,19 @@ pub fn play_schemas(seed: u64) {
     CHANGES.split("\n\n").for_each(check_listed);
     check_rust_collections();
     check_fragile_parameters();
+    check_required_alias();
+}
+
+/// The shape of a Rust type shows that a field has no default, also if the field has an alias.
+fn check_required_alias() {
+    let [old, new] = [Shape::of::<Street>(), Shape::of::<Address>()].map(with_part);
+    let findings = compare(old, new);
+    let is_reported = findings.iter().any(|it| it.detail.contains("`code` is missing"));
+    assert!(is_reported, "a new field has an alias and no default, but the findings are {findings:?}");
+    let sent = codec::encode(&Shape::of::<Address>()).expect("a shape can be encoded");
+    let received: Shape = codec::decode(&sent).expect("a shape can be decoded");
+    let code = received.fields().and_then(|fields| fields.get("code"));
+    assert_eq!(code, Some(&Shape::Aliased(Shape::U32.into())), "earlier releases strip only one wrapper");
 }
 
 /// If the code of a parameter's type panics on a sample, the parameter is still listed, with an unknown shape.

@@ -74,7 +74,7 @@ pub(super) fn draw(rng: &mut Rng, is_key: bool) -> [Side; 2] {
 fn draw_innermost(rng: &mut Rng) -> [Side; 2] {
     let [one, other] = [(); 2].map(|()| SIMPLE[rng.below(SIMPLE.len() as u64) as usize].clone());
     let shape = one.0.clone();
-    match rng.below(10) {
+    match rng.below(11) {
         0 => [Side::new(shape, true, true), Side::new(Shape::Any, true, true)],
         1 => [Side::new(shape.clone(), true, false), Side::new(Shape::Optional(shape.into()), false, false)],
         2 => [1, 2].map(|length| Side::new(Shape::Tuple(vec![shape.clone(); length]), false, false)),
@@ -82,15 +82,16 @@ fn draw_innermost(rng: &mut Rng) -> [Side; 2] {
             Side::new(Shape::Enum(with(None).collect()), true, true),
             Side::new(Shape::Enum(with(Some(shape)).collect()), false, false),
         ],
-        kind @ 4..7 => {
+        kind @ 4..8 => {
             let field = match kind {
                 4 => Shape::Required(shape.into()),
                 5 => Shape::Aliased(shape.into()),
+                6 => Shape::Aliased(Shape::Required(shape.into()).into()),
                 _ => shape,
             };
             let wider = Side::new(Shape::Struct(with(Some(field.clone())).collect()), true, false);
             [
-                Side::new(Shape::Struct(with(None).collect()), kind != 4, false),
+                Side::new(Shape::Struct(with(None).collect()), !field.is_required(), false),
                 Side { extra: Some(field), ..wider },
             ]
         }
