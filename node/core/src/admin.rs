@@ -11,13 +11,15 @@
 
 mod request;
 
+use std::ops::Range;
 use std::task::Poll;
 
 use gritmesh_actor::{ATTACHMENTS, DELETE, FORGET_PEERS, MIGRATE};
-use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Reads};
+use gritmesh_runtime::{
+    ActorAddress, Clock, DiskError, Failure, FailureCode, Instant, KeyValue, Reads, Table,
+};
 use gritmesh_shard::{
-    ActorKey, ReadLimits, ShardStateError, Verification, letter_from_actor, letter_from_outside,
-    pending_of_pair,
+    ActorKey, ReadLimits, ShardStateError, letter_from_actor, letter_from_outside, pending_of_pair,
 };
 use gritmesh_store::ObjectId;
 use serde::Serialize;
@@ -43,10 +45,6 @@ pub(crate) fn is_administrative(method: &str) -> bool {
 /// earlier releases have stored letters in that way.
 const SENT_STEPS_MAX: usize = 10_000;
 
-/// The number of steps that a verification checks between two looks at its deadline. Verifying them takes a few
-/// milliseconds.
-const VERIFIED_AT_ONCE: u64 = 128;
-
 /// Answers a query. This may read a long history, so it must not run on a thread that other work needs. A
 /// verification fails at `deadline`, because the caller no longer waits for its result.
 pub(crate) fn answer(
@@ -66,19 +64,7 @@ pub(crate) fn answer(
             let shown = gritmesh_shard::show(reads, address, step);
             write(&StateStatus::of(&shown.map_err(|error| missing(address, step, error))?))
         }
-        ActorQuery::Verify { limit } => {
-            let mut left = limit.unwrap_or(u64::MAX);
-            let begun = Verification::begin(reads, address);
-            let mut verification = begun.map_err(|error| missing(address, None, error))?;
-            while left > 0 && verification.walk(reads, left.min(VERIFIED_AT_ONCE)).map_err(failed)? {
-                left = left.saturating_sub(VERIFIED_AT_ONCE);
-                if clock.now() >= deadline {
-                    let detail = "the deadline passed while the history was being verified";
-                    return Err(Failure::new(FailureCode::NotDelivered, detail));
-                }
-            }
-            write(&HistoryStatus::of(&verification.proof()))
-        }
+        ActorQuery::Verify { limit } => verify(&TimedReads { reads, clock, deadline }, address, limit),
         ActorQuery::Letters => {
             let letters = gritmesh_shard::dead_letters(reads, address).map_err(failed)?;
             write(&LetterStatus::list(&letters))
@@ -113,6 +99,42 @@ pub(crate) fn answer(
             let message = gritmesh_shard::sent_message(reads, address, &id, SENT_STEPS_MAX);
             write(&MessageStatus::of(&message.map_err(failed)?))
         }
+    }
+}
+
+/// Verifies the state of an actor, and at most `limit` steps of its history.
+fn verify(timed: &TimedReads<'_>, address: &ActorAddress, limit: Option<u64>) -> Result<Vec<u8>, Failure> {
+    match gritmesh_shard::verify_actor(timed, address, limit.unwrap_or(u64::MAX)) {
+        Ok(proof) => write(&HistoryStatus::of(&proof)),
+        Err(_) if timed.is_late() => {
+            let detail = "the deadline passed while the history was being verified";
+            Err(Failure::new(FailureCode::NotDelivered, detail))
+        }
+        Err(error) => Err(missing(address, None, error)),
+    }
+}
+
+/// Reads that fail from a deadline on. A check between two steps would not suffice, because the state of one step can
+/// have any size.
+struct TimedReads<'a> {
+    reads: &'a dyn Reads,
+    clock: &'a dyn Clock,
+    deadline: Instant,
+}
+
+impl TimedReads<'_> {
+    fn is_late(&self) -> bool {
+        self.clock.now() >= self.deadline
+    }
+}
+
+impl Reads for TimedReads<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+        if self.is_late() { Err(DiskError::Closed) } else { self.reads.get(table, key) }
+    }
+
+    fn scan(&self, table: Table, range: Range<&[u8]>, limit: usize) -> Result<Vec<KeyValue>, DiskError> {
+        if self.is_late() { Err(DiskError::Closed) } else { self.reads.scan(table, range, limit) }
     }
 }
 

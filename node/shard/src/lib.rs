@@ -109,7 +109,7 @@ pub use pending::{Backlog, first_pending, pending_of_pair, pending_pairs, pendin
 pub use purge::{PlannedPurge, is_purgeable, plan_purge};
 pub use purge_record::PurgeRecord;
 pub use queries::{
-    HistoryProof, LISTED_MAX, LoggedStep, RowPage, StateAtStep, Verification, all_dead_letters, dead_letters,
+    HistoryProof, LISTED_MAX, LoggedStep, RowPage, StateAtStep, all_dead_letters, dead_letters,
     dead_letters_page, head, letter_from_actor, log, newest_build, newest_state, object, outbox, paused,
     paused_actors, paused_page, sent_message, show, stored_actors, verify_actor,
 };

@@ -38,7 +38,7 @@ pub use listing::{
     stored_actors,
 };
 pub use outbox::outbox;
-pub use proof::{HistoryProof, Verification, verify_actor};
+pub use proof::{HistoryProof, verify_actor};
 
 /// Limit of steps, dead letters or messages in one answer. Only [`log`] can list further pages.
 pub const LISTED_MAX: usize = 1000;

@@ -1,12 +1,13 @@
 //! Checks what a node shows to operators and applications: pages, dead letters, failures and events.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use gritmesh_membership::ClusterEvent;
 use gritmesh_runtime::admission::Refusal;
 use gritmesh_runtime::frame::FRAME_BYTES_MAX;
-use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, Rng};
+use gritmesh_runtime::{ActorAddress, DiskError, Failure, FailureCode, Instant, KeyValue, Reads, Rng, Table};
 use gritmesh_shard::{DeadLetterRow, ShardStateError, StoredDeadLetter};
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{ManualClock, MemoryDisk, pick};
@@ -23,6 +24,7 @@ pub(super) fn check(rng: &mut Rng) {
     check_positions(rng);
     check_letters(rng);
     check_unreadable_disk(rng);
+    check_late_verification();
     check_subscribers(rng);
     check_refusals(rng);
     check_tenant_metrics(rng);
@@ -166,6 +168,23 @@ fn check_unreadable_disk(rng: &mut Rng) {
     assert_eq!(refusal, Err(FailureCode::ActivationFailed), "an actor that may be paused");
     let cut = admin::translated(admin::failed(ShardStateError::NotKept { cut: 1 + rng.below(9) }));
     assert_eq!(cut.code, FailureCode::NotFound, "a step that was cut");
+}
+
+/// A verification reads nothing after its deadline, even before it has checked the first step.
+fn check_late_verification() {
+    struct Untouchable;
+    impl Reads for Untouchable {
+        fn get(&self, _: Table, _: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+            panic!("a verification reads a row after its deadline")
+        }
+
+        fn scan(&self, _: Table, _: Range<&[u8]>, _: usize) -> Result<Vec<KeyValue>, DiskError> {
+            panic!("a verification scans a table after its deadline")
+        }
+    }
+    let (clock, query) = (ManualClock::default(), ActorQuery::Verify { limit: None });
+    let answer = admin::answer(&Untouchable, &clock, &address("a"), query, Instant::ZERO);
+    assert_eq!(answer.map_err(|it| it.code), Err(FailureCode::NotDelivered), "a late verification");
 }
 
 /// A subscriber gets all events in order. Its stream ends if it lags too far, or is the oldest of too many.

@@ -66,10 +66,6 @@ fn steps_are_pipelined_and_survive_reopening() {
     assert_eq!(shard.open(ALICE).load().as_deref(), Some(&[5][..]));
     let proof = crate::verify_actor(&*shard.replica.tables, &address(ALICE), u64::MAX).unwrap();
     assert_eq!((proof.steps, proof.head.number, proof.is_whole), (5, 5, true));
-    // Verification in several parts gives the same result.
-    let mut verification = crate::Verification::begin(&*shard.replica.tables, &address(ALICE)).unwrap();
-    let more: Vec<bool> = (0..3).map(|_| verification.walk(&*shard.replica.tables, 2).unwrap()).collect();
-    assert_eq!((more, verification.proof()), (vec![true, true, false], proof));
 }
 
 #[test]

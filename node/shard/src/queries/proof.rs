@@ -31,48 +31,37 @@ pub struct HistoryProof {
 /// every step must belong to this actor. All objects that the newest step refers to must exist. If steps were cut, the
 /// objects of the oldest kept step must exist too, and that step must match the [`Horizon`](crate::Horizon).
 ///
-/// A history may be long, so the caller checks it in portions and may pause between them.
-#[derive(Debug)]
-pub struct Verification {
-    address: ActorAddress,
+/// # Errors
+/// The first inconsistency: a damaged object as [`ShardStateError::Damaged`], intact objects that do not fit
+/// together as [`ShardStateError::Broken`]. [`ShardStateError::NotFound`] if the actor has no step.
+pub fn verify_actor(
+    reads: &dyn Reads,
+    address: &ActorAddress,
+    limit: u64,
+) -> Result<HistoryProof, ShardStateError> {
+    let actor = ActorKey::of(address);
+    let head = read_head(&actor, reads)?.ok_or(ShardStateError::NotFound)?;
+    check_references(&StepObjects::of_head(reads, &actor, &head)?)?;
+    let proof = HistoryProof { head, steps: 0, oldest: head.id, bytes: 0, is_whole: false };
+    let next = Some((head.id, head.number, head.epoch));
+    let mut verification = Verification { address, actor, proof, next };
+    for _ in 0..limit {
+        let Some(next) = verification.next else { break };
+        verification.step(reads, next)?;
+    }
+    Ok(verification.proof)
+}
+
+/// A walk from the newest step of a history to its oldest.
+struct Verification<'a> {
+    address: &'a ActorAddress,
     actor: ActorKey,
     proof: HistoryProof,
     /// The next step to check, its expected number, and the highest epoch that it may have.
     next: Option<(ObjectId, u64, u64)>,
 }
 
-impl Verification {
-    /// Starts at the newest step.
-    ///
-    /// # Errors
-    /// Like [`Self::walk`]; [`ShardStateError::NotFound`] if the actor has no step.
-    pub fn begin(reads: &dyn Reads, address: &ActorAddress) -> Result<Self, ShardStateError> {
-        let actor = ActorKey::of(address);
-        let head = read_head(&actor, reads)?.ok_or(ShardStateError::NotFound)?;
-        check_references(&StepObjects::of_head(reads, &actor, &head)?)?;
-        let proof = HistoryProof { head, steps: 0, oldest: head.id, bytes: 0, is_whole: false };
-        let next = Some((head.id, head.number, head.epoch));
-        Ok(Self { address: address.clone(), actor, proof, next })
-    }
-
-    /// Checks at most `steps` further steps. Returns whether there are more.
-    ///
-    /// # Errors
-    /// The first inconsistency: a damaged object as [`ShardStateError::Damaged`], intact objects that do not fit
-    /// together as [`ShardStateError::Broken`].
-    pub fn walk(&mut self, reads: &dyn Reads, steps: u64) -> Result<bool, ShardStateError> {
-        for _ in 0..steps {
-            let Some(next) = self.next else { return Ok(false) };
-            self.step(reads, next)?;
-        }
-        Ok(self.next.is_some())
-    }
-
-    /// The result so far. All steps that it counts are checked and intact.
-    pub const fn proof(&self) -> HistoryProof {
-        self.proof
-    }
-
+impl Verification<'_> {
     fn step(
         &mut self,
         reads: &dyn Reads,
@@ -116,20 +105,6 @@ impl Verification {
         self.next = previous.map(|previous| (previous, number - 1, step.epoch()));
         Ok(())
     }
-}
-
-/// Checks at most `limit` steps of a history in one call, like [`Verification`].
-///
-/// # Errors
-/// Like [`Verification::begin`] and [`Verification::walk`].
-pub fn verify_actor(
-    reads: &dyn Reads,
-    address: &ActorAddress,
-    limit: u64,
-) -> Result<HistoryProof, ShardStateError> {
-    let mut verification = Verification::begin(reads, address)?;
-    verification.walk(reads, limit)?;
-    Ok(verification.proof())
 }
 
 /// Checks that all objects that a step refers to exist: its core, collections and mailboxes.

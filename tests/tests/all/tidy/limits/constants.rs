@@ -125,7 +125,6 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/options.rs", "SEEDS_MAX"),
             ("membership/src/message.rs", "TYPES_MAX"),
             ("node/core/src/admin.rs", "SENT_STEPS_MAX"),
-            ("node/core/src/admin.rs", "VERIFIED_AT_ONCE"),
             ("node/core/src/admin/request.rs", "PAUSE"),
             ("node/core/src/node/received.rs", "TIMEOUT_MAX"),
             ("node/core/src/limits.rs", "ANSWERS_KEPT_MIN"),
