@@ -68,23 +68,35 @@ pub(super) async fn replay(
         Some(sender) => Caller::Actor(sender.clone()),
         None => Caller::of_client(call.principal.clone()),
     };
-    let answer = calls::call(node, call, caller).await;
-    let result = match answer.result {
-        Err(failure) if failure != gritmesh_actor::answer_not_kept() => return Err(failure),
-        // The message has taken effect, so its letter must go even if the answer is lost.
-        result => result,
-    };
+    let answer = calls::call(node, call.clone(), caller.clone()).await;
+    let took_effect = shows_effect(&answer.result);
     // A query makes no step, so the letter must be deleted separately. The same holds for a call that gets a recorded
     // answer. That happens if the client has sent the message twice, and both copies have become dead letters.
-    if makes_no_step || answer.is_replayed {
+    if took_effect && (makes_no_step || answer.is_replayed) {
         drop_letter(node, receiver, sender, letter.sequence).await?;
     }
-    if may_have_copies
-        && let Err(error) = drop_copies(node, receiver, letter, sent.principal.as_deref()).await
-    {
-        tracing::warn!(%error, %receiver, "a replayed message from outside may still have another dead letter");
+    // This failure does not say whether the handler's answer or its error cannot be encoded. The recorded answer does,
+    // and the same call gets it without running again. Only a step of a durable actor records one.
+    let is_unclear = answer.result.as_ref().is_err_and(|failure| failure.code == FailureCode::BadAnswer);
+    let may_ask = !answer.is_replayed && !makes_no_step && node.hosting.is_durable(receiver);
+    if may_have_copies {
+        let recorded = if is_unclear && may_ask { Some(calls::call(node, call, caller).await) } else { None };
+        let recorded = recorded.filter(|again| again.is_replayed);
+        let may_be_left = if took_effect || recorded.as_ref().is_some_and(|it| shows_effect(&it.result)) {
+            drop_copies(node, receiver, letter, sent.principal.as_deref()).await.err()
+        } else {
+            answer.result.as_ref().err().filter(|_| is_unclear && recorded.is_none()).cloned()
+        };
+        if let Some(error) = may_be_left {
+            tracing::warn!(%error, %receiver, "a replayed message from outside may still have another dead letter");
+        }
     }
-    result
+    answer.result
+}
+
+/// Whether the result says that the message has taken effect. Then its letters must go, even if the answer is lost.
+fn shows_effect(result: &Result<Vec<u8>, Failure>) -> bool {
+    result.as_ref().err().is_none_or(|failure| *failure == gritmesh_actor::answer_not_kept())
 }
 
 /// Deletes the other letters of a message that a client has sent twice. The client's key cannot keep their replays from

@@ -39,6 +39,14 @@ struct Office {
 #[error("the form is refused")]
 struct Refused;
 
+#[derive(Debug, Serialize, Deserialize)]
+enum Receipt {
+    Printed,
+    /// Cannot be encoded.
+    #[serde(skip_serializing)]
+    Blank,
+}
+
 #[handlers(crate = gritmesh_actor)]
 impl Office {
     fn forward(
@@ -95,6 +103,10 @@ impl Office {
     #[on_error(retry(age = "3s", backoff = "1s", backoff_max = "1s"))]
     fn hurry(&mut self, form: String, ctx: &mut Context<'_>) -> Result<(), Refused> {
         self.accept(form, &ctx.caller())
+    }
+
+    fn sign(&mut self, form: String, ctx: &mut Context<'_>) -> Result<Receipt, Refused> {
+        self.accept(form, &ctx.caller()).map(|()| Receipt::Blank)
     }
 
     fn open(&mut self) {
@@ -212,7 +224,10 @@ impl LetterCluster {
     }
 
     /// Makes a request, and repeats it while it fails for a passing reason.
-    fn request<T>(&mut self, request: impl AsyncFn(&Node) -> Result<T, Failure>) -> Result<T, Failure> {
+    pub(super) fn request<T>(
+        &mut self,
+        request: impl AsyncFn(&Node) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         self.requests += 1;
         let node = self.node((self.requests % usize::from(self.sim.len())) as u16);
         let mut result = self.sim.block_on(request(&node)).expect("a request ends");

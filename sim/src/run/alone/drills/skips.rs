@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gritmesh_actor::codec;
 use gritmesh_core::admin::{ActorCommand, read_sender};
-use gritmesh_core::{DynamicCall, LetterStatus, NodeOptions, StuckKind, StuckQuery};
+use gritmesh_core::{DynamicCall, LetterStatus, Node, NodeOptions, StuckKind, StuckQuery};
 use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
@@ -24,7 +24,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut offices = LetterCluster::start(seed, if rng.chance(0.5) { 1 } else { 3 }, options);
     skip_one_sender(&mut offices, &mut rng)?;
     skip_from_outside(&mut offices, &mut rng)?;
-    replay_copies_after_refusal(&mut offices)?;
+    replay_copies_after_refusal(&mut offices, "stamp", Ok(()))?;
+    replay_copies_after_refusal(&mut offices, "sign", Err(FailureCode::BadAnswer))?;
     if rng.chance(0.5) {
         wait_for_room(&mut offices, &mut rng)?;
     } else {
@@ -187,13 +188,18 @@ fn skip_from_outside(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), S
     same("the forms of two copies", &offices.filed(&to)?, &vec![("copy".to_owned(), "outside".to_owned())])
 }
 
-/// The first replay of one of two copies is refused, which uses up the client's key. The message still runs once.
-fn replay_copies_after_refusal(offices: &mut LetterCluster) -> Result<(), String> {
-    let to = office("closed");
+/// The first replay of one of two copies is refused, which uses up the client's key. The message still runs once,
+/// even if its answer cannot be encoded. `outcome` is the result of a replay that takes effect.
+fn replay_copies_after_refusal(
+    offices: &mut LetterCluster,
+    method: &str,
+    outcome: Result<(), FailureCode>,
+) -> Result<(), String> {
+    let to = office(&format!("closed-{method}"));
     pause(offices, &to)?;
     // An equal message of another client is no copy, and runs too.
     for (count, principal) in [(1, None), (2, None), (3, "ann".parse().ok())] {
-        offices.send(DynamicCall { principal, ..call_of(&to, "stamp", encoded(&("copy",))) }, "copy")?;
+        offices.send(DynamicCall { principal, ..call_of(&to, method, encoded(&("copy",))) }, "copy")?;
         skip_stuck(offices, &to, count)?;
     }
     offices.command(&to, &ActorCommand::Resume)?;
@@ -208,11 +214,16 @@ fn replay_copies_after_refusal(offices: &mut LetterCluster) -> Result<(), String
     // A query reads the tables, which get the refusal a moment later.
     offices.sim.advance(ATTEMPTS);
     let message = offices.message(&to, &first)?;
-    same("the second attempt", &offices.replay(&to, (&first, &message), 2), &Ok(()))?;
+    let second =
+        offices.request(async |node: &Node| node.replay_letter(&to, &first, message.clone(), 2).await);
+    if second == Err(gritmesh_actor::answer_not_kept()) {
+        return Err("a replay does not say why its answer is lost".to_owned());
+    }
+    same("the second attempt", &second.map(drop).map_err(|failure| failure.code), &outcome)?;
     offices.sim.advance(ATTEMPTS);
     for letter in offices.letters(&to)? {
         let message = offices.message(&to, &letter)?;
-        same("the replay of a copy", &offices.replay(&to, (&letter, &message), 1), &Ok(()))?;
+        same("the replay of a copy", &offices.replay(&to, (&letter, &message), 1), &outcome)?;
     }
     let clients: Vec<String> = offices.filed(&to)?.into_iter().map(|(_, client)| client).collect();
     same("the clients after a refused replay", &clients.join(" ").as_str(), &"outside ann")
