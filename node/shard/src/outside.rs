@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gritmesh_actor::{MisfirePolicy, Principal, RetriedFiring, request_hash};
-use gritmesh_runtime::{Failure, FailureCode, Reads};
+use gritmesh_runtime::{Failure, FailureCode, NAME_BYTES_MAX, Reads};
 
 use crate::command::{Command, ReminderEntry};
 use crate::dead_letter::StoredDeadLetter;
 use crate::disk_tables;
 use crate::error::ShardStateError;
-use crate::keys::{self, ActorKey};
+use crate::keys::{self, ActorKey, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::reminders::reminder::PendingReminder;
 use crate::rows::{DeadLetterRow, IdempotencyRow, ReminderRow, key_reused};
 
@@ -65,6 +65,23 @@ pub struct OutsideMessage {
 }
 
 impl OutsideMessage {
+    /// Checks that the message fits into a row. Its key becomes a part of the row's key, and replicas refuse a snapshot
+    /// with a longer one.
+    ///
+    /// # Errors
+    /// [`FailureCode::BadArguments`] if the idempotency key or the name of the method is too long.
+    pub fn check_lengths(&self) -> Result<(), Failure> {
+        let key_bytes = IDEMPOTENCY_KEY_BYTES_MAX - MARK.len_utf8() - ORDER_DIGITS;
+        let (what, most) = if self.key.len() > key_bytes {
+            ("the idempotency key of a message", key_bytes)
+        } else if self.method.len() > NAME_BYTES_MAX {
+            ("the name of a method", NAME_BYTES_MAX)
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(FailureCode::BadArguments, format!("{what} has at most {most} bytes")))
+    }
+
     /// Whether `waiting`, the messages that wait for the same actor, contains a duplicate of this message.
     ///
     /// # Errors

@@ -61,6 +61,7 @@ pub(super) fn keep_command(
     actor: &ActorAddress,
     message: OutsideMessage,
 ) -> Result<Option<Command>, Failure> {
+    message.check_lengths()?;
     let (is_waiting, waiting, is_refused, has_room) = node.machines.peek_engine(shard, |engine| {
         let waiting = || engine.waiting_from_outside(shard, actor);
         let (is_refused, has_room) =

@@ -49,7 +49,7 @@ fn object_id(text: &str) -> ObjectId {
     text.parse().expect("a node shows valid ids")
 }
 
-/// The log, the old states and the verification describe the same steps. A long history is verified in several parts.
+/// The log, the old states and the verification describe the same steps.
 fn read_history(cluster: &mut WorkerCluster) {
     let steps = if cluster.rng.chance(0.5) { 3 + cluster.rng.below(9) } else { 140 + cluster.rng.below(140) };
     let worker = &cluster.worker("old");
@@ -174,6 +174,13 @@ fn send_from_outside(cluster: &mut WorkerCluster) {
     cluster.expect_total("each message from outside runs once", "delayed", 3);
     let (node, secret) =
         (cluster.any_node(), call_of(&address("delayed"), "add_secretly", encoded(&[0_u8; 0])));
+    for (what, long) in [
+        ("a message with a long key", DynamicCall { key: Some("k".repeat(4_000)), ..secret.clone() }),
+        ("a message with a long method", DynamicCall { method: "m".repeat(256), ..secret.clone() }),
+    ] {
+        let sent = cluster.wait(what, node.send_durably(long, Duration::ZERO));
+        assert_eq!(sent.map_err(|it| it.code), Err(FailureCode::BadArguments), "{what}");
+    }
     cluster.succeed("a message for an internal method", node.send_durably(secret, Duration::ZERO));
     cluster.until("a message for an internal method is given up and reported", |sim| {
         let mut letters = sim.running().flat_map(|(_, node)| node.dead_letters(9));
