@@ -1,6 +1,6 @@
 //! Removes expired answers of calls with an idempotency key, and dead letters that are older than the setting allows.
 //!
-//! The [clock of the shard](super::time) decides when an answer or a letter expires, not the wall clock.
+//! The [clock of the shard](super::time) decides when an answer or a letter expires. A wall clock only delays that.
 //!
 //! At intervals, the leader scans all answers and letters of the shard. It reads a few rows at a time, and
 //! proposes to remove the expired ones. The read and the proposal happen in one event, so no call can reuse an
@@ -48,7 +48,9 @@ pub(crate) fn expire(shard: &mut Shard, wall_ms: u64, further_looks: &mut usize,
         }
         *further_looks -= 1;
     }
-    let letters = expired_letters(shard, now, (tokens, time_ms), options);
+    // The shard's clock may have started from a wall clock that was ahead, and it never goes back. Earlier letters
+    // would then look old. So a letter must be old by both clocks.
+    let letters = expired_letters(shard, now, (tokens, time_ms.min(wall_ms)), options);
     for command in answers {
         shard.commit_in_background(Commit::of(command, None), context);
     }

@@ -118,6 +118,24 @@ fn a_letter_from_a_clock_that_is_behind_does_not_expire_early() {
 }
 
 #[test]
+fn a_shard_clock_that_has_started_far_ahead_expires_no_letter_early() {
+    let mut world = World::alone(1);
+    refuse(&mut world, 1);
+    // No time is stored yet, as on a replica that has never led. So the shard's clock starts from the wall clock.
+    world.restart(0);
+    world.advance_ms(1_000);
+    let ahead = wall(&world) + 365 * KEPT_MS;
+    second(&mut world, ahead);
+    let left = [LETTERS_KEPT / 24, LETTERS_KEPT].map(|pause| {
+        world.now += pause;
+        let shown = wall(&world);
+        second(&mut world, shown);
+        world.sites[0].disk.rows_of(disk_tables::DEAD_LETTER)
+    });
+    assert_eq!(left, [1, 0]);
+}
+
+#[test]
 fn a_scan_is_short_and_the_next_one_continues_from_its_end() {
     let mut world = World::alone(1);
     world.limits.engine.further_looks = 1;
