@@ -111,14 +111,8 @@ impl Replica {
     }
 
     fn handle_timeout_now(&mut self, message: (Message, u64)) {
-        let (now, is_persisted) = (self.now, self.is_persisted());
-        self.incoming_transfer.handle_timeout_now(
-            now,
-            message,
-            is_persisted,
-            &self.lease,
-            &mut self.consensus,
-        );
+        let (now, is_durable) = (self.now, self.is_persisted());
+        self.incoming_transfer.handle_timeout_now(now, message, is_durable, &self.lease, &mut self.consensus);
     }
 
     /// Records whether the disk of a node is full. The caller reports this before each message of the node.
@@ -137,6 +131,7 @@ impl Replica {
             self.lease.bind_self(sent);
         }
         self.hibernation.handle_heartbeat_answer(from, hibernating);
+        self.offers.handle_answer(from, &self.consensus);
     }
 
     /// How many heartbeat answers this replica, as a leader, has received after more than half an election timeout.
@@ -329,6 +324,7 @@ impl Replica {
     /// Wakes the replica, because the node of another member is down. A hibernating follower counts no ticks, but its
     /// promise ends all the same. So it does not wait once more for the lease of a dead leader.
     pub fn handle_peer_down(&mut self, now: Instant, peer: NodeId) {
+        self.offers.handle_peer_down(peer, &self.consensus);
         self.wake(now);
         if self.consensus.leader() == Some(peer) && self.lease.may_vote(self.now, None) {
             self.consensus.call(|raw| skip_fixed_timeout(&mut raw.raft));

@@ -22,6 +22,8 @@ pub(super) struct Offers {
     since: BTreeMap<ReplicaId, Instant>,
     /// Followers that fetch a snapshot, or the entries that follow it.
     catching_up: BTreeSet<ReplicaId>,
+    /// The index of the snapshot that each follower was last seen to fetch, unless its node has died since.
+    fetched: BTreeMap<ReplicaId, u64>,
 }
 
 impl Offers {
@@ -63,6 +65,21 @@ impl Offers {
         }
     }
 
+    /// Handles a follower's answer to a heartbeat. A follower that answers during an offer fetches the snapshot.
+    pub(super) fn handle_answer(&mut self, from: ReplicaId, consensus: &Consensus) {
+        let progress = consensus.raft().prs().get(from.0);
+        if let Some(progress) = progress.filter(|progress| progress.state == ProgressState::Snapshot) {
+            self.fetched.insert(from, progress.pending_snapshot);
+        }
+    }
+
+    /// Handles the death of a node. Its silence no longer means that it installs a snapshot.
+    pub(super) fn handle_peer_down(&mut self, peer: NodeId, consensus: &Consensus) {
+        if let Some(member) = consensus.config().on(peer) {
+            self.fetched.remove(&member.replica);
+        }
+    }
+
     /// Offers the snapshot again to followers that have not installed it in time. Withdraws the offer when no
     /// follower needs the snapshot.
     pub(super) fn handle_tick(&mut self, now: Instant, consensus: &mut Consensus) {
@@ -73,8 +90,10 @@ impl Offers {
             self.since.clear();
             self.wanted.clear();
             self.catching_up.clear();
+            self.fetched.clear();
             return consensus.log_mut().offer(None);
         }
+        self.fetched.retain(|replica, _| consensus.config().member(*replica).is_some());
         // `since` must outlast the pause between two offers to a follower, because the `raft` library repeats
         // an offer only after the follower has answered. If no answer comes in time, the follower counts as
         // down and is forgotten.
@@ -103,15 +122,17 @@ impl Offers {
     /// Whether any follower still needs the entries after an offered snapshot. These entries pile up during the
     /// snapshot transfer, so the follower needs them until it has caught up.
     ///
-    /// A follower answers nothing while it installs a large snapshot, so it looks like a dead one. It therefore counts
-    /// as long as the snapshot is offered and usable. The caller withdraws a snapshot that nobody fetches.
+    /// A follower answers nothing while it installs a large snapshot, and that can take any time. So it counts until
+    /// the log has outgrown its limit of bytes, even if the caller has withdrawn the snapshot. If its node is reported
+    /// dead, it counts only as long as the snapshot is offered, because the report may be wrong.
     pub(super) fn is_any_catching_up(&mut self, consensus: &Consensus) -> bool {
         let enough = consensus.applied().0.saturating_sub(consensus.setup().limits.caught_up_entries);
         let log = consensus.log();
         let is_offer_usable = log.offered().is_some_and(|meta| meta.index >= log.base().0);
         let lags = |replica: &ReplicaId| {
             if is_behind_log(*replica, consensus) {
-                return is_offer_usable;
+                let may_install = self.fetched.get(replica).is_some_and(|index| *index >= log.base().0);
+                return is_offer_usable || may_install;
             }
             consensus.raft().prs().get(replica.0).is_some_and(|it| it.matched < enough)
         };

@@ -17,7 +17,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 30] = [
+const SCRIPTS: [fn(Rng); 31] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -48,6 +48,7 @@ const SCRIPTS: [fn(Rng); 30] = [
     moving::stalled_learner,
     throttling::outrun_learners,
     following::large_entries,
+    leading::slow_installation,
 ];
 
 /// Plays each script once.

@@ -219,6 +219,7 @@ pub(super) fn slow_snapshot(mut rng: Rng) {
         check_kept(&led);
     }
     if led.it.rng.chance(0.3) {
+        led.it.replica.handle_peer_down(led.it.now, node(slow));
         return led.until("the log is kept for a dead follower", |led| {
             // A node drops a snapshot that nobody fetches.
             led.it.replica.withdraw_offer_unless(|_| false);
@@ -241,6 +242,43 @@ pub(super) fn slow_snapshot(mut rng: Rng) {
     led.peers[slow].health = Health::Down;
     (0..3).for_each(|_| led.write(10));
     assert!(length(&led) < kept + cut, "a follower that has caught up still counts as fetching");
+}
+
+/// The log is kept for a follower that is silent while it installs a snapshot, but only up to its limit of bytes.
+pub(super) fn slow_installation(rng: Rng) {
+    let mut led = Led::new(rng, |limits| {
+        (limits.kept_entries, limits.cut_entries) = (5, 1);
+        // That is room for almost 200 of the entries below.
+        (limits.kept_bytes, limits.kept_while_pulling) = (10_000, 2);
+    });
+    let (slow, span) = (led.it.some_peer(), led.it.span());
+    led.peers[slow].health = Health::Down;
+    (0..4).for_each(|_| led.write(10));
+    led.peers[slow].health = Health::Fetching;
+    led.until("no snapshot is offered", |led| !led.peers[slow].offers.is_empty());
+    led.run(span);
+    let index = led.peers[slow].offers[0];
+    led.peers[slow].health = Health::Down;
+    let (is_withdrawn, seems_dead) = pick(&mut led.it.rng, &[(true, false), (false, true), (true, true)]);
+    led.it.replica.withdraw_offer_unless(|_| !is_withdrawn);
+    if seems_dead {
+        led.it.replica.handle_peer_down(led.it.now, node(slow));
+    }
+    (0..60).for_each(|_| led.write(1));
+    let is_cut = led.it.replica.status().truncated > index;
+    assert_eq!(is_cut, is_withdrawn && seems_dead, "whether the entries after the snapshot are truncated");
+    if is_cut || led.it.rng.chance(0.5) {
+        (0..20).for_each(|_| led.write(10));
+        let status = led.it.replica.status();
+        assert!(status.applied - status.truncated < 10, "a silent follower keeps a long log: {status:?}");
+        return;
+    }
+    let installed = Body::AppendAnswer { index, commit: index, reject: false, hint: 0, log_term: 0 };
+    (led.peers[slow].health, led.peers[slow].has) = (Health::Well, index);
+    let term = led.it.replica.status().term;
+    led.it.receive(slow, term, installed);
+    led.until("a follower does not catch up", |led| led.peers[slow].has == led.it.replica.status().last);
+    assert!(led.peers[slow].offers.iter().all(|it| *it == index), "a follower needs a second snapshot");
 }
 
 /// A leader hibernates only if all followers have its log. It wakes for all that needs it, and still leads then.
