@@ -243,6 +243,7 @@ impl Membership {
             Alarm::Spread => context.spread(),
             Alarm::ContactDown => {
                 self.members.forget_old(context);
+                self.cluster.dial_vacant_seeds(self.members.view(), context);
                 let down = self.members.down(|node| self.cluster.is_connected(node), context);
                 sync::contact_down(down, context);
             }

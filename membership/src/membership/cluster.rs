@@ -7,7 +7,7 @@
 
 mod names;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use gritmesh_runtime::admission::{Hello, Refusal};
@@ -19,6 +19,7 @@ use super::seeds::{Connectivity, Seeds};
 use crate::event::{Effect, Fatal};
 use crate::message::Member as SwimMember;
 use crate::swim::Contact;
+use crate::view::View;
 
 /// Maximum number of connected peers. It equals the maximum number of members.
 const PEERS_MAX: usize = crate::swim::MEMBERS_MAX;
@@ -149,6 +150,23 @@ impl Cluster {
         if let Some((dial, pause)) = self.seeds.next_dial(index, &mut context.rng, &connectivity) {
             context.out.extend(dial.map(|address| Effect::Dial { address }));
             context.set_alarm(pause, Alarm::Seed(index));
+        }
+    }
+
+    /// Dials the seed nodes that are down or have left. A node with an empty disk may start at such an address, and
+    /// must learn of this cluster before it founds another one. Messages for the former member do not reach it,
+    /// because it has another id. The regular dials of a seed are further apart than a founder waits.
+    pub(super) fn dial_vacant_seeds(&self, view: &View, context: &mut Context) {
+        let gone = view.members.values().filter(|member| !member.state.is_active());
+        let gone: BTreeSet<SocketAddr> = gone.map(|member| member.info.peer_address).collect();
+        if gone.is_empty() {
+            return;
+        }
+        let active = view.active().map(|(_, member)| member.info.peer_address);
+        let taken: BTreeSet<SocketAddr> =
+            active.chain(self.peers.values().map(|peer| peer.address)).collect();
+        for address in self.seeds.vacant(&taken).intersection(&gone) {
+            context.out.push(Effect::Dial { address: address.to_string() });
         }
     }
 

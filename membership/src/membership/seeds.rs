@@ -193,6 +193,22 @@ impl Seeds {
         2 * (1 + agreeing.count()) > 1 + others().count()
     }
 
+    /// The addresses of the seeds that lead to no address in `taken`. A name of many nodes is vacant only if all its
+    /// addresses are, because any of these nodes keeps the others from founding a cluster.
+    pub(super) fn vacant(&self, taken: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+        let mut vacant = BTreeSet::new();
+        for seed in self.list.iter().filter(|seed| seed.state != SeedState::Own) {
+            let addresses: BTreeSet<SocketAddr> = match &seed.kind {
+                Kind::Address(address) => BTreeSet::from([*address]),
+                Kind::Name(name) => name.addresses().collect(),
+            };
+            if addresses.is_disjoint(taken) {
+                vacant.extend(addresses);
+            }
+        }
+        vacant
+    }
+
     /// Marks an address as this node's own.
     pub(super) fn mark_own(&mut self, address: &str) {
         self.own.extend(address.parse::<SocketAddr>());

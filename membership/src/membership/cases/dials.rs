@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use gritmesh_runtime::admission::Refusal;
+use gritmesh_runtime::admission::{Hello, Refusal};
 use gritmesh_runtime::{ClusterId, Instant, LossReason, NodeInfo, Rng, Seed};
 use gritmesh_testkit::pick;
 
@@ -18,6 +18,7 @@ use crate::{Effect, Event, Fatal, MemberState, Options, Start};
 cases! {
     a_seed_that_only_resembles_the_own_address_is_still_dialled,
     an_address_is_dialled_with_growing_pauses_whenever_it_is_not_connected,
+    the_address_of_a_dead_seed_is_dialled_more_often_than_a_founder_waits,
     a_name_is_looked_up_often_without_members_or_after_a_failure_and_rarely_otherwise,
     the_addresses_of_a_name_are_dialled_unless_they_are_connected_or_long_gone,
     a_node_that_learns_its_own_address_stops_dialling_it_and_founds_if_it_is_first,
@@ -76,6 +77,27 @@ fn an_address_is_dialled_with_growing_pauses_whenever_it_is_not_connected(seed: 
         bench.lose(2);
         assert!(bench.time_until(longest, dials(&target)).is_some(), "a lost seed is not dialled");
     }
+}
+
+fn the_address_of_a_dead_seed_is_dialled_more_often_than_a_founder_waits(seed: &Seed) {
+    let (mut rng, target) = (seed.rng(), address(3));
+    let first = if rng.chance(0.5) { NAME.to_owned() } else { target.clone() };
+    let mut bench = with_seeds(seed, quiet(), Some(CLUSTER), vec![first, "all:1".to_owned()]);
+    bench.handle_tick();
+    (2..=5).for_each(|number| bench.connect(number));
+    bench.handle(Event::Resolved { name: NAME, addresses: &[info(3).peer_address] });
+    bench.handle(Event::Resolved { name: "all:1", addresses: &[info(2).peer_address, info(4).peer_address] });
+    (3..=5).for_each(|number| bench.kill(number));
+    let effects = bench.advance(Duration::from_secs(20));
+    assert!(!dials(&address(4))(&effects), "the node dials behind a name that still leads to a member");
+    assert!(!dials(&address(5))(&effects), "the node dials an address that is no seed");
+    for _ in 0..10 {
+        let took = bench.time_until(quiet().found_after / 2, dials(&target));
+        assert!(took.is_some(), "a new node at the address has time to found a cluster");
+    }
+    let replacement = Hello::new(NodeInfo { peer_address: info(3).peer_address, ..info(9) });
+    bench.handle(Event::Connected(&replacement));
+    assert!(!dials(&target)(&bench.advance(Duration::from_secs(10))), "a connected seed is dialled");
 }
 
 fn a_name_is_looked_up_often_without_members_or_after_a_failure_and_rarely_otherwise(seed: &Seed) {
