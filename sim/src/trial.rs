@@ -67,9 +67,9 @@ impl Trial {
     pub fn run(&self) {
         assert!(self.seeds > 0, "`{}` has 0 seeds, so it would test nothing: give it at least 1", self.name);
         let results = match (std::env::var_os(OPTIONS_VARIABLE), std::env::var(SEED_VARIABLE)) {
-            (Some(file), _) => self.try_all([options_in(self, Path::new(&file))]),
+            (Some(file), _) => self.try_only(OPTIONS_VARIABLE, options_in(self, Path::new(&file))),
             (None, Ok(text)) => match text.parse::<u64>() {
-                Ok(seed) => self.try_all([self.options(seed)]),
+                Ok(seed) => self.try_only(SEED_VARIABLE, self.options(seed)),
                 Err(_) => panic!("{SEED_VARIABLE} must be the number of a seed, not {text:?}"),
             },
             (None, Err(_)) => self.try_all((1..=self.seeds).map(|seed| self.options(seed))),
@@ -105,6 +105,16 @@ impl Trial {
             plan: Some(Plan::of_classes(&of_plan, of_actors(self, classes), self.nodes, duration)),
             ..RunOptions::of_seed(seed)
         }
+    }
+
+    /// Performs the only run that a variable of the environment selects. It says so, because a forgotten variable
+    /// would let tests pass that have tried almost nothing.
+    fn try_only(&self, variable: &str, options: RunOptions) -> Results {
+        let (name, seed, seeds) = (self.name, &options.seed, self.seeds);
+        print(&format!(
+            "\nnote: {variable} is set, so {name} runs only seed {seed} instead of 1 to {seeds}\n"
+        ));
+        self.try_all([options])
     }
 
     /// Performs runs in order, several at a time, until one fails.
@@ -169,7 +179,8 @@ impl Trial {
     fn command(&self) -> String {
         // The test harness leaves the crate out of the names of tests.
         let path: Vec<&str> = self.module.split("::").skip(1).chain([self.name]).collect();
-        format!("cargo test -p {} -- --exact --include-ignored {}", self.package, path.join("::"))
+        let Self { package, features, .. } = self;
+        format!("cargo test -p {package}{features} -- --exact --include-ignored {}", path.join("::"))
     }
 }
 

@@ -6,11 +6,14 @@ use crate::uses::{Noted, Use};
 
 /// Name prefixes of functions whose system calls do not affect the result of a handler: loggers read
 /// the time of day, allocators purge memory, and the panic handler prints a report.
-const HARMLESS: [&str; 9] = [
+///
+/// No prefix may match a function that calls handlers, such as `std::panicking::catch_unwind`. It would hide all uses.
+const HARMLESS: [&str; 10] = [
     "tracing_subscriber::",
     "tracing_log::",
     "env_logger::",
-    "std::panicking::",
+    "std::panicking::panic_with_hook",
+    "std::panicking::default_hook",
     "std::backtrace",
     "parking_lot_core::",
     "mi_",
@@ -31,7 +34,7 @@ pub(crate) fn name(noted: &Noted) -> Option<Use> {
         // before it belongs to the call.
         backtrace::resolve(frame.wrapping_byte_sub(1), |symbol| {
             let name = symbol.name().map(|name| name.to_string()).unwrap_or_default();
-            is_harmless |= HARMLESS.iter().any(|harmless| name.trim_start_matches('<').starts_with(harmless));
+            is_harmless |= is_harmless_function(&name);
             let file = symbol.filename().map(|file| file.to_string_lossy().into_owned());
             if let (None, Some(file)) = (&place, file)
                 && is_own(&file)
@@ -45,6 +48,10 @@ pub(crate) fn name(noted: &Noted) -> Option<Use> {
         }
     }
     Some(Use { handler: noted.handler, source: noted.source, place })
+}
+
+fn is_harmless_function(name: &str) -> bool {
+    HARMLESS.iter().any(|harmless| name.trim_start_matches('<').starts_with(harmless))
 }
 
 /// Whether a source file belongs to the user's package. The C library may have debug information when the user's code
@@ -64,6 +71,14 @@ fn shortened(file: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Only builds with full debug information have these names on their stacks. That is Cargo's default, but not
+    /// the profile of this workspace.
+    #[test]
+    fn the_report_of_a_panic_is_harmless_but_not_all_code_whose_panics_are_caught() {
+        assert!(is_harmless_function("std::panicking::panic_with_hook"));
+        assert!(!is_harmless_function("std::panicking::catch_unwind::do_call"));
+    }
 
     #[test]
     fn files_of_libraries_are_not_the_users_own() {

@@ -7,9 +7,10 @@ use crate::places;
 use crate::uses::{FRAMES_MAX, Source};
 use crate::uses::{HandlerName, Noted, Use};
 
-/// Maximum number of calls to non-deterministic functions that a thread records between two calls to
-/// [`take_uses`]. It ignores further ones, because the first ones are enough to report the mistake.
-const USES_MAX: usize = 64;
+/// Maximum number of different stacks that a thread records between two calls to [`take_uses`]. Harmless ones count
+/// too, for example one for each log line, because only `take_uses` can tell them apart. The last record says that the
+/// list is full.
+const USES_MAX: usize = 1024;
 
 thread_local! {
     /// The handler that the thread runs. The value has no destructor, so it can be read even while the thread
@@ -79,7 +80,10 @@ pub(crate) fn note(source: Source) {
             && list.len() < list.capacity()
             && !list.contains(&noted)
         {
-            list.push(noted);
+            let full =
+                Noted { handler, source: Source::Unrecorded, frames: [std::ptr::null_mut(); FRAMES_MAX] };
+            let is_last = list.len() + 1 == list.capacity();
+            list.push(if is_last { full } else { noted });
         }
     });
     HANDLER.set(Some(handler));

@@ -33,6 +33,8 @@ pub enum Source {
     Sleep,
     /// A new thread.
     Thread,
+    /// Any of them: the list of calls is full, so this call and all later ones are not recorded.
+    Unrecorded,
 }
 
 impl fmt::Display for Source {
@@ -42,6 +44,9 @@ impl fmt::Display for Source {
             Self::Randomness => "uses system randomness: use `Context::random`",
             Self::Sleep => "puts its thread to sleep: await `Context::sleep`",
             Self::Thread => "starts a thread: call another actor instead",
+            Self::Unrecorded => {
+                "and later handlers are not watched, because too many places call the system: log less"
+            }
         })
     }
 }

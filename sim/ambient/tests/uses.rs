@@ -40,6 +40,21 @@ fn a_use_names_handler_and_place() {
 }
 
 #[test]
+fn many_uses_hide_no_later_one_without_a_warning() {
+    let after = |handlers: u32| {
+        sources_of(move || {
+            for number in 0..handlers {
+                within(HandlerName { method: number.to_string().leak(), ..HANDLER }, Instant::now);
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        })
+    };
+    let sources = after(200);
+    assert!(sources.contains(&Source::Sleep) && !sources.contains(&Source::Unrecorded));
+    assert!(after(2000).contains(&Source::Unrecorded));
+}
+
+#[test]
 fn the_clock_still_tells_the_time() {
     let begun = Instant::now();
     std::thread::sleep(Duration::from_millis(20));

@@ -10,6 +10,7 @@
 //! **Deliberately absent.** Options for anything that the test itself can express: calls, invariants, faults at a
 //! given time.
 
+mod features;
 mod function;
 mod options;
 
@@ -78,6 +79,8 @@ fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
         },
         None => quote! { ::core::option::Option::None },
     };
+    let arguments: Vec<String> = std::env::args_os().filter_map(|text| text.into_string().ok()).collect();
+    let features = features::selection(&arguments);
     quote! {
         #(#attrs)*
         #[::core::prelude::v1::test]
@@ -88,6 +91,7 @@ fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
                 name: ::core::stringify!(#name),
                 module: ::core::module_path!(),
                 package: ::core::env!("CARGO_PKG_NAME"),
+                features: #features,
                 seeds: #seeds,
                 nodes: #nodes,
                 seconds: #seconds,

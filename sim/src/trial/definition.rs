@@ -14,6 +14,8 @@ pub struct Trial {
     pub module: &'static str,
     /// The name of the function's Cargo package.
     pub package: &'static str,
+    /// The arguments of Cargo that select the features of this build. A space precedes each of them.
+    pub features: &'static str,
     /// The number of clusters to try, starting with seed 1.
     pub seeds: u64,
     /// The number of nodes of each cluster.

@@ -56,6 +56,14 @@ fn a_clock_that_is_read_is_a_warning_that_names_the_handler() {
 }
 
 #[test]
+fn a_test_that_passes_says_that_the_environment_has_selected_one_seed() {
+    let output = run_alone("ambient::a_handler_looks_at_the_clock");
+    let told = String::from_utf8_lossy(&output.stderr);
+    let note = "GRITMESH_SEED is set, so a_handler_looks_at_the_clock runs only seed 3";
+    assert!(output.status.success() && told.contains(note), "{told}");
+}
+
+#[test]
 fn a_handler_that_blocks_fails_the_test_by_name_instead_of_hanging() {
     let output = run_alone("ambient::a_handler_blocks_its_thread");
     let told = String::from_utf8_lossy(&output.stdout);

@@ -128,6 +128,7 @@ fn calm(test: fn(&mut Sim)) -> Trial {
         name: "this_test",
         module: module_path!(),
         package: "this-package",
+        features: "",
         seeds: 1,
         nodes: 1,
         seconds: 5,

@@ -37,7 +37,8 @@ fn a_failing_run_is_shown_on_a_page_and_reduced_to_one_fault() {
     let smaller = failure(&[("GRITMESH_SHRINK_SECONDS", "60")]);
     assert!(smaller.contains(" to 1 faults, "), "{smaller}");
     let (_, after) = smaller.split_once("    GRITMESH_OPTIONS=").unwrap();
-    let command = " cargo test -p gritmesh-sim -- --exact --include-ignored smaller::every_node_runs\n";
+    let command =
+        " cargo test -p gritmesh-sim --features test -- --exact --include-ignored smaller::every_node_runs\n";
     let (file, _) = after.split_once(command).unwrap();
     // A path with a space needs quotes in the command.
     let copy = format!("{} copy", file.trim_matches('\''));
