@@ -245,7 +245,7 @@ pub(super) struct UpArguments {
     log_format: Option<LogFormat>,
     /// A TOML file with settings
     #[arg(long, value_name = "FILE", env = "GRITMESH_CONFIG")]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     /// Print the resulting settings, and exit
     #[arg(long)]
     pub(super) dump_config: bool,

@@ -1,5 +1,7 @@
 //! `up`: runs one node until a signal stops it.
 
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::log::{self, Log};
 use super::output::{CommandError, Output, one_line};
 use super::process::{self, SignalAction, Signals, block_on};
 use crate::builder::NodeBuilder;
-use crate::config::Settings;
+use crate::config::{ConfigError, Settings};
 use crate::node::Node;
 
 /// How often the log reports why a node is not ready yet.
@@ -25,6 +27,9 @@ pub(super) fn run(
     output: &Output,
     register: &dyn Fn(NodeBuilder) -> NodeBuilder,
 ) -> Result<(), CommandError> {
+    if let Some(path) = &arguments.config {
+        refuse_pipe(path)?;
+    }
     let layers = arguments.layers();
     let ignored = layers.ignored().join(", ");
     let settings = layers.load()?;
@@ -43,6 +48,16 @@ pub(super) fn run(
     let builder = register(NodeBuilder::new().settings(settings.clone()));
     let registered = builder.current().clone();
     block_on(serve(builder, output, Reloading { arguments, settings, registered, log }))
+}
+
+/// A node reads its file of settings more than once: for the format of its log, for its start, and for each reload. A
+/// pipe would be empty the second time, and the node would silently use the defaults.
+fn refuse_pipe(path: &Path) -> Result<(), ConfigError> {
+    if std::fs::metadata(path).is_ok_and(|metadata| metadata.file_type().is_fifo()) {
+        let source = std::io::Error::other("it is a pipe, which can be read only once; use a regular file");
+        return Err(ConfigError::Read { path: path.to_owned(), source });
+    }
+    Ok(())
 }
 
 async fn serve(
@@ -218,6 +233,24 @@ mod tests {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
         answer.starts_with("HTTP/1.1 401")
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_a_node_refuses_a_pipe_as_its_file_of_settings() {
+        use std::os::fd::AsRawFd;
+
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(writer);
+        let path = format!("/dev/fd/{}", reader.as_raw_fd());
+        let words = ["gritmesh", "up", "--dump-config", "--config", path.as_str()];
+        let verb = Cli::try_parse_from(words).unwrap().verb;
+        let output = Output::new(verb.format(), verb.log_format());
+        let Verb::Up(arguments) = verb else { panic!("the command is `up`") };
+        let refused = run(&arguments, &output, &|builder| builder);
+        assert!(matches!(refused, Err(CommandError::Setting(reason)) if reason.contains("a pipe")));
+        // `config check` only loads the layers.
+        crate::config::Layers::new().file(Some(Path::new(&path))).load().unwrap();
     }
 
     #[tokio::test(flavor = "multi_thread")]
