@@ -7,7 +7,7 @@
 //! has opened the volume to a group. So each start removes the permissions of other users from all files that a node
 //! writes. If a file belongs to another user, the start fails, and the error names the command that solves the problem.
 //! Only the directory itself may belong to another user, like the root of a mounted volume. The permissions of its
-//! content protect the data in this case.
+//! content protect the data in this case. The cache of compiled modules may be a volume of its own, so it never prevents a start.
 //!
 //! **Deliberately absent.** Files that the node has not written, and the targets of symbolic links.
 
@@ -16,11 +16,12 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use crate::layout::IDENTITY;
+use crate::layout::{IDENTITY, MODULES};
 use crate::open_error::OpenError;
 
 /// The permission bits of the file's group and of all other users. The node removes them.
 const OTHERS: u32 = 0o077;
+const OTHERS_WRITE: u32 = 0o022;
 const DIRECTORY_MODE: u32 = 0o700;
 
 /// Creates a directory and its missing parents.
@@ -40,11 +41,24 @@ pub(crate) fn restrict(directory: &Path, database: &Path) -> Result<(), OpenErro
         tightened += revoke_or_fail(path)?;
     }
     tightened += restrict_content(database)?;
+    tightened += u64::from(close_modules(&directory.join(MODULES)));
     if was_open && tightened > 1 {
         let path = directory.display();
         tracing::warn!(%path, tightened, "other users could read the data directory: their permissions have been removed");
     }
     Ok(())
+}
+
+/// Closes the folder of compiled modules, because a user who can write one can run any code as the node. Returns
+/// whether it was open.
+fn close_modules(path: &Path) -> bool {
+    let Ok(found) = fs::metadata(path) else { return false };
+    let is_closed = !path.is_symlink() && revoke(path).unwrap_or(false);
+    if !is_closed && found.permissions().mode() & OTHERS_WRITE != 0 {
+        let path = path.display();
+        tracing::warn!(%path, "other users can replace compiled modules: give the folder to the node's user alone");
+    }
+    is_closed
 }
 
 /// Removes all permissions of other users from the content of a directory, including subdirectories.
@@ -116,5 +130,22 @@ mod tests {
         assert_eq!([mode(&data), mode(&database), mode(&outside)], [0o2700, 0o2700, 0o644]);
         fs::remove_file(data.join("identity.key")).unwrap();
         restrict(&data, &database).unwrap();
+    }
+
+    #[test]
+    fn the_folder_of_compiled_modules_is_closed_unless_it_is_a_link() {
+        let folder = tempfile::tempdir().unwrap();
+        let (data, database) = (folder.path(), folder.path().join("database"));
+        let (modules, shared) = (data.join(MODULES), data.join("shared"));
+        for path in [&database, &modules, &shared] {
+            create_directory(path).unwrap();
+            fs::set_permissions(path, Permissions::from_mode(0o770)).unwrap();
+        }
+        restrict(data, &database).unwrap();
+        assert_eq!(mode(&modules), 0o700);
+        fs::remove_dir(&modules).unwrap();
+        std::os::unix::fs::symlink(&shared, &modules).unwrap();
+        restrict(data, &database).unwrap();
+        assert_eq!(mode(&shared), 0o770);
     }
 }

@@ -15,6 +15,10 @@ const CHECKSUM_BYTES: usize = 32;
 /// largest ones. A module that was removed is compiled again when it is needed.
 const STORED_BYTES_MAX: u64 = 1 << 30;
 
+/// The space that must stay free after a module is stored. The cache shares its disk with the database, which refuses
+/// changes below 128 MiB and needs that reserve to free space. The rest is a margin for other writes at the same time.
+const KEPT_FREE_BYTES: u64 = 256 << 20;
+
 /// A folder of modules that were compiled with the same compiler, target and instruction prices.
 pub(crate) struct ModuleCache {
     folder: PathBuf,
@@ -59,7 +63,8 @@ impl ModuleCache {
     pub(crate) fn store(&self, hash: &blake3::Hash, module: &Module) {
         let path = self.path(hash);
         let stored = module.serialize().map_err(|error| error.to_string());
-        let stored = stored.and_then(|code| write(&path, &code).map_err(|error| error.to_string()));
+        let stored =
+            stored.and_then(|code| write(&path, &code, KEPT_FREE_BYTES).map_err(|error| error.to_string()));
         if let Err(reason) = stored {
             tracing::warn!(path = %path.display(), reason, "a compiled module cannot be stored");
         }
@@ -74,15 +79,29 @@ impl ModuleCache {
     }
 }
 
-/// Writes a file so that no reader sees an incomplete one.
-fn write(path: &Path, code: &[u8]) -> io::Result<()> {
+/// Writes a file so that no reader sees an incomplete one. Fails if less than `kept_free` bytes would stay free.
+fn write(path: &Path, code: &[u8], kept_free: u64) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
+        if free_bytes(folder).is_some_and(|free| free.saturating_sub(code.len() as u64) < kept_free) {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
+        }
     }
     let unfinished = path.with_extension(format!("{}.part", std::process::id()));
     let checksum = blake3::hash(code);
     let written = fs::write(&unfinished, [&checksum.as_bytes()[..], code].concat());
     written.and_then(|()| fs::rename(&unfinished, path)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
+}
+
+/// The free space on the file system of `folder`, if it is known.
+#[cfg(target_os = "linux")]
+fn free_bytes(folder: &Path) -> Option<u64> {
+    rustix::fs::statvfs(folder).ok().map(|found| found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn free_bytes(_: &Path) -> Option<u64> {
+    None
 }
 
 /// Sets the modification time of a module's file to now. Eviction treats this time as the time of last use.
@@ -125,11 +144,20 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(target_os = "linux")]
+    fn a_module_does_not_take_the_reserve_of_the_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let refused = write(&folder.path().join("a"), &[0; 68], u64::MAX).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    #[test]
     fn the_modules_that_were_not_used_for_the_longest_time_are_removed() {
         let all = tempfile::tempdir().unwrap();
         let paths = ["old/a", "old/b", "new/c"].map(|name| all.path().join(name));
         for (path, age_s) in paths.iter().zip([30, 20, 10]) {
-            write(path, &[0; 68]).unwrap();
+            write(path, &[0; 68], 0).unwrap();
             let file = fs::File::options().append(true).open(path).unwrap();
             file.set_modified(SystemTime::now() - Duration::from_secs(age_s)).unwrap();
         }
