@@ -31,7 +31,7 @@ const LIGHT_CHECKS: u32 = 3;
 
 /// With this many files in level 0, a table's compactions lag behind. Early flushes then stop, because they would slow
 /// down all writes.
-const LAGGING_FILES: u64 = 8;
+pub(crate) const LAGGING_FILES: u64 = 8;
 
 /// Checks the size of the write-ahead log from time to time, and flushes the tables if the log is too large.
 pub(crate) struct Journal {

@@ -21,7 +21,7 @@ use gritmesh_runtime::{AccessPattern, DiskSpace, Table};
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{DB, FlushOptions};
 
-use crate::journal::Journal;
+use crate::journal::{Journal, LAGGING_FILES};
 use crate::options::BLOB_FILE_BYTES;
 use crate::snapshot::{SEPARATE_BYTES, family};
 use crate::space::{Space, WriteKind};
@@ -120,8 +120,13 @@ impl Shared {
 }
 
 /// Begins to flush a table if it has many deletions, or if it has any and the disk is full. Does nothing if the flush
-/// needs more free space than removals may use.
+/// needs more free space than removals may use, or if the table's compactions lag behind.
 fn flush_deletions(database: &DB, table: Table, space: &Space) {
+    // Before a flush that would slow down writes, RocksDB waits for a compaction. If that does not fit on the disk, the
+    // wait has no end, and the disk cannot be closed.
+    if property(database, table, "rocksdb.num-files-at-level0") >= LAGGING_FILES {
+        return;
+    }
     let deletions = property(database, table, "rocksdb.num-deletes-active-mem-table");
     let are_many = deletions * FLUSHED_PART >= property(database, table, "rocksdb.estimate-num-keys");
     let is_due = deletions > 0 && (are_many || space.with_usual_reserve().is_full());
@@ -182,7 +187,11 @@ impl BlobFiles {
 
 #[cfg(test)]
 mod tests {
+    use gritmesh_runtime::disk_conformance::tables;
+
     use super::*;
+    use crate::budget::Options;
+    use crate::open::open;
 
     /// How many of 1,000 files are copied at a time, with a reserve of 128 MiB.
     fn copied(garbage_percent: u64, is_copying: bool, free_mib: u64) -> u64 {
@@ -190,6 +199,23 @@ mod tests {
         let files = BlobFiles { count: 1_000, bytes, garbage_bytes: bytes / 100 * garbage_percent };
         let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: 128 << 20 };
         files.share_to_copy(is_copying, space).map_or(0, |share| (share * 1_000.0) as u64)
+    }
+
+    #[test]
+    fn deletions_are_not_flushed_while_compactions_lag_behind() {
+        let folder = tempfile::tempdir().unwrap();
+        let opened = open(&folder.path().join("data"), &tables::ALL, &Options::default()).unwrap();
+        let (database, space) = (&*opened.database, Space::new(&opened.path, 0));
+        let rows = family(database, tables::OTHER);
+        database.set_options_cf(rows, &[("disable_auto_compactions", "true")]).unwrap();
+        for files in 0..=LAGGING_FILES {
+            database.put_cf(rows, b"kept", b"value").unwrap();
+            database.delete_cf(rows, b"deleted").unwrap();
+            flush_deletions(database, tables::OTHER, &space);
+            let left = property(database, tables::OTHER, "rocksdb.num-deletes-active-mem-table");
+            assert_eq!(left, u64::from(files == LAGGING_FILES), "with {files} files in level 0");
+            database.flush_cf(rows).unwrap();
+        }
     }
 
     #[test]
