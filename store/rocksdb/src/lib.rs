@@ -45,6 +45,7 @@ mod reclaimer;
 mod snapshot;
 mod space;
 mod stall;
+mod starts;
 mod synced;
 mod writer;
 

@@ -14,7 +14,7 @@ use crate::open_error::OpenError;
 use crate::space::{WriteKind, free_bytes};
 use crate::synced::{SYNCED, SyncedNumber};
 use crate::writer::add;
-use crate::{directory, ingest, options, permissions, snapshot};
+use crate::{directory, ingest, options, permissions, snapshot, starts};
 
 /// An open database in the current format.
 pub(crate) struct Opened {
@@ -37,6 +37,8 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
     if lacks_space && !exists {
         return Err(OpenError::full(directory, needed));
     }
+    // This check comes first, because RocksDB deletes the files that its manifest does not name.
+    let last_start = starts::last(directory, &path)?;
     if exists {
         check_tables(directory, &path, tables)?;
     }
@@ -51,6 +53,7 @@ pub(crate) fn open(directory: &Path, tables: &[Table], wanted: &Options) -> Resu
             OpenError::of_database(directory, &error)
         }
     })?;
+    starts::count(&path, last_start);
     let synced = SyncedNumber::open(&path).map_err(|source| OpenError::directory(&path, source))?;
     if !exists {
         // The file with the number of the last synced change may be left from a deleted database, so the

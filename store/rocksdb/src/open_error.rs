@@ -102,6 +102,16 @@ pub enum OpenError {
         /// The file with the number of the last synced change.
         synced: PathBuf,
     },
+    /// The directory has files of two states of its database.
+    #[error(
+        "the data directory {} mixes the files of a backup with those of another time: move it away, and restore the \
+         backup into an empty directory",
+        directory.display()
+    )]
+    Mixed {
+        /// The configured data directory.
+        directory: PathBuf,
+    },
     /// A file of the previous release is damaged.
     #[error(
         "{} is damaged: start with an empty directory; restore a backup only if this is the only node, or together with \

@@ -72,6 +72,27 @@ fn write_numbered(disk: &RocksDisk, numbers: std::ops::Range<u8>, sync: bool) {
     }
 }
 
+#[test]
+fn a_backup_that_is_copied_over_a_later_state_is_refused() {
+    let copy = |from: &Path, to: &Path| {
+        fs::create_dir_all(to.join("database")).unwrap();
+        let files = fs::read_dir(from.join("database")).unwrap().map(|entry| entry.unwrap());
+        for file in files.filter(|file| file.path().is_file()) {
+            fs::copy(file.path(), to.join("database").join(file.file_name())).unwrap();
+        }
+    };
+    let (folder, backup) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    write_numbered(&open(folder.path()), 0..1, true);
+    copy(folder.path(), backup.path());
+    write_numbered(&open(folder.path()), 1..2, true);
+    write_numbered(&open(folder.path()), 2..3, true);
+    copy(backup.path(), folder.path());
+    let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL).unwrap_err();
+    assert!(matches!(error, OpenError::Mixed { .. }), "{error:?}");
+    let restored = open(backup.path()).scan(tables::KEYED, &[]..&[0xff], usize::MAX).unwrap();
+    assert_eq!(restored.len(), 1, "the backup alone is intact");
+}
+
 /// The files of the write-ahead log.
 fn journals(data: &Path) -> impl Iterator<Item = PathBuf> {
     let files = fs::read_dir(data.join("database")).unwrap().map(|entry| entry.unwrap().path());
