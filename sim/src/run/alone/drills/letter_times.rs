@@ -92,5 +92,9 @@ fn refuse_while_behind(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(),
     offices.call(&to, "file_later", encoded(&("form",)))?;
     let letters = offices.await_letters(&to, 3)?;
     offices.sim.advance(KEPT * 3 / 4);
-    same("the letters that were made while the clock was behind", &offices.letters(&to)?, &letters)
+    same("the letters that were made while the clock was behind", &offices.letters(&to)?, &letters)?;
+    // A letter with the wrong time looks old only when the wall clock is right again.
+    offices.sim.world_mut().jump_wall_clock(NodeIndex(0), -jump_ms);
+    offices.sim.advance(KEPT / 2);
+    same("these letters after the clock was set right", &offices.letters(&to)?, &letters)
 }
