@@ -38,13 +38,11 @@ impl Legacy {
     /// Removes the files of the previous release. The records with their contents must already be durable. If
     /// a crash restores a file, the next start removes it.
     pub(crate) fn remove_all(directory: &Path) -> Result<(), OpenError> {
-        for (name, _) in FILES {
+        for (name, bytes) in FILES {
             let path = directory.join(name);
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(OpenError::directory(&path, error));
-                }
-                _ => {}
+            // This runs at every start, and an operator may keep a file or folder of the same name here.
+            if fs::metadata(&path).is_ok_and(|found| found.is_file() && found.len() == bytes as u64) {
+                fs::remove_file(&path).map_err(|error| OpenError::directory(&path, error))?;
             }
         }
         Ok(())

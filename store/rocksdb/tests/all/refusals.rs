@@ -220,6 +220,16 @@ fn files_of_the_previous_version_become_records() {
 }
 
 #[test]
+fn other_files_with_the_names_of_the_previous_version_stay() {
+    let folder = tempfile::tempdir().unwrap();
+    open(folder.path()).close();
+    fs::write(folder.path().join("cluster"), "the notes of an operator").unwrap();
+    fs::create_dir(folder.path().join("incarnation")).unwrap();
+    open(folder.path()).close();
+    assert_eq!(names(folder.path()), ["cluster", "database", "incarnation"]);
+}
+
+#[test]
 fn damaged_files_of_the_previous_version_are_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("cluster"), [7; 16]).unwrap();
