@@ -73,7 +73,7 @@ impl ActivationInfo {
     }
 
     /// The failure of a call that finds the mailbox full.
-    pub(crate) fn overloaded(&self, capacity: usize, bytes: u64) -> Failure {
+    pub(crate) fn overloaded(&self, capacity: usize, bytes: u32) -> Failure {
         /// The time after which a refused caller may try again. With fast handlers, a full mailbox is empty
         /// by then. With slow handlers, the caller is refused again, and should wait longer each time.
         const RETRY_AFTER_MS: u32 = 50;

@@ -28,13 +28,14 @@ pub(crate) trait Queued {
 pub(crate) struct Mailbox<S, J: ?Sized> {
     phase: Phase<S>,
     queue: Jobs<J>,
-    /// The size of the encoded arguments of all queued jobs.
-    queued_bytes: u64,
+    /// The size of the encoded arguments of all queued jobs. It saturates at 4 GiB, far above its limit. The counters
+    /// are narrow, because one more word moves every activation into the allocator's next size class.
+    queued_bytes: u32,
     last_used_s: u32,
     /// The number of calls that found the actor idle since the node last read this counter.
     direct_calls: u32,
     /// The number of queries that began while a handler waited, and that now wait in their own tasks.
-    waiting_queries: u32,
+    waiting_queries: u16,
     /// Whether the activation closes as soon as the current turn has ended.
     closing: bool,
     /// Whether the state was rolled back. Such a state is dropped without `deactivate`.
@@ -106,7 +107,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
     /// can run while the turn waits, or the job's deadline is earlier than the task's next check.
     pub(crate) fn push(&mut self, job: Box<J>) -> Option<Waker> {
         let (deadline, is_query) = (job.header().deadline, job.is_query());
-        self.queued_bytes += bytes_of(&*job);
+        self.queued_bytes = self.queued_bytes.saturating_add(job.header().argument_bytes);
         self.queue.push_back(job);
         let (alarm, waker) = self.alarm.as_mut().filter(|(alarm, _)| deadline < *alarm || is_query)?;
         *alarm = deadline.min(*alarm);
@@ -120,7 +121,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
 
     /// Whether queries may run while the current turn waits. They may not after a rollback, because another node may
     /// have made newer steps. They also may not if `waiting_max` queries already wait in their own tasks.
-    pub(crate) fn may_run_queries(&self, waiting_max: u32) -> bool {
+    pub(crate) fn may_run_queries(&self, waiting_max: u16) -> bool {
         !self.rolled_back && self.waiting_queries < waiting_max
     }
 
@@ -128,7 +129,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
     pub(crate) fn take_query(&mut self, is_allowed: impl Fn(&Header) -> bool) -> Option<Box<J>> {
         let at = self.queue.iter().position(|job| job.is_query() && is_allowed(job.header()))?;
         let job = self.queue.remove(at)?;
-        self.queued_bytes -= bytes_of(&*job);
+        self.release_bytes(&job);
         Some(job)
     }
 
@@ -148,7 +149,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
     /// Removes and returns the next job. Called between turns, when no deadline check is scheduled.
     pub(crate) fn pop(&mut self) -> Option<Box<J>> {
         let job = self.queue.pop_front()?;
-        self.queued_bytes -= bytes_of(&*job);
+        self.release_bytes(&job);
         Some(job)
     }
 
@@ -214,8 +215,14 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         let (late, kept): (Jobs<J>, Jobs<J>) =
             queue.into_iter().partition(|job| job.header().deadline <= now);
         self.queue = kept;
-        self.queued_bytes -= late.iter().map(|job| bytes_of(&**job)).sum::<u64>();
+        for job in &late {
+            self.release_bytes(job);
+        }
         late
+    }
+
+    fn release_bytes(&mut self, job: &J) {
+        self.queued_bytes = self.queued_bytes.saturating_sub(job.header().argument_bytes);
     }
 
     /// Cancels the next check of deadlines. Returns the waker of the task whose turn waits, if there is one.
@@ -267,7 +274,7 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         self.queue.len()
     }
 
-    pub(crate) const fn queued_bytes(&self) -> u64 {
+    pub(crate) const fn queued_bytes(&self) -> u32 {
         self.queued_bytes
     }
 
@@ -285,8 +292,4 @@ impl<S, J: Queued + ?Sized> Mailbox<S, J> {
         let outstanding = self.commits.as_ref().map_or(0, |commits| commits.outstanding());
         ActivationStatus { phase, queued: self.queue.len(), outstanding, last_used_s: self.last_used_s }
     }
-}
-
-fn bytes_of<J: Queued + ?Sized>(job: &J) -> u64 {
-    u64::from(job.header().argument_bytes)
 }

@@ -20,14 +20,14 @@ limits! {
         /// Maximum number of queries of one actor that wait, for example for another actor, while other handlers
         /// of the actor run. Each such query has its own copy of the plain fields, of up to 1 MiB. When the limit
         /// is reached, further queries do not run while a handler waits.
-        waiting_queries: u32 = 16, small ["0", "1"];
+        waiting_queries: u16 = 16, small ["0", "1"];
         /// Upper limit for the mailbox capacity of every actor type. The default has no effect, so in production only
         /// the capacity of each type applies.
         mailbox: usize = usize::MAX, small ["1", "4"];
         /// A mailbox is full while its encoded arguments have more bytes than this. So it exceeds the limit by at most
         /// one message, and a message of any size fits into an empty mailbox. The default is four times what one shard
         /// delivers at once. With the capacity alone, one slow actor could hold gigabytes.
-        mailbox_bytes: u64 = 64 << 20, small ["0", "2000"];
+        mailbox_bytes: u32 = 64 << 20, small ["0", "2000"];
         /// Upper limit for the time that an idle actor of any type stays in memory. The default, `u32::MAX` seconds,
         /// has no effect, so in production only the idle time of each type applies.
         idle_after: Duration = Duration::from_secs(u32::MAX as u64), small ["0s"];

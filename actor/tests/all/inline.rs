@@ -124,3 +124,10 @@ fn an_idle_actor_is_small() {
     let bytes = size_of::<Activation<Probe>>() + COUNTS + ADDRESS + COUNTS + PLACE + 3 * 16;
     assert!(bytes <= 512, "{bytes}");
 }
+
+#[test]
+fn an_activation_stays_in_its_size_class() {
+    // The allocator of the stock binary rounds a block of 193 bytes up to 224.
+    let bytes = size_of::<Activation<Probe>>() + 2 * size_of::<usize>();
+    assert!(bytes <= 192, "{bytes}");
+}

@@ -68,7 +68,7 @@ impl Desk {
 }
 
 /// A host whose actors have at most this number of waiting queries each.
-fn world(waiting_queries: u32) -> (World, Arc<LocalHost>) {
+fn world(waiting_queries: u16) -> (World, Arc<LocalHost>) {
     world_with(ActorLimits { waiting_queries, ..ActorLimits::PRODUCTION })
 }
 

@@ -44,7 +44,7 @@ pub(super) struct ActorModel {
     pub(super) broken: Vec<u64>,
     pub(super) life: Life,
     /// The number of running queries. They may outlive their activation.
-    queries: u32,
+    queries: u16,
 }
 
 /// A step, or a wait for the steps before it.

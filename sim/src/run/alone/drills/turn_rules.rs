@@ -16,7 +16,7 @@ use super::worker_cluster::{SECOND, WorkerCluster, address};
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
     let mut options = NodeOptions { shards: 3, ..NodeOptions::default() };
-    options.limits.actor.waiting_queries = 2 + rng.below(3) as u32;
+    options.limits.actor.waiting_queries = 2 + rng.below(3) as u16;
     options.limits.actor.outstanding = [1, 3, 1_000][rng.below(3) as usize];
     let mut cluster = WorkerCluster::start(seed, rng, 3, options);
     exceed_limit(&mut cluster);
