@@ -502,6 +502,12 @@ fn the_last_transfer_waits_for_the_end_of_a_stall() {
     assert_eq!(play(12_076_890_906_924_037_746), Ok(()));
 }
 
+/// Regression test for a bug in the simulation: with this seed, a snapshot had a batch but lacked earlier ones.
+#[test]
+fn a_snapshot_just_after_a_stall_has_all_earlier_batches() {
+    assert_eq!(play(10_130_719_459_701_879_592), Ok(()));
+}
+
 /// When another replica reports a removal, the removed replica also learns which entry proves it. The removed
 /// replica can pass this entry on to a candidate, even if the reporting replica has lost its records since.
 #[test]

@@ -100,10 +100,12 @@ impl World {
         self.pump(at, Vec::new());
     }
 
-    /// The content of the disk: all completed batches, whether or not they are synced.
+    /// The content of the disk: all completed batches, whether or not they are synced. A disk completes batches in
+    /// order, but a stall that ends early lets the report of a later batch overtake those of earlier ones.
     pub(in crate::replica) fn image(&self, at: usize) -> MemoryDisk {
-        let image = self.nodes[at].durable.copy();
-        self.nodes[at].written.iter().filter(|it| it.done).for_each(|it| image.apply(&it.changes));
+        let (image, written) = (self.nodes[at].durable.copy(), &self.nodes[at].written);
+        let completed = written.iter().rposition(|it| it.done).map_or(0, |last| last + 1);
+        written.iter().take(completed).for_each(|it| image.apply(&it.changes));
         image
     }
 
