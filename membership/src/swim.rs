@@ -15,7 +15,7 @@ use crate::options::Options;
 
 pub use codec::{BROADCAST_BYTES_MAX, BROADCAST_KEYS_MAX, MEMBERS_MAX};
 pub(crate) use codec::{Broadcasts, Shared, SwimCodec, encode_broadcast};
-pub(crate) use evidence::{Contact, RENEWALS_JUMP_MAX};
+pub(crate) use evidence::RENEWALS_JUMP_MAX;
 
 pub(crate) type SwimTimer = Timer<Identity>;
 

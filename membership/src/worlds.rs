@@ -151,9 +151,7 @@ impl Life {
             }
             7 => self.is_partitioned(),
             8 => self.all_stop(number),
-            // Test false reports only in small clusters. In a larger cluster, a healthy member can be silent for so
-            // long that others believe a false report of its death.
-            9 if self.size < 7 => self.is_falsely_reported(number),
+            9 => self.is_falsely_reported(number),
             _ => self.pair_is_cut(number),
         }
         self.agree();
@@ -386,6 +384,11 @@ mod tests {
     #[test]
     fn a_node_is_falsely_reported_in_a_new_cluster() {
         super::play_single_faults(8_001_045_559_667_164_563);
+    }
+
+    #[test]
+    fn a_node_is_falsely_reported_after_a_long_pause_between_probes() {
+        super::play_single_faults(9_112_013_955_865_458_610);
     }
 
     #[test]

@@ -18,7 +18,6 @@ use super::context::Context;
 use super::seeds::{Connectivity, Seeds};
 use crate::event::{Effect, Fatal};
 use crate::message::Member as SwimMember;
-use crate::swim::Contact;
 use crate::view::View;
 
 /// Maximum number of connected peers. It equals the maximum number of members.
@@ -190,8 +189,7 @@ impl Cluster {
             served: None,
         };
         self.peers.insert(node, peer);
-        let contact = Contact { incarnation: hello.info.incarnation, heard: context.now };
-        context.swim.shared().lock().evidence.handle_connected(node, contact);
+        context.swim.shared().lock().evidence.handle_connected(node, hello.info.incarnation);
         true
     }
 

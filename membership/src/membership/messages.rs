@@ -33,12 +33,7 @@ impl Membership {
             context.counters.malformed += 1;
             return;
         };
-        {
-            let mut shared = context.swim.shared().lock();
-            shared.sender = from;
-            let now = context.now;
-            shared.evidence.contacts.entry(from).and_modify(|contact| contact.heard = now);
-        }
+        context.swim.shared().lock().sender = from;
         self.verifications.handle_message(from);
         if let Message::Introduce { cluster, asks, member } = message {
             self.handle_introduce(from, cluster, member);

@@ -8,7 +8,7 @@
 //!
 //! * a later incarnation is rejected, because a restart would have ended the connection;
 //! * a death or a leave is only a claim. This node asks the member, and believes the claim if there is no
-//!   answer.
+//!   answer. It asks even if the member has long been silent: healthy members exchange probes only now and then.
 //!
 //! Reports about other members are believed, but these members are *unverified*: this node dials them, and
 //! suspects those that do not answer. The number of unverified members is limited, and they are forgotten
@@ -19,10 +19,9 @@
 //! far. The node can always exceed the reported number, because all nodes reject reports with very many renewals.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use foca::{Identity as _, State};
-use gritmesh_runtime::{Incarnation, Instant, NodeId};
+use gritmesh_runtime::{Incarnation, NodeId};
 
 use super::codec::{MEMBERS_MAX, SharedState};
 use crate::identity::Identity;
@@ -32,25 +31,13 @@ use crate::message::{Member, is_active};
 /// process). The first report about an unknown member may exceed it. The member's own report corrects that later.
 pub(crate) const RENEWALS_JUMP_MAX: u32 = 1 << 12;
 
-/// If a member has been silent for this long, a report that it is dead is believed immediately.
-const SILENCE: Duration = Duration::from_millis(1200);
-
 /// Maximum number of reports that wait here until the membership machine handles them. One packet contains far fewer.
 const NOTED_MAX: usize = 2048;
 
-/// A connected peer.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Contact {
-    /// The incarnation of the peer's process.
-    pub(crate) incarnation: Incarnation,
-    /// When the peer last sent a message.
-    pub(crate) heard: Instant,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
-    /// Connected peers.
-    pub(crate) contacts: BTreeMap<NodeId, Contact>,
+    /// Connected peers, with the incarnations of their processes.
+    pub(crate) contacts: BTreeMap<NodeId, Incarnation>,
     /// Members whose current incarnation is known only from reports.
     pub(crate) unverified: BTreeMap<NodeId, Incarnation>,
     /// Members that became unverified since the last check.
@@ -75,7 +62,7 @@ impl Evidence {
     pub(crate) fn handle_record(&mut self, node: NodeId, believed: Incarnation, before: Option<Incarnation>) {
         let is_new = before != Some(believed);
         let is_unverified = match self.contacts.get(&node) {
-            Some(contact) => contact.incarnation != believed,
+            Some(connected) => *connected != believed,
             None => is_new || self.is_unverified(node, believed),
         };
         if is_unverified {
@@ -92,9 +79,9 @@ impl Evidence {
     }
 
     /// Handles a new connection, which proves the incarnation of the peer.
-    pub(crate) fn handle_connected(&mut self, node: NodeId, contact: Contact) {
-        self.contacts.insert(node, contact);
-        if self.is_unverified(node, contact.incarnation) {
+    pub(crate) fn handle_connected(&mut self, node: NodeId, incarnation: Incarnation) {
+        self.contacts.insert(node, incarnation);
+        if self.is_unverified(node, incarnation) {
             self.unverified.remove(&node);
         }
     }
@@ -121,23 +108,19 @@ impl SharedState {
             return if gone || is_doubtful || !self.is_acceptable(&member) { None } else { Some(member) };
         };
         let (is, was) = (member.id(), known.id());
-        let alive = self.evidence.contacts.get(&node).filter(|_| known.state() == State::Alive);
+        let is_claim = gone && known.state() == State::Alive && self.evidence.contacts.contains_key(&node);
         if is == was || was.win_addr_conflict(is) {
-            let lives = gone && is == was && alive.is_some_and(|contact| self.now - contact.heard < SILENCE);
-            return if lives { self.claim(member) } else { Some(member) };
+            return if is_claim && is == was { self.claim(member) } else { Some(member) };
         }
         let (ours, theirs) = (was.info().incarnation, is.info().incarnation);
         if theirs > ours {
-            let met = self.evidence.contacts.get(&node).is_some_and(|contact| contact.incarnation < theirs);
+            let met = self.evidence.contacts.get(&node).is_some_and(|connected| *connected < theirs);
             return if met || !self.is_acceptable(&member) { None } else { Some(member) };
         }
         if is.renewals() > was.renewals().saturating_add(RENEWALS_JUMP_MAX) {
             return None;
         }
-        match gone && alive.is_some_and(|contact| self.now - contact.heard < SILENCE) {
-            true => self.claim(member),
-            false => Some(member),
-        }
+        if is_claim { self.claim(member) } else { Some(member) }
     }
 
     /// Whether a peer's report about itself is plausible. It must contain the incarnation that the connection
@@ -146,7 +129,7 @@ impl SharedState {
         let node = claimed.node_id();
         let start = claimed.info().incarnation;
         let known = self.known.get(&node).map(Member::id).filter(|known| known.info().incarnation == start);
-        self.evidence.contacts.get(&node).is_none_or(|contact| contact.incarnation == start)
+        self.evidence.contacts.get(&node).is_none_or(|connected| *connected == start)
             && known
                 .is_none_or(|known| claimed.renewals() <= known.renewals().saturating_add(RENEWALS_JUMP_MAX))
     }
@@ -155,8 +138,7 @@ impl SharedState {
     /// member is recorded as unverified. If there is no room for that record, the identity is rejected.
     fn is_acceptable(&mut self, member: &Member) -> bool {
         let (node, incarnation) = (member.id().node_id(), member.id().info().incarnation);
-        let contact = self.evidence.contacts.get(&node);
-        if contact.is_some_and(|contact| contact.incarnation == incarnation) {
+        if self.evidence.contacts.get(&node) == Some(&incarnation) {
             return true;
         }
         let is_new = !self.evidence.unverified.contains_key(&node);

@@ -25,7 +25,7 @@ cases! {
     a_suspect_that_another_member_has_heard_from_gets_the_full_time_again,
     peers_are_asked_twice_for_a_refutation_before_a_death_in_a_list_is_believed,
     a_list_ends_the_suspicion_only_of_a_member_that_was_never_met,
-    the_death_of_a_connected_member_is_believed_at_once_only_after_a_long_silence,
+    a_connected_member_may_answer_a_report_of_its_death_even_after_a_long_silence,
 }
 
 /// A node that probes its members, which answer unless they are silent.
@@ -327,7 +327,7 @@ fn a_list_ends_the_suspicion_only_of_a_member_that_was_never_met(seed: &Seed) {
     assert_eq!(bench.state(9), Some(if is_met { MemberState::Unreachable } else { MemberState::Down }));
 }
 
-fn the_death_of_a_connected_member_is_believed_at_once_only_after_a_long_silence(seed: &Seed) {
+fn a_connected_member_may_answer_a_report_of_its_death_even_after_a_long_silence(seed: &Seed) {
     let (mut rng, mut bench) = (seed.rng(), Bench::without_probes(seed, 2));
     bench.advance(millis(rng.below(5_000)));
     bench.receive(3, &Message::TypesRequest);
@@ -336,7 +336,7 @@ fn the_death_of_a_connected_member_is_believed_at_once_only_after_a_long_silence
     let identity = Identity::new(info(3));
     let last = if rng.chance(0.5) { identity.leaving() } else { identity };
     bench.receive(2, &observation(SwimMember::down(last)));
-    assert_eq!(bench.seen(3).state.is_active(), silence < 1_200, "after a silence of {silence} ms");
+    assert!(bench.seen(3).state.is_active(), "after a silence of {silence} ms");
     // Further reports must not prolong the time to answer.
     for _ in 0..3 {
         bench.receive(2, &observation(SwimMember::down(Identity::new(info(3)).leaving())));

@@ -260,7 +260,6 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/membership/sync.rs", "SETTLING"),
             ("membership/src/membership/members/type_lists.rs", "RETRY"),
             ("membership/src/membership/members/types.rs", "PATIENCE"),
-            ("membership/src/swim/evidence.rs", "SILENCE"),
             ("node/core/src/node/leaving.rs", "CHECK_EVERY"),
             ("node/core/src/node/leaving.rs", "CHECK_EMPTY_EVERY"),
             ("node/core/src/node/leaving.rs", "QUIET_TIME"),
