@@ -188,12 +188,18 @@ impl PendingReminder {
     /// Whether the leader stops retrying a message from outside after this failure. It stops if the key
     /// belongs to another message, or if the message has been due for more than a week. It never stops after
     /// `ActorError`, because the method's retry policy has already chosen to retry. It never stops after
-    /// `Unknown` either, because only another attempt can tell whether the message has run.
+    /// `Unknown` either, because only another attempt can tell whether the message has run. Nor does it stop after a
+    /// passing trouble of the cluster: after a long outage or a jump of the clock, that may be the first attempt.
     pub fn is_given_up_after(&self, code: FailureCode, now_unix_ms: u64) -> bool {
         let waited_ms = u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms));
         match code {
             FailureCode::KeyReused => true,
-            FailureCode::ActorError | FailureCode::Unknown => false,
+            FailureCode::ActorError
+            | FailureCode::Unknown
+            | FailureCode::NotDelivered
+            | FailureCode::Overloaded
+            | FailureCode::NoQuorum
+            | FailureCode::DiskFull => false,
             _ => waited_ms > TRIED_FOR.as_millis(),
         }
     }
@@ -335,6 +341,11 @@ mod tests {
         }
         assert!(!message.is_given_up_after(FailureCode::ActorError, week_ms + 1), "the handler decides");
         assert!(!message.is_given_up_after(FailureCode::Unknown, week_ms + 1), "it may have run");
+        for code in
+            [FailureCode::NotDelivered, FailureCode::Overloaded, FailureCode::NoQuorum, FailureCode::DiskFull]
+        {
+            assert!(!message.is_given_up_after(code, week_ms + 1), "{code:?} passes");
+        }
         message.name = "tick".into();
         assert_eq!(message.removal_of_outside_message(), None, "it is a reminder of the actor itself");
     }

@@ -324,6 +324,10 @@ fn check_times(row: &PendingReminder, arrived_unix_ms: u64, delay_ms: u64) -> Ch
         (FailureCode::Paused, [false, false, true]),
         (FailureCode::ActorError, [false, false, false]),
         (FailureCode::Unknown, [false, false, false]),
+        (FailureCode::NotDelivered, [false, false, false]),
+        (FailureCode::Overloaded, [false, false, false]),
+        (FailureCode::NoQuorum, [false, false, false]),
+        (FailureCode::DiskFull, [false, false, false]),
     ] {
         let found = [0, due + 7 * DAY_MS - 1, due + 8 * DAY_MS].map(|time| row.is_given_up_after(code, time));
         same(
