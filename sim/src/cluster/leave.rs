@@ -56,6 +56,11 @@ impl Sim {
         }
     }
 
+    /// Whether a node has begun to leave, and its process still runs.
+    pub(crate) fn is_leaving(&self, node: u16) -> bool {
+        self.members[usize::from(node)].leaving.is_some()
+    }
+
     /// Ends the processes of nodes that have left.
     pub(super) fn end_departures(&mut self) {
         for number in 0..self.len() {

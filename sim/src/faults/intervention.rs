@@ -102,7 +102,7 @@ pub enum Intervention {
         pick: u32,
     },
     /// Kills a process and replaces its disk with an empty one, so the node gets a new identity. A run skips this
-    /// intervention while a shard has fewer than three voters.
+    /// intervention while a shard has fewer than three voters, or may soon have fewer.
     ReplaceDisk(NodeIndex),
     /// Keeps a node from starting until [`Join`](Self::Join).
     Absent(NodeIndex),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use gritmesh_membership::{Member, MemberState};
 use gritmesh_runtime::{NodeId, ShardId};
 use gritmesh_sharding::{Config, MemberRole, SnapshotMeta, Stored, WholeCommands};
 
@@ -97,10 +98,28 @@ pub(super) fn endangers_majority(sim: &Sim, fault: &Intervention, voters: &Voter
             !have_three_voters(sim, shards())
         }
         Intervention::ReplaceDisk(_) => {
-            !have_three_voters(sim, shards()) || are_voters_changing(sim, shards())
+            !have_three_voters(sim, shards()) || are_voters_changing(sim, shards()) || may_shrink(sim)
         }
         _ => false,
     }
+}
+
+/// Whether some node sees so many members depart that it may give a shard fewer than three voters. A leader may still
+/// begin such a change for an election timeout after one of the remaining voters has failed.
+fn may_shrink(sim: &Sim) -> bool {
+    sim.running().any(|(_, node)| {
+        let view = node.view();
+        let stays = |member: &&Member| member.info.weight > 0 && member.state != MemberState::Left;
+        let staying = view.members.values().filter(stays).count();
+        staying < view.members.len().min(3)
+    })
+}
+
+/// Whether the orderly stop of a node could leave a shard with one disk, in a cluster that has had three. The node
+/// gives its replica away if the shard has no majority without it.
+pub(super) fn leaves_one_disk(sim: &Sim, stopping: NodeIndex) -> bool {
+    let others = sim.running().filter(|(node, _)| *node != stopping && !sim.is_leaving(node.0));
+    sim.len() >= 3 && others.count() < 2
 }
 
 /// Whether the log of some replica has a change of voters that is not applied yet. The change may remove one of

@@ -177,6 +177,12 @@ impl<'a> Phases<'a> {
             }
             Intervention::Heal => partitions::end(&mut self.history.lock(), self.sim),
             _ if partitions::endangers_majority(self.sim, intervention, &self.voters) => return,
+            // The one disk could be the bad one. So the node crashes instead, and keeps its replicas.
+            Intervention::Leave(node) | Intervention::Update { node, .. }
+                if self.history.lock().has_bad_disk() && partitions::leaves_one_disk(self.sim, *node) =>
+            {
+                self.sim.crash(node.0);
+            }
             Intervention::ReplaceDisk(_) => self.history.lock().disk_is_replaced = true,
             Intervention::FlipBits { node, per_million: 1.. } => {
                 self.flipped.insert(*node);
