@@ -179,12 +179,14 @@ mod tests {
     fn engines_keep_their_promises() {
         // A second history is opened while only the step of another one is in flight. A late message of a former
         // leader creates a replica after the last change of the routes. A leader is deposed in the batch that commits a
-        // step with a message. A chunk of a snapshot arrives after its receiver has restarted.
+        // step with a message. A chunk of a snapshot arrives after its receiver has restarted. A restarted
+        // replica applies its removal before the first routes.
         let pinned = [
             12_644_145_943_943_428_152,
             17_754_425_874_804_105_244,
             2_145_653_405_608_813_695,
             6_378_290_200_795_038_842,
+            11_622_723_185_572_417_037,
         ];
         for seed in (0..10).chain(pinned) {
             assert_eq!(super::play(seed), Ok(()), "seed {seed}");

@@ -2,7 +2,7 @@
 
 use gritmesh_runtime::{Batch, Change, KeyValue, Reads, ShardId, Table, Token};
 use gritmesh_shard::{FORMAT_LEVEL, HeadRow, ReminderRow, head, keys, outbox, verify_actor};
-use gritmesh_sharding::{Config, ShardMember, SnapshotMeta, Stored};
+use gritmesh_sharding::{Config, ShardMember, SnapshotMeta, Stored, Tombstone};
 use gritmesh_testkit::{Checked, MemoryDisk, require};
 
 use super::conditions::{ACTORS, node_of, unreadable};
@@ -23,6 +23,11 @@ pub(super) fn check_written(node: usize, disk: &SlowDisk, batch: &Batch, scene: 
     for shard in scene.conditions.shards() {
         Stored::check_positions(&disk.tables, shard).map_err(unreadable)?;
         let (applied, fetched) = (applied(&disk.tables, shard)?, disk.fetched.get(&shard).copied());
+        // A replica that is removed before its engine has routes leaves its rows until the routes arrive. They must be
+        // gone before a new replica joins, and at the end of the run.
+        if applied == 0 && is_removed(&disk.tables, shard) {
+            continue;
+        }
         let heads = check_heads(&disk.tables, shard, applied, scene)?;
         if applied < fetched.unwrap_or(0) {
             continue;
@@ -45,6 +50,12 @@ pub(super) fn check_written(node: usize, disk: &SlowDisk, batch: &Batch, scene: 
         }
     }
     Ok(())
+}
+
+/// Whether a disk has a tombstone of a shard, and no replica.
+fn is_removed(disk: &MemoryDisk, shard: ShardId) -> bool {
+    matches!(Tombstone::read(disk, shard), Ok(Some(_)))
+        && matches!(Stored::read(disk, shard, &StepLog { format_level: FORMAT_LEVEL }), Ok(None))
 }
 
 fn changes_rows_of(token: Token, change: &Change) -> bool {
