@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
+use gritmesh_core::Node;
 use gritmesh_membership::{Member, MemberState};
 use gritmesh_runtime::{NodeId, ShardId};
 use gritmesh_sharding::{Config, MemberRole, SnapshotMeta, Stored, WholeCommands};
@@ -116,10 +118,14 @@ fn may_shrink(sim: &Sim) -> bool {
 }
 
 /// Whether the orderly stop of a node could leave a shard with one disk, in a cluster that has had three. The node
-/// gives its replica away if the shard has no majority without it.
+/// gives its replica away if the shard has no majority without it. A node that runs does not help before all have seen it.
 pub(super) fn leaves_one_disk(sim: &Sim, stopping: NodeIndex) -> bool {
     let others = sim.running().filter(|(node, _)| *node != stopping && !sim.is_leaving(node.0));
-    sim.len() >= 3 && others.count() < 2
+    let leaver = sim.world().node_id(stopping);
+    let sees_too_few = |(_, node): (NodeIndex, &Arc<Node>)| {
+        node.view().active().filter(|(id, member)| **id != leaver && member.info.weight > 0).count() < 2
+    };
+    sim.len() >= 3 && (others.count() < 2 || sim.running().any(sees_too_few))
 }
 
 /// Whether the log of some replica has a change of voters that is not applied yet. The change may remove one of
