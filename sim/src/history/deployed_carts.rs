@@ -1,6 +1,7 @@
 //! What operators and clients saw of the carts. A cart is an actor whose builds are deployed while the cluster runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use gritmesh_core::BuildState;
 use gritmesh_runtime::Instant;
@@ -22,6 +23,8 @@ pub struct DeployedCarts {
     pub lacking: BTreeSet<NodeIndex>,
     /// Whether every node can load every build, because all faults have ended.
     pub all_load: bool,
+    /// Each operator who still pauses or resumes the carts holds a clone. A crash of the node drops it, too.
+    pub(crate) pausing: Arc<()>,
     /// The build that was deployed while no fault was active.
     pub undisturbed: Option<u64>,
     /// The orders of clients, by number.

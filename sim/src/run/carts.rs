@@ -6,6 +6,7 @@
 //! same with and without them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_core::BuildState;
@@ -83,6 +84,13 @@ impl Phases<'_> {
             return;
         }
         self.sim.advance(AFTERMATH);
+        // A pause may still wait behind a command whose call was lost. It would take effect after the resumption.
+        let history = self.history;
+        let is_pausing =
+            || history.lock().carts.as_ref().is_some_and(|it| Arc::strong_count(&it.pausing) > 1);
+        if is_pausing() {
+            self.sim.run_until(ENDS_WITHIN, |_| !is_pausing());
+        }
         let [first, second] = load::LAST_BUILDS;
         // The carts are also resumed, because a pause that began during the faults may still be active.
         if !self.must_deploy(first) || !self.must_set_paused(None) {

@@ -173,7 +173,9 @@ fn pause(caller: &CallerNode<'_>) {
     let (node, environment) = (Arc::clone(caller.node), caller.environment.clone());
     let history = Arc::clone(caller.history);
     caller.notes.note("an operator pauses all carts");
+    let pausing = history.lock().carts.as_ref().map(|carts| Arc::clone(&carts.pausing));
     caller.environment.spawn.spawn(Box::pin(async move {
+        let _pausing = pausing;
         if node.pause_type(CART, None, "inventory").await.is_ok() {
             environment.spawn.sleep_until(environment.clock.now() + PAUSED_FOR).await;
         }
@@ -216,10 +218,12 @@ pub(crate) fn take_order(caller: &CallerNode<'_>, cart: u64, must_succeed: bool)
                     let by = notes.note(&format!("order {number} ends on build {build}, after {earlier:?}"));
                     return end_order(&mut history.lock(), number, OrderAnswer { by, build, earlier });
                 }
-                Err(failure) if failure.code == FailureCode::Paused => {
-                    history.lock().reach(BuildMark::RefusesPaused);
+                Err(failure) => {
+                    notes.note(&format!("order {number} fails as {}", failure.code.as_str()));
+                    if failure.code == FailureCode::Paused {
+                        history.lock().reach(BuildMark::RefusesPaused);
+                    }
                 }
-                Err(_) => {}
             }
             environment.spawn.sleep_until(environment.clock.now() + RETRY_AFTER).await;
         }
