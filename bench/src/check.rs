@@ -8,12 +8,15 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::figures::{Figures, Row};
+use crate::figures::{Figures, Row, show};
 use crate::peers::Peers;
 use crate::{durable, http, local, page, remote};
 
-/// The maximum number of runs for each figure, so that the check takes only minutes.
+/// The maximum number of first runs for each figure, so that a check that passes takes only minutes.
 pub(crate) const RUNS_MAX: usize = 3;
+/// A ratio that is too low gets this many further runs for each first run. Single runs of some figures differ by a
+/// factor of two, so the median of three runs is often too low by chance.
+const FURTHER_RUNS_FACTOR: usize = 2;
 /// The check fails if a ratio falls below this fraction of its value in the page of figures, `docs/figures.md`.
 const SHARE_MIN: f64 = 0.8;
 
@@ -52,21 +55,47 @@ const RATIOS: [Ratio; 13] = [
 pub(crate) fn compare(runs: usize, peers: &Peers, path: &Path) -> Result<()> {
     let committed = std::fs::read_to_string(path)
         .with_context(|| format!("{}: `./run bench --report` writes it", path.display()))?;
-    let committed = page::parse(&committed)?;
-    let mut figures = Figures::default();
-    for _ in 0..runs {
+    compare_runs(&RATIOS, &page::parse(&committed)?, runs, |figures| {
         figures.extend(local::measure(1)?);
-        peers.actors(&mut figures)?;
+        peers.actors(figures)?;
         figures.extend(remote::measure(1)?);
         figures.extend(durable::measure(1)?);
-        peers.etcd(&mut figures)?;
+        peers.etcd(figures)?;
         figures.extend(http::measure(1)?);
+        Ok(())
+    })
+}
+
+/// Calls `measure` once for each run. If a ratio is too low after the first runs, further runs follow, and the medians
+/// of all runs decide.
+fn compare_runs(
+    ratios: &[Ratio],
+    committed: &[Row],
+    first_runs: usize,
+    mut measure: impl FnMut(&mut Figures) -> Result<()>,
+) -> Result<()> {
+    let mut figures = Figures::default();
+    (0..first_runs).try_for_each(|_| measure(&mut figures))?;
+    if too_low(ratios, committed, &figures)?.is_empty() {
+        return Ok(());
     }
+    let further_runs = FURTHER_RUNS_FACTOR * first_runs;
+    println!(
+        "A ratio is below {SHARE_MIN} of the committed one. {further_runs} further runs follow, and all runs count."
+    );
+    (0..further_runs).try_for_each(|_| measure(&mut figures))?;
+    let slower = too_low(ratios, committed, &figures)?;
+    ensure!(slower.is_empty(), "below {SHARE_MIN} of the committed ratio:\n{}", slower.join("\n"));
+    Ok(())
+}
+
+/// Prints a line for each ratio. Returns the lines of the ratios that are too low.
+fn too_low(ratios: &[Ratio], committed: &[Row], figures: &Figures) -> Result<Vec<String>> {
     let now: Vec<Row> = figures.rows().collect();
     let mut slower = Vec::new();
-    for ratio in &RATIOS {
-        let (was, is) = (ratio.of(&committed)?, ratio.of(&now)?);
-        let Ratio { figure, reference, .. } = ratio;
+    for ratio in ratios {
+        let (was, is) = (ratio.of(committed)?, ratio.of(&now)?);
+        let (figure, reference) = (with_spread(&now, ratio.figure)?, with_spread(&now, ratio.reference)?);
         let share = is / was;
         let line = format!(
             "{figure} to {reference}: {is:.3}, committed {was:.3}, {share:.2} of the committed ratio"
@@ -76,19 +105,23 @@ pub(crate) fn compare(runs: usize, peers: &Peers, path: &Path) -> Result<()> {
             slower.push(line);
         }
     }
-    ensure!(slower.is_empty(), "below {SHARE_MIN} of the committed ratio:\n{}", slower.join("\n"));
-    Ok(())
+    Ok(slower)
+}
+
+/// The name of a figure with its lowest and highest sample, so that a reader can tell noise from a slower program.
+fn with_spread(rows: &[Row], name: &str) -> Result<String> {
+    row(rows, name).map(|row| format!("{name} ({}-{})", show(row.low), show(row.high)))
+}
+
+fn row<'a>(rows: &'a [Row], name: &str) -> Result<&'a Row> {
+    rows.iter().find(|row| row.name == name).with_context(|| format!("there is no figure {name}"))
 }
 
 impl Ratio {
     /// Computes the ratio from the medians in `rows`. Inverts it if lower figures are better, so that a higher ratio is
     /// always better.
     fn of(&self, rows: &[Row]) -> Result<f64> {
-        let median = |name: &str| {
-            let row = rows.iter().find(|row| row.name == name);
-            row.map(|row| row.median).with_context(|| format!("there is no figure {name}"))
-        };
-        let ratio = median(self.figure)? / median(self.reference)?;
+        let ratio = row(rows, self.figure)?.median / row(rows, self.reference)?.median;
         let ratio = if self.more_is_better { ratio } else { 1.0 / ratio };
         ensure!(ratio.is_finite() && ratio > 0.0, "{} to {} is no ratio", self.figure, self.reference);
         Ok(ratio)
@@ -109,6 +142,31 @@ mod tests {
             runs: 1,
         };
         figures.iter().map(row).collect()
+    }
+
+    /// Checks a figure whose committed value is 100. Returns whether the check passed, and how many runs it took.
+    fn check(samples: &[f64]) -> (bool, usize) {
+        let mut runs = 0;
+        let committed = rows(&[("a", 100.0), ("floor", 1.0)]);
+        let verdict = compare_runs(&[more("a", "floor")], &committed, RUNS_MAX, |figures| {
+            figures.add("a", "calls/s", samples[runs]);
+            figures.add("floor", "calls/s", 1.0);
+            runs += 1;
+            Ok(())
+        });
+        (verdict.is_ok(), runs)
+    }
+
+    #[test]
+    fn further_runs_follow_only_if_a_ratio_is_too_low() {
+        assert_eq!(check(&[50.0, 80.0, 100.0]), (true, 3));
+        assert_eq!(check(&[50.0, 50.0, 100.0, 100.0, 50.0, 100.0, 100.0, 50.0, 100.0]), (true, 9));
+        assert_eq!(check(&[79.0; 9]), (false, 9));
+    }
+
+    #[test]
+    fn the_first_runs_still_count_after_further_runs() {
+        assert_eq!(check(&[50.0, 50.0, 50.0, 50.0, 50.0, 100.0, 100.0, 100.0, 100.0]), (false, 9));
     }
 
     #[test]

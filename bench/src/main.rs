@@ -226,7 +226,7 @@ enum Part {
         readme: PathBuf,
     },
     /// Measures the ratios to floors and peers again, and fails if one is below 0.8 of its value on the page of
-    /// figures. Takes some minutes.
+    /// figures. Takes some minutes. If a ratio is too low after three runs, six more follow, and all nine count.
     Check {
         #[command(flatten)]
         peers: Peers,
