@@ -112,11 +112,7 @@ impl<'a> Phases<'a> {
         let begin = self.sim.now();
         self.aiming.lock().arm(begin);
         let end = begin + Duration::from_micros(plan.duration_micros);
-        // With at most three nodes, no node may leave if the run has both updates and damaged data. If one node left
-        // during the update of another, the only remaining copy could be on a bad disk.
-        let may_leave = self.sim.len() > 3 || !plan.classes.updates || !plan.classes.damages_data();
-        let is_allowed = |fault: &Intervention| may_leave || !matches!(fault, Intervention::Leave(_));
-        let mut faults = plan.schedule.iter().filter(|planned| is_allowed(&planned.intervention)).peekable();
+        let mut faults = plan.schedule.iter().peekable();
         let (mut next_call, mut next_check) = (begin, begin + CHECK_EVERY);
         let call_every = CALL_EVERY * 100 / load_percent.max(1);
         while self.sim.now() < end {
