@@ -9,6 +9,7 @@
 //! * a later incarnation is rejected, because a restart would have ended the connection;
 //! * a death or a leave is only a claim. This node asks the member, and believes the claim if there is no
 //!   answer. It asks even if the member has long been silent: healthy members exchange probes only now and then.
+//!   It does not ask a member that it already suspects.
 //!
 //! Reports about other members are believed, but these members are *unverified*: this node dials them, and
 //! suspects those that do not answer. The number of unverified members is limited, and they are forgotten
