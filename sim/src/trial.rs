@@ -89,12 +89,7 @@ impl Trial {
     fn options(&self, seed: u64) -> RunOptions {
         let (seed, duration) = (seed.to_string(), Duration::from_secs(self.seconds));
         let of_plan = parse_seed(&seed).child("plan");
-        let classes = self.faults.unwrap_or_else(|| {
-            let drawn = Classes::from_seed(&of_plan);
-            // Tests with an update get no great clock jumps. After a jump of more than a week, nodes give up the
-            // messages from outside that wait for the next build.
-            Classes { great_clock_jumps: drawn.great_clock_jumps && self.update.is_none(), ..drawn }
-        });
+        let classes = self.faults.unwrap_or_else(|| Classes::from_seed(&of_plan));
         RunOptions {
             nodes: self.nodes,
             duration,

@@ -54,6 +54,8 @@ impl Regression {
             swapped_disks: drawn.classes.swapped_disks && has("swapped_disks"),
             unreadable_messages: drawn.classes.unreadable_messages && has("unreadable_messages"),
             founded_first: drawn.classes.founded_first && has("founded_first"),
+            // The first files come from a time when runs with great clock jumps had no updates.
+            updates: drawn.classes.updates && (!drawn.classes.great_clock_jumps || has("updates")),
             ..drawn.classes
         };
         let mut plan = drawn.restricted_to(classes);

@@ -114,8 +114,8 @@ pub use queries::{
     paused_actors, paused_page, sent_message, show, stored_actors, verify_actor,
 };
 pub use reminders::{
-    PendingReminder, RefusedReminder, ReminderCounters, ReminderEffect, ReminderLimits, ReminderName,
-    Reminders, SKIP_AFTER_MS, WallClock, is_skipped, next_due,
+    FailureStreak, PendingReminder, RefusedReminder, ReminderCounters, ReminderEffect, ReminderLimits,
+    ReminderName, Reminders, SKIP_AFTER_MS, WallClock, is_skipped, next_due,
 };
 pub use replay::replay_key;
 pub use retention::{expired_dead_letters, expired_idempotency_records};

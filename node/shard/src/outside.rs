@@ -48,6 +48,10 @@ pub const OUTSIDE_LETTERS_MAX: usize = OUTSIDE_MAX / 2;
 /// the message, it may take days to deploy a suitable build.
 const TRIED_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
+/// How long a message must have failed in the same way before the leader gives it up. After a long outage or a jump of
+/// the clock, a message is a week old at its first attempt. An hour lets a repair or a rolling update end.
+const FAILING_FOR: Duration = Duration::from_secs(60 * 60);
+
 /// A message from a client to a durable actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutsideMessage {
@@ -185,12 +189,14 @@ impl PendingReminder {
         Some(StoredDeadLetter { receiver: self.actor.clone(), sender: None, sequence, row })
     }
 
-    /// Whether the leader stops retrying a message from outside after this failure. It stops if the key
-    /// belongs to another message, or if the message has been due for more than a week. It never stops after
-    /// `ActorError`, because the method's retry policy has already chosen to retry. It never stops after
-    /// `Unknown` either, because only another attempt can tell whether the message has run. Nor does it stop after a
-    /// passing trouble of the cluster: after a long outage or a jump of the clock, that may be the first attempt.
-    pub fn is_given_up_after(&self, code: FailureCode, now_unix_ms: u64) -> bool {
+    /// Whether the leader stops retrying a message from outside after this failure. `failed_for` is the duration of the
+    /// failure's [streak](crate::FailureStreak).
+    ///
+    /// The leader stops if the key belongs to another message. It also stops if the message has been due for more than
+    /// a week and has failed in this way for an hour. It never stops after `ActorError`, because the method's retry
+    /// policy has already chosen to retry. It never stops after `Unknown` either, because only another attempt can tell
+    /// whether the message has run. Nor does it stop after a trouble of the cluster, which is no fault of the message.
+    pub fn is_given_up_after(&self, code: FailureCode, failed_for: Duration, now_unix_ms: u64) -> bool {
         let waited_ms = u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms));
         match code {
             FailureCode::KeyReused => true,
@@ -200,7 +206,7 @@ impl PendingReminder {
             | FailureCode::Overloaded
             | FailureCode::NoQuorum
             | FailureCode::DiskFull => false,
-            _ => waited_ms > TRIED_FOR.as_millis(),
+            _ => waited_ms > TRIED_FOR.as_millis() && failed_for >= FAILING_FOR,
         }
     }
 }
@@ -333,18 +339,20 @@ mod tests {
                 arguments: Bytes::new(),
             },
         };
-        let week_ms = 7 * 24 * 60 * 60 * 1_000;
-        assert!(message.is_given_up_after(FailureCode::KeyReused, 0));
-        for code in [FailureCode::Panicked, FailureCode::UnknownMethod] {
-            assert!(!message.is_given_up_after(code, week_ms));
-            assert!(message.is_given_up_after(code, week_ms + 1));
+        let (week_ms, hour) = (7 * 24 * 60 * 60 * 1_000, Duration::from_secs(60 * 60));
+        assert!(message.is_given_up_after(FailureCode::KeyReused, Duration::ZERO, 0));
+        for code in [FailureCode::Panicked, FailureCode::UnknownMethod, FailureCode::ActivationFailed] {
+            assert!(!message.is_given_up_after(code, hour, week_ms));
+            assert!(!message.is_given_up_after(code, hour - Duration::from_nanos(1), 100 * week_ms));
+            assert!(message.is_given_up_after(code, hour, week_ms + 1));
         }
-        assert!(!message.is_given_up_after(FailureCode::ActorError, week_ms + 1), "the handler decides");
-        assert!(!message.is_given_up_after(FailureCode::Unknown, week_ms + 1), "it may have run");
+        let is_given_up = |code| message.is_given_up_after(code, hour, week_ms + 1);
+        assert!(!is_given_up(FailureCode::ActorError), "the handler decides");
+        assert!(!is_given_up(FailureCode::Unknown), "it may have run");
         for code in
             [FailureCode::NotDelivered, FailureCode::Overloaded, FailureCode::NoQuorum, FailureCode::DiskFull]
         {
-            assert!(!message.is_given_up_after(code, week_ms + 1), "{code:?} passes");
+            assert!(!is_given_up(code), "{code:?} passes");
         }
         message.name = "tick".into();
         assert_eq!(message.removal_of_outside_message(), None, "it is a reminder of the actor itself");

@@ -50,6 +50,7 @@ mod limits;
 pub(crate) mod reminder;
 #[cfg(any(test, feature = "worlds"))]
 pub(crate) mod scenario;
+mod streak;
 #[cfg(test)]
 mod tests;
 
@@ -65,6 +66,7 @@ pub use due::{SKIP_AFTER_MS, is_skipped, next_due};
 use index::{EventContext, ReminderIndex};
 pub use limits::ReminderLimits;
 pub use reminder::{PendingReminder, RefusedReminder, ReminderEffect, ReminderName};
+pub use streak::FailureStreak;
 
 /// The index of one shard's reminders by due time, while this node leads the shard.
 #[derive(Debug)]

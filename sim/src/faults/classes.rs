@@ -162,9 +162,7 @@ impl Classes {
         classes.names = seed.child("names").rng().chance(0.1);
         classes.aims = seed.child("aims").rng().chance(0.5);
         classes.late_joins = seed.child("late joins").rng().chance(0.2);
-        // Nodes drop a message from outside after it has waited more than a week for another build. During an update, a
-        // great clock jump would make waiting messages look that old. So a run never has both classes.
-        classes.updates = !classes.great_clock_jumps && seed.child("updates").rng().chance(0.25);
+        classes.updates = seed.child("updates").rng().chance(0.25);
         // The replaced disk may have the only intact copy of a record whose bits have flipped on another
         // disk, so a run never has both classes.
         classes.replaced_disks = !classes.flipped_bits && seed.child("replaced disks").rng().chance(0.2);

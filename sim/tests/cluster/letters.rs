@@ -8,7 +8,7 @@ use gritmesh_actor::{CallError, Context, ReminderError, Schedule, actor, codec, 
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
 use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions};
 use gritmesh_runtime::{ActorAddress, FailureCode};
-use gritmesh_sim::Sim;
+use gritmesh_sim::{Intervention, NodeIndex, Sim};
 use serde::{Deserialize, Serialize};
 
 /// An office that files forms only while it is open.
@@ -257,4 +257,35 @@ fn a_message_from_outside_is_retried_as_its_handler_says() {
     sim.block_on(async { node.actor::<Office>("b").open().await }).unwrap().unwrap();
     sim.advance(NEXT_ATTEMPT);
     assert_eq!(filed_by_b(&mut sim, &node), ["stamp"]);
+}
+
+/// After a long outage, a message is more than a week old at its first attempt.
+#[test]
+fn an_old_message_from_outside_is_given_up_only_after_an_hour_of_failures() {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut sim = Sim::new(14).nodes(1).register::<Office>().node_options(options).start();
+    let node = Arc::clone(sim.node(0).unwrap());
+    let pause = ActorCommand::Pause { reason: "a holiday".to_owned() };
+    sim.block_on(async { node.administer(&office("b"), pause).await }).unwrap().unwrap();
+    let call = DynamicCall {
+        address: office("b"),
+        method: "stamp".to_owned(),
+        arguments: codec::encode(&("form",)).unwrap(),
+        timeout: None,
+        key: None,
+        principal: None,
+    };
+    sim.block_on(async { node.send_durably(call, Duration::ZERO).await }).unwrap().unwrap();
+    drop(node);
+
+    sim.crash(0);
+    sim.inject_failure(&Intervention::JumpWallClock { node: NodeIndex(0), millis: 8 * 24 * 60 * 60 * 1_000 });
+    sim.restart(0);
+    assert!(sim.run_until(Duration::from_secs(20), Sim::is_ready));
+    let node = Arc::clone(sim.node(0).unwrap());
+    sim.advance(Duration::from_secs(59 * 60));
+    assert_eq!(letters_of_b(&mut sim, &node), []);
+    sim.advance(Duration::from_secs(60) + NEXT_ATTEMPT);
+    let letters = letters_of_b(&mut sim, &node);
+    assert_eq!(letters.iter().map(|letter| &*letter.code).collect::<Vec<_>>(), ["paused"]);
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use gritmesh_actor::{Envelope, KeptHistory, OnCommit, Outgoing};
 use gritmesh_runtime::{ActorAddress, Batch, Change, Epoch, Failure, Instant, NodeId, ShardId, Snapshot};
 use gritmesh_shard::{
-    ActorKey, Cursor, PendingMessage, PendingReminder, Refusals, SnapshotAssembly, TransferRequest,
+    ActorKey, Cursor, FailureStreak, PendingMessage, PendingReminder, Refusals, SnapshotAssembly,
+    TransferRequest,
 };
 use gritmesh_sharding::{Descriptor, Version};
 
@@ -117,7 +118,13 @@ pub(crate) enum Run {
     },
     /// Deliver a reminder, then report `ShardEvent::Fired`. With `skip`, the reminder is so late that its handler does
     /// not run, and the actor only records a step.
-    Fire { shard: ShardId, reminder: Arc<PendingReminder>, skip: bool, refusals: Refusals },
+    Fire {
+        shard: ShardId,
+        reminder: Arc<PendingReminder>,
+        skip: bool,
+        refusals: Refusals,
+        streak: Option<FailureStreak>,
+    },
     /// Pause an actor that keeps failing in this method. It may be on another node.
     Pause { actor: ActorAddress, method: String, reason: String },
     /// Send a volatile message of a committed step.

@@ -56,12 +56,12 @@ impl Context<'_> {
 
 fn perform_reminder_effect(effect: ReminderEffect, recovery: &mut RecoveryTurns, out: &mut Effects) {
     match effect {
-        ReminderEffect::Fire { shard, reminder, skip, refusals, .. } => {
+        ReminderEffect::Fire { shard, reminder, skip, refusals, streak, .. } => {
             if recovery.fires_first(shard) {
                 out.push(Effect::Reach(shard, Mark::FiresAfterTakeover));
             }
             out.push(Effect::Reach(shard, Mark::Fires));
-            out.push(Run::Fire { shard, reminder, skip, refusals });
+            out.push(Run::Fire { shard, reminder, skip, refusals, streak });
         }
         ReminderEffect::Failing { shard, reminder, method, attempts, failure } => {
             out.push(Effect::Reach(shard, Mark::FiresAgain));

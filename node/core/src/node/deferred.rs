@@ -59,8 +59,8 @@ fn run(node: &Arc<Node>, effect: Run) {
         Run::Message { shard, message, refusals, held_from, log_index } => {
             deliveries::deliver(node, shard, message, refusals, (held_from, log_index));
         }
-        Run::Fire { shard, reminder, skip, refusals } => {
-            deliveries::fire(node, shard, reminder, (skip, refusals));
+        Run::Fire { shard, reminder, skip, refusals, streak } => {
+            deliveries::fire(node, shard, reminder, (skip, refusals), streak);
         }
         Run::Pause { actor, method, reason } => deliveries::pause(node, actor, method, reason),
         Run::Forward(outgoing) => deliveries::forward(node, outgoing),

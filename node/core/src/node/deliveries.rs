@@ -7,7 +7,7 @@ use gritmesh_actor::{
     Caller, Chain, EncodedPayload, Envelope, Header, Host, InvocationSource, Outgoing, ReplyTo,
 };
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, ShardId};
-use gritmesh_shard::{PendingMessage, PendingReminder, Refusals};
+use gritmesh_shard::{FailureStreak, PendingMessage, PendingReminder, Refusals};
 
 use super::{Node, calls, other_builds, outside};
 use crate::admin::ActorCommand;
@@ -40,6 +40,7 @@ pub(super) fn fire(
     shard: ShardId,
     reminder: Arc<PendingReminder>,
     (skip, refusals): (bool, Refusals),
+    streak: Option<FailureStreak>,
 ) {
     // The engine estimates the time from a reading of the clock that is up to a second old. A handler that
     // reads the clock must not find that its reminder is early. So the clock is read again here.
@@ -51,7 +52,7 @@ pub(super) fn fire(
     let header = header(node, reminder.actor.clone(), &reminder.row.method, origin);
     let header = header.with_refused_for(refusals.age(node.environment.clock.now()));
     if node.hosting.type_of(&reminder.actor).is_some_and(|of_type| !of_type.info().durable) {
-        return wait_for_durable_build(node, shard, reminder, &header);
+        return wait_for_durable_build(node, shard, reminder, &header, streak);
     }
     let (weak, arguments) = (Arc::downgrade(node), reminder.row.arguments.to_vec());
     submit(node, header, arguments, move |result| {
@@ -59,7 +60,7 @@ pub(super) fn fire(
             if result.is_err() {
                 other_builds::find_for_reminder(&node, shard, &reminder);
             }
-            let event = outside::fired(&node, reminder, result);
+            let event = outside::fired(&node, reminder, streak, result);
             node.machines.tell_shard(shard, event);
         }
     });
@@ -67,13 +68,19 @@ pub(super) fn fire(
 
 /// Lets a reminder or a message from outside wait like one for an unknown method, because its actor is volatile in this
 /// build. A volatile actor stores no step, so a reminder would repeat forever, and a message would be lost.
-fn wait_for_durable_build(node: &Node, shard: ShardId, reminder: Arc<PendingReminder>, header: &Header) {
+fn wait_for_durable_build(
+    node: &Node,
+    shard: ShardId,
+    reminder: Arc<PendingReminder>,
+    header: &Header,
+    streak: Option<FailureStreak>,
+) {
     let actor_type = header.address.actor_type();
     let detail = format!("type `{actor_type}` is volatile in this build: stored work needs a durable one");
     let failure = Failure::new(FailureCode::UnknownMethod, detail);
     node.dead_letters.note_waiting(header, &failure);
     other_builds::find_durable(node, shard, actor_type);
-    node.machines.tell_shard(shard, outside::fired(node, reminder, Err(failure)));
+    node.machines.tell_shard(shard, outside::fired(node, reminder, streak, Err(failure)));
 }
 
 /// Sends a message of a committed step to a volatile actor, at most once.

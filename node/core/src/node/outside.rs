@@ -12,8 +12,8 @@ use futures::future::{Either, select};
 use gritmesh_actor::{DeadLetter, take_replay_mark};
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, ShardId};
 use gritmesh_shard::{
-    ActorKey, COMMANDS_BYTES_MAX, Command, OUTSIDE_MAX, OutsideMessage, PendingReminder, key_with_principal,
-    letters_full,
+    ActorKey, COMMANDS_BYTES_MAX, Command, FailureStreak, OUTSIDE_MAX, OutsideMessage, PendingReminder,
+    key_with_principal, letters_full,
 };
 
 use super::{DynamicCall, Node, administration};
@@ -129,20 +129,23 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
 /// A message from outside is stored and delivered like a reminder. After a failure, the message is usually retried. It
 /// becomes a dead letter if the actor has stored the failure under the message's idempotency key, an operator has
 /// skipped the message, its method is internal, or its key belongs to another message. It also becomes a dead letter
-/// once it has been due for more than a week (`is_given_up_after` has the exceptions).
+/// once it is too old and keeps failing (see `is_given_up_after`).
 pub(super) fn fired(
     node: &Node,
     reminder: Arc<PendingReminder>,
+    streak: Option<FailureStreak>,
     mut result: Result<Vec<u8>, Failure>,
 ) -> ShardEvent {
     let is_recorded = take_replay_mark(&mut result);
     let Err(failure) = result else { return ShardEvent::Fired { reminder, result: Ok(()) } };
-    let now = node.environment.clock.unix_time().0;
+    let clock = &node.environment.clock;
+    let now = clock.unix_time().0;
+    let failed_for = streak.map_or(Duration::ZERO, |streak| streak.duration_with(failure.code, clock.now()));
     let (address, method) = (&reminder.actor, &*reminder.row.method);
     let is_internal = failure.code == FailureCode::UnknownMethod && node.hosting.is_internal(address, method);
     let is_skipped = |number| node.dead_letters.skips.contains(address, None, number);
     let is_over = is_recorded
-        || reminder.is_given_up_after(failure.code, now)
+        || reminder.is_given_up_after(failure.code, failed_for, now)
         || is_internal
         || reminder.outside_number().is_some_and(is_skipped);
     if !reminder.is_from_outside() || !is_over {

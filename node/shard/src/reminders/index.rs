@@ -25,6 +25,7 @@ use super::counters::ReminderCounters;
 use super::due::is_skipped;
 use super::limits::ReminderLimits;
 use super::reminder::{PendingReminder, RefusedReminder, ReminderEffect, ReminderName};
+use super::streak::LastFailure;
 use crate::backoff::{BackoffLimits, Refusals, is_poison, pair_hash};
 use crate::dead_letter::StoredDeadLetter;
 use slots::FiringSlots;
@@ -74,7 +75,7 @@ struct Entry {
     /// How often the handler has refused the current firing.
     refusals: Refusals,
     /// The last failure of the current firing.
-    failure: Option<Box<Failure>>,
+    failure: Option<Box<LastFailure>>,
 }
 
 /// The state of a reminder. It determines which list contains the reminder, in addition to the index by name.
@@ -184,8 +185,7 @@ impl ReminderIndex {
         self.back_off(name, Some(&failure), context.now);
         self.failed.insert(name.clone());
         let entry = self.entry(name);
-        entry.failure =
-            Some(Box::new(Failure { data: Vec::new(), detail: failure.detail.clone(), ..failure }));
+        entry.failure = Some(Box::new(LastFailure::new(&failure, entry.failure.as_deref(), context.now)));
         match failure.code {
             FailureCode::Paused => entry.panics = 0,
             FailureCode::ActorError => entry.refusals.add(context.now),
@@ -269,10 +269,12 @@ impl ReminderIndex {
         let entry = self.entry(name);
         entry.state = EntryState::Firing { timer, retry };
         let (reminder, refusals) = (Arc::clone(&entry.reminder), entry.refusals);
+        let streak = entry.failure.as_deref().map(LastFailure::streak);
         let skip = is_skipped(&reminder.row, unix_ms);
         context.counters.count_firing(retry, skip);
         let late_by_ms = unix_ms.saturating_sub(reminder.row.due_unix_ms);
-        context.out.push(ReminderEffect::Fire { shard: self.shard, reminder, late_by_ms, skip, refusals });
+        let shard = self.shard;
+        context.out.push(ReminderEffect::Fire { shard, reminder, late_by_ms, skip, refusals, streak });
     }
 
     /// Moves an entry to the list of waiting reminders.
@@ -338,7 +340,7 @@ impl ReminderIndex {
     pub(super) fn refused_reminders(&self) -> impl Iterator<Item = RefusedReminder> + '_ {
         self.failed.iter().filter_map(|name| {
             let entry = self.entries.get(name)?;
-            let failure = entry.failure.as_deref()?.clone();
+            let failure = entry.failure.as_deref()?.failure().clone();
             Some(RefusedReminder { reminder: Arc::clone(&entry.reminder), failure })
         })
     }

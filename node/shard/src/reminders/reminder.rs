@@ -5,6 +5,7 @@ use std::sync::Arc;
 use gritmesh_actor::{InvocationSource, RetriedFiring};
 use gritmesh_runtime::{ActorAddress, Failure, Instant, ShardId};
 
+use super::streak::FailureStreak;
 use crate::backoff::Refusals;
 use crate::outside::row::{MARK, outside_origin};
 use crate::rows::ReminderRow;
@@ -88,6 +89,8 @@ pub enum ReminderEffect {
         skip: bool,
         /// How often the handler has refused this firing.
         refusals: Refusals,
+        /// The latest failures of this firing; `None` if it has not failed.
+        streak: Option<FailureStreak>,
     },
     /// Reports that this firing made the handler fail, for example with a panic or a WebAssembly trap. The
     /// actor should be paused after [`ATTEMPTS_BEFORE_PAUSE`](crate::ATTEMPTS_BEFORE_PAUSE) such failures.

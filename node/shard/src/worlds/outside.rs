@@ -14,6 +14,7 @@
 //! **Deliberately absent.** The times of retries. The world of `reminders` has them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use gritmesh_actor::{
     DedupResult, Draft, InvocationSource, Persistence, Principal, ReminderChange, request_hash,
@@ -329,7 +330,15 @@ fn check_times(row: &PendingReminder, arrived_unix_ms: u64, delay_ms: u64) -> Ch
         (FailureCode::NoQuorum, [false, false, false]),
         (FailureCode::DiskFull, [false, false, false]),
     ] {
-        let found = [0, due + 7 * DAY_MS - 1, due + 8 * DAY_MS].map(|time| row.is_given_up_after(code, time));
+        let is_given_up =
+            |minutes: u64, time| row.is_given_up_after(code, Duration::from_secs(60 * minutes), time);
+        let early = is_given_up(59, due + 8 * DAY_MS);
+        same(
+            "whether an old message is given up within an hour of failures",
+            (code, early),
+            (code, expected[0]),
+        )?;
+        let found = [0, due + 7 * DAY_MS - 1, due + 8 * DAY_MS].map(|time| is_given_up(60, time));
         same(
             "whether a message is given up at once, within a week, and later",
             (code, found),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Failure, FailureCode, Instant};
 use gritmesh_testkit::Audit;
 
+use crate::FailureStreak;
 use crate::backoff::Refusals;
 use crate::limits::ShardLimits;
 use crate::reminders::{PendingReminder, ReminderCounters, ReminderEffect, ReminderName, Reminders};
@@ -28,6 +29,8 @@ struct Known {
     refusals: u32,
     first_refusal: Option<Instant>,
     panics: u32,
+    /// All failures that were answers, with their times.
+    answers: Vec<(FailureCode, Instant)>,
     /// Whether the clock was set back before the due time after an attempt. The next attempt may then be no retry.
     was_early: bool,
 }
@@ -55,6 +58,7 @@ impl Model {
                 refusals: 0,
                 first_refusal: None,
                 panics: 0,
+                answers: Vec::new(),
                 was_early: false,
             };
             self.known.extend(row.map(|row| (name.clone(), new(row.clone()))));
@@ -76,6 +80,7 @@ impl Model {
         let is_awaited = |known: &&mut Known| known.is_firing() && known.reminder.row.due_unix_ms == due;
         let Some(known) = self.known.get_mut(name).filter(is_awaited) else { return };
         known.back_off(now, failure, &self.limits);
+        known.answers.extend(failure.map(|failure| (failure.code, now)));
         match failure.map(|failure| failure.code) {
             Some(FailureCode::Paused) => known.panics = 0,
             Some(FailureCode::ActorError) => {
@@ -108,10 +113,11 @@ impl Model {
         let mut report = None;
         for effect in effects {
             match effect {
-                ReminderEffect::Fire { reminder, refusals, skip, .. } => {
+                ReminderEffect::Fire { reminder, refusals, skip, streak, .. } => {
                     self.counters.fired += 1;
                     self.counters.skipped += u64::from(*skip);
                     self.fire(now, reminder, *refusals)?;
+                    same("the streak of a firing", *streak, self.known[&reminder.key()].streak())?;
                 }
                 ReminderEffect::Failing { reminder, attempts, method, .. } => {
                     same(
@@ -208,6 +214,11 @@ impl Model {
 impl Known {
     const fn is_firing(&self) -> bool {
         matches!(self.phase, Phase::Firing { .. })
+    }
+
+    fn streak(&self) -> Option<FailureStreak> {
+        let (code, since) = *self.answers.chunk_by(|one, next| one.0 == next.0).next_back()?.first()?;
+        Some(FailureStreak { code, since })
     }
 
     fn back_off(&mut self, now: Instant, failure: Option<&Failure>, limits: &ShardLimits) {

@@ -116,6 +116,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("actor/src/durable/turn_outcome.rs", "OUTSIDE_ANSWER_BYTES_MAX"),
             ("node/shard/src/outside.rs", "OUTSIDE_MAX"),
             ("node/shard/src/outside.rs", "TRIED_FOR"),
+            ("node/shard/src/outside.rs", "FAILING_FOR"),
             ("node/shard/src/outside.rs", "OUTSIDE_LETTERS_MAX"),
             ("actor/src/call/invocation_source.rs", "KEY_BYTES_MAX"),
             ("actor/src/call/caller.rs", "PRINCIPAL_BYTES_MAX"),

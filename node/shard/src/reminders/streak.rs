@@ -1,0 +1,47 @@
+//! How long a firing has failed in the same way.
+//!
+//! The age of a message from outside comes from wall clocks, and includes times in which no leader has tried it. So the
+//! age alone does not show that its failure lasts. A streak does, because it counts on the leader's monotonic clock.
+
+use std::time::Duration;
+
+use gritmesh_runtime::{Failure, FailureCode, Instant};
+
+/// The latest failures of a firing that all have the same code. A new leader begins without a streak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FailureStreak {
+    /// The code of all these failures.
+    pub code: FailureCode,
+    /// The time of the first one.
+    pub since: Instant,
+}
+
+impl FailureStreak {
+    /// The duration of the streak after a further failure at `now`. Zero if that failure has another code.
+    pub fn duration_with(self, code: FailureCode, now: Instant) -> Duration {
+        if code == self.code { now - self.since } else { Duration::ZERO }
+    }
+}
+
+/// The last failure of a firing, and the beginning of its streak.
+#[derive(Debug)]
+pub(super) struct LastFailure {
+    failure: Failure,
+    since: Instant,
+}
+
+impl LastFailure {
+    /// Keeps `failure` without the application's data. It continues the streak of `previous` if their codes are equal.
+    pub(super) fn new(failure: &Failure, previous: Option<&Self>, now: Instant) -> Self {
+        let since = previous.filter(|last| last.failure.code == failure.code).map_or(now, |last| last.since);
+        Self { failure: Failure { data: Vec::new(), detail: failure.detail.clone(), ..*failure }, since }
+    }
+
+    pub(super) const fn failure(&self) -> &Failure {
+        &self.failure
+    }
+
+    pub(super) const fn streak(&self) -> FailureStreak {
+        FailureStreak { code: self.failure.code, since: self.since }
+    }
+}
