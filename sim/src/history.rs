@@ -96,6 +96,9 @@ pub struct History {
     pub limits_are_small: bool,
     /// Whether wall clocks jump in this run. Then a reminder may never become due.
     pub clocks_jump: bool,
+    /// Whether a wall clock has jumped by more than an hour so far. Nodes may then treat the pieces of a new upload as
+    /// expired, so only the objects that were kept before must survive.
+    pub has_clock_jumped_far: bool,
     /// For each node, the highest time that the clock of its current process has shown when it fired a reminder.
     pub fired_unix_ms: BTreeMap<NodeIndex, u64>,
     /// How often each reminder has fired so far, by its number. A firing counts once the next one begins.
@@ -283,6 +286,7 @@ impl History {
             answers_kept: Duration::ZERO,
             limits_are_small: false,
             clocks_jump: false,
+            has_clock_jumped_far: false,
             fired_unix_ms: BTreeMap::new(),
             firings: BTreeMap::new(),
             firings_in_faults: BTreeMap::new(),
@@ -309,6 +313,11 @@ impl History {
     /// Counts a rare event that concerns the change of a build.
     pub(crate) fn reach(&mut self, mark: BuildMark) {
         *self.build_marks.entry(mark).or_default() += 1;
+    }
+
+    /// Whether the run has large objects, and the clocks still let new uploads succeed.
+    pub const fn can_store_objects(&self) -> bool {
+        self.has_large_objects && !self.has_clock_jumped_far
     }
 
     /// Whether a disk loses or damages data in this run.

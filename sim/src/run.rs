@@ -250,7 +250,7 @@ fn run_script(
         clocks_jump: plan.classes.clock_jumps || plan.classes.great_clock_jumps,
         bits_flip: plan.classes.damages_data(),
         limits_are_small: !small.is_empty(),
-        has_large_objects: load::has_large_objects(&parse_seed(&options.seed), plan.classes),
+        has_large_objects: load::has_large_objects(&parse_seed(&options.seed)),
         has_unreadable_messages: plan.classes.unreadable_messages,
         sessions: plan.classes.deletions.then(Sessions::default),
         carts: plan.classes.deployments.then(DeployedCarts::default),

@@ -171,8 +171,7 @@ impl Classes {
         let has_bad_disk = classes.flipped_bits || classes.replaced_disks;
         classes.rotting_disks = !has_bad_disk && seed.child("rotting disks").rng().chance(0.2);
         classes.deletions = seed.child("deletions").rng().chance(0.25);
-        // If clocks jump by days, a bundle may expire before its build is activated. So a run never has both classes.
-        classes.deployments = !classes.great_clock_jumps && seed.child("deployments").rng().chance(0.25);
+        classes.deployments = seed.child("deployments").rng().chance(0.25);
         classes.guests = classes.deployments && seed.child("guests").rng().chance(0.5);
         classes.resets = seed.child("resets").rng().chance(0.3);
         classes.bursts = seed.child("bursts").rng().chance(0.35);

@@ -120,6 +120,11 @@ pub enum Intervention {
 }
 
 impl Intervention {
+    /// Whether this moves a wall clock by more than an hour.
+    pub(crate) const fn is_great_clock_jump(&self) -> bool {
+        matches!(self, Self::JumpWallClock { millis, .. } if millis.unsigned_abs() > SMALL_JUMP_MS)
+    }
+
     /// Whether this intervention ends the fault that `begun` started.
     pub(super) fn ends(&self, begun: &Self) -> bool {
         match (begun, self) {
@@ -153,10 +158,8 @@ impl Intervention {
             Self::Leave(_) | Self::Return(_) => classes.leaves,
             Self::Update { .. } | Self::Updated(_) => classes.updates,
             Self::Stall(_) | Self::Resume(_) => classes.stalls,
-            Self::JumpWallClock { millis, .. } if millis.unsigned_abs() <= SMALL_JUMP_MS => {
-                classes.clock_jumps
-            }
-            Self::JumpWallClock { .. } => classes.great_clock_jumps,
+            Self::JumpWallClock { .. } if self.is_great_clock_jump() => classes.great_clock_jumps,
+            Self::JumpWallClock { .. } => classes.clock_jumps,
             Self::SlowLink { .. } => classes.slow_links,
             Self::FullDisk { .. } => classes.full_disks,
             Self::Rot { .. } => classes.rotting_disks,

@@ -42,7 +42,7 @@ impl Phases<'_> {
             (
                 history.large_objects.len(),
                 history.objects_kept,
-                history.has_large_objects && !history.bits_flip,
+                history.can_store_objects() && !history.bits_flip,
             )
         };
         if !applies || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {

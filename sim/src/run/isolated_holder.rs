@@ -28,7 +28,7 @@ impl Phases<'_> {
     /// Stores an object while one node is cut off, and asks both sides about it, if the run has large objects.
     pub(super) fn isolate_holder(&mut self, seed: &Seed) {
         let nodes = self.sim.len();
-        let applies = nodes >= 3 && self.history.lock().has_large_objects;
+        let applies = nodes >= 3 && self.history.lock().can_store_objects();
         if !applies || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
             return;
         }

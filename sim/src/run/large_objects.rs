@@ -44,7 +44,7 @@ const RANGES: u32 = 3;
 impl Phases<'_> {
     /// Checks that an upload succeeds without faults, if the run has large objects. Then reads parts of the object.
     pub(super) fn must_upload(&mut self, seed: &Seed) {
-        if !self.history.lock().has_large_objects || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
+        if !self.history.lock().can_store_objects() || !self.sim.run_until(RECOVERY_LIMIT, Sim::is_ready) {
             return;
         }
         let (mut wrong, quota_bytes) = (String::new(), self.history.lock().quota_bytes);

@@ -179,6 +179,7 @@ impl<'a> Phases<'a> {
             {
                 self.sim.crash(node.0);
             }
+            _ if intervention.is_great_clock_jump() => self.history.lock().has_clock_jumped_far = true,
             Intervention::ReplaceDisk(_) => self.history.lock().disk_is_replaced = true,
             Intervention::FlipBits { node, per_million: 1.. } => {
                 self.flipped.insert(*node);

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 
 use super::caller::CallerNode;
 use super::quotas::is_justified_refusal;
-use crate::faults::Classes;
 use crate::history::{History, LargeObject, ObjectAnswer, ObjectRead, Violation};
 use crate::workload::Gallery;
 use crate::world::TraceWriter;
@@ -42,10 +41,9 @@ const FOREIGN: f64 = 0.2;
 /// Clients read this many of the newest objects more often than the others, because their shards may still move.
 const NEWEST: u64 = 3;
 
-/// Whether clients store large objects in a run. They do not if clocks jump by days, because nodes may then
-/// treat the pieces of a new upload as expired.
-pub(crate) fn has_large_objects(seed: &Seed, classes: Classes) -> bool {
-    !classes.great_clock_jumps && seed.child("large objects").rng().chance(SHARE)
+/// Whether clients store large objects in a run.
+pub(crate) fn has_large_objects(seed: &Seed) -> bool {
+    seed.child("large objects").rng().chance(SHARE)
 }
 
 /// The tenant that owns an object, followed by the tenant that does not.
@@ -134,7 +132,9 @@ pub(crate) fn store_object(caller: &CallerNode<'_>, number: usize, is_resumed: b
         set_kept(&node, &objects, number, true).await
     });
     caller.environment.spawn.spawn(Box::pin(async move {
-        if let Either::Left((Ok(()), _)) = select(stored, patience).await {
+        if let Either::Left((Ok(()), _)) = select(stored, patience).await
+            && !history.lock().has_clock_jumped_far
+        {
             let at = notes.note(&format!("object {number} is kept"));
             let object = &mut history.lock().large_objects[number];
             object.kept_since.get_or_insert(at);
@@ -164,7 +164,7 @@ fn check_copies(number: usize, history: &Mutex<History>, disks: &TraceWriter) {
         let copies =
             disks.copies(disk_tables::PIECE, &piece_key(&Piece { id, tenant: tenants_of(number)[0].into() }));
         let mut history = history.lock();
-        if copies < 2 && !history.has_bad_disk() {
+        if copies < 2 && !history.has_bad_disk() && !history.has_clock_jumped_far {
             let detail =
                 format!("object {number} is reported as stored while {copies} disks have its piece {id}");
             history.violations.push((disks.now(), Violation::Object, detail));
