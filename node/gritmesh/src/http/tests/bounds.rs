@@ -107,18 +107,37 @@ async fn incomplete_bodies_do_not_block_other_requests() {
         stream.write_all(head.as_bytes()).unwrap();
         stream
     };
-    let mut waiting: Vec<TcpStream> = (0..300).map(|_| slow()).collect();
+    let waiting: Vec<TcpStream> = (0..300).map(|_| slow()).collect();
     for id in 0..20 {
         assert_eq!(node.post(&format!("/v1/call/counter/{id}/add"), "[1]").value, json!(1));
     }
     let order = json!({ "reason": "the body has arrived" }).to_string();
     assert_eq!(node.post("/v1/actors/counter/slow/pause", &order).status, 200);
     assert_eq!(node.get("/v1/cluster").status, 200);
-    // The oldest requests were evicted. They got an answer long before the timeout of a body.
+    // Some requests were evicted, and got an answer long before the timeout of a body. The first connection need not
+    // be among them, because the node's threads read the connections in any order.
     let mut text = String::new();
-    waiting[0].read_to_string(&mut text).unwrap();
+    first_answered(&waiting).read_to_string(&mut text).unwrap();
     assert!(text.starts_with("HTTP/1.1 408") && text.contains("request_timeout"), "{text}");
     assert!(text.contains("too many requests had incomplete bodies"), "{text}");
+}
+
+/// Waits until one of the connections has something to read.
+fn first_answered(streams: &[TcpStream]) -> &TcpStream {
+    let has_answer = |stream: &&TcpStream| {
+        stream.set_nonblocking(true).unwrap();
+        let is_readable = stream.peek(&mut [0]).is_ok();
+        stream.set_nonblocking(false).unwrap();
+        is_readable
+    };
+    let deadline = Instant::now() + Duration::from_secs(20);
+    loop {
+        if let Some(stream) = streams.iter().find(has_answer) {
+            return stream;
+        }
+        assert!(Instant::now() < deadline, "no request was answered");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
