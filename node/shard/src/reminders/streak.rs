@@ -45,3 +45,16 @@ impl LastFailure {
         FailureStreak { code: self.failure.code, since: self.since }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_with_another_code_begins_a_new_streak() {
+        let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
+        let streak = FailureStreak { code: FailureCode::Overloaded, since: at(10) };
+        assert_eq!(streak.duration_with(FailureCode::Overloaded, at(70)), Duration::from_secs(60));
+        assert_eq!(streak.duration_with(FailureCode::UnknownMethod, at(70)), Duration::ZERO);
+    }
+}
