@@ -20,7 +20,7 @@ mod views;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -106,6 +106,19 @@ async fn start_ready() -> Started {
     let started = start(|builder| builder).await;
     started.ready().await;
     started
+}
+
+/// Waits until `look` returns true. After 20 s, the test fails with `what`.
+async fn until(what: &str, mut look: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while !look() {
+        assert!(Instant::now() < deadline, "{what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn keyed(node: &Started, path: &str, key: &str, body: &str) -> Answer {
+    node.request("POST", path, &[("Idempotency-Key", key)], body.as_bytes())
 }
 
 /// The answer to a request.

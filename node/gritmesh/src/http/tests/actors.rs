@@ -2,13 +2,12 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Answer, Started, start, start_on, start_ready};
+use super::{Answer, Started, keyed, start, start_on, start_ready, until};
 use crate::cli::App;
 use crate::config::{HistorySettings, Settings, TenantHistory};
 use crate::http_client::percent_encode;
@@ -98,18 +97,6 @@ impl Order {
 }
 
 const ALICE: &str = "/v1/actors/account/alice";
-
-async fn until(what: &str, mut look: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !look() {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
-fn keyed(node: &Started, path: &str, key: &str, body: &str) -> Answer {
-    node.request("POST", path, &[("Idempotency-Key", key)], body.as_bytes())
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_key_gets_the_same_answer_and_runs_once() {

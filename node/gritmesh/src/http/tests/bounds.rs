@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::{start, start_ready};
+use super::{start, start_ready, until};
 use crate::config::{Limits, Settings};
 use crate::http::BODY_BYTES_MAX;
 
@@ -116,28 +116,18 @@ async fn incomplete_bodies_do_not_block_other_requests() {
     assert_eq!(node.get("/v1/cluster").status, 200);
     // Some requests were evicted, and got an answer long before the timeout of a body. The first connection need not
     // be among them, because the node's threads read the connections in any order.
+    until("no request was answered", || waiting.iter().any(has_answer)).await;
     let mut text = String::new();
-    first_answered(&waiting).read_to_string(&mut text).unwrap();
+    waiting.into_iter().find(has_answer).unwrap().read_to_string(&mut text).unwrap();
     assert!(text.starts_with("HTTP/1.1 408") && text.contains("request_timeout"), "{text}");
     assert!(text.contains("too many requests had incomplete bodies"), "{text}");
 }
 
-/// Waits until one of the connections has something to read.
-fn first_answered(streams: &[TcpStream]) -> &TcpStream {
-    let has_answer = |stream: &&TcpStream| {
-        stream.set_nonblocking(true).unwrap();
-        let is_readable = stream.peek(&mut [0]).is_ok();
-        stream.set_nonblocking(false).unwrap();
-        is_readable
-    };
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        if let Some(stream) = streams.iter().find(has_answer) {
-            return stream;
-        }
-        assert!(Instant::now() < deadline, "no request was answered");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+fn has_answer(stream: &TcpStream) -> bool {
+    stream.set_nonblocking(true).unwrap();
+    let is_readable = stream.peek(&mut [0]).is_ok();
+    stream.set_nonblocking(false).unwrap();
+    is_readable
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,11 +137,7 @@ async fn a_stopping_node_answers_accepted_requests() {
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let body = "POST /v1/call/trouble/a/sleep HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 3\r\n\r\n500";
     stream.write_all(body.as_bytes()).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !node.node.inner_metrics().contains("gritmesh_actors 1") {
-        assert!(Instant::now() < deadline, "the call never arrived");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until("the call never arrived", || node.node.inner_metrics().contains("gritmesh_actors 1")).await;
     let started = Instant::now();
     node.node.shutdown().await;
     assert!(started.elapsed() < Duration::from_secs(15), "{:?}", started.elapsed());

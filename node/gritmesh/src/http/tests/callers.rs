@@ -1,12 +1,10 @@
 //! Tests that an actor knows its caller: a client, another actor, or code in the process of a node.
 
-use std::time::{Duration, Instant};
-
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Answer, Started, start, start_on};
+use super::{keyed, start, start_on, until};
 use crate::config::Settings;
 use crate::{CallError, Caller, Context, actor, handlers};
 
@@ -85,18 +83,6 @@ fn text(caller: &Caller) -> String {
         Caller::Principal(client) => format!("client {client}"),
         Caller::Node => "node".into(),
     }
-}
-
-async fn until(what: &str, mut look: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !look() {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
-fn keyed(node: &Started, path: &str, key: &str, body: &str) -> Answer {
-    node.request("POST", path, &[("Idempotency-Key", key)], body.as_bytes())
 }
 
 #[tokio::test(flavor = "multi_thread")]

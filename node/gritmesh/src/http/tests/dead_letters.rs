@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{Answer, Started, start, start_on, start_ready};
+use super::{Answer, Started, start, start_on, start_ready, until};
 use crate::{actor, handlers};
 
 /// The actor in the application's newer build.
@@ -34,14 +34,6 @@ struct OldClerk;
 #[handlers]
 impl OldClerk {
     fn rest(&mut self) {}
-}
-
-async fn until(what: &str, mut look: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !look() {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Waits until the newest dead letter is for this actor.

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Started, start, start_ready};
+use super::{Started, start, start_ready, until};
 use crate::cli::App;
 use crate::http_client::percent_encode;
 use crate::{Context, ReminderError, Schedule, actor, handlers, samples};
@@ -30,14 +30,6 @@ impl Tenancy {
 
     fn pay(&mut self) {
         self.paid += 1;
-    }
-}
-
-async fn until(what: &str, mut look: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !look() {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
