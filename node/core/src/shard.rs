@@ -167,10 +167,10 @@ impl Shard {
 
     /// Queues a change for the log.
     pub(crate) fn commit(&mut self, mut commit: Commit, context: &mut Context<'_>) {
-        let (now, options) = (context.now, &context.shared.options);
+        let (now, id, shared, disk) = (context.now, self.id, &*context.shared, &*context.shared.options.disk);
         if self.serving.leads() {
-            self.time.stamp_answer(now, self.id, &mut commit.command, &*options.disk);
-            self.time.date_letter(now, self.id, &mut commit.command, &*options.disk);
+            self.time.stamp_answer(now, id, &mut commit.command, disk, || shared.recent_answer_time(id));
+            self.time.date_letter(now, id, &mut commit.command, disk);
         }
         let Self { replica, config, rebalancer, .. } = self;
         let room = full_disks::refusal(replica, config, rebalancer, commit.frees_space, context);

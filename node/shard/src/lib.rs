@@ -118,7 +118,7 @@ pub use reminders::{
     ReminderName, Reminders, SKIP_AFTER_MS, WallClock, is_skipped, next_due,
 };
 pub use replay::replay_key;
-pub use retention::{expired_dead_letters, expired_idempotency_records};
+pub use retention::{expired_dead_letters, expired_idempotency_records, recent_answer_time};
 pub use rows::{DETAIL_BYTES_MAX, DeadLetterRow, HeadRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 pub use sabotage::StateSabotage;
 pub use scrub::{CheckedPage, IntactPack, check_page};

@@ -48,8 +48,8 @@ pub const OUTSIDE_LETTERS_MAX: usize = OUTSIDE_MAX / 2;
 /// the message, it may take days to deploy a suitable build.
 const TRIED_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// How long a message must have failed in the same way before the leader gives it up. After a long outage or a jump of
-/// the clock, a message is a week old at its first attempt. An hour lets a repair or a rolling update end.
+/// How long an overdue message must fail in the same way before the leader gives it up. A long outage or a jump of the
+/// clock makes a message overdue at once. An hour lets a repair or a rolling update end.
 const FAILING_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// A message from a client to a durable actor.
@@ -192,12 +192,11 @@ impl PendingReminder {
     /// Whether the leader stops retrying a message from outside after this failure. `failed_for` is the duration of the
     /// failure's [streak](crate::FailureStreak).
     ///
-    /// The leader stops if the key belongs to another message. It also stops if the message has been due for more than
-    /// a week and has failed in this way for an hour. It never stops after `ActorError`, because the method's retry
+    /// The leader stops if the key belongs to another message. It also stops if the message is overdue and has failed
+    /// in this way for an hour since then. It never stops after `ActorError`, because the method's retry
     /// policy has already chosen to retry. It never stops after `Unknown` either, because only another attempt can tell
     /// whether the message has run. Nor does it stop after a trouble of the cluster, which is no fault of the message.
     pub fn is_given_up_after(&self, code: FailureCode, failed_for: Duration, now_unix_ms: u64) -> bool {
-        let waited_ms = u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms));
         match code {
             FailureCode::KeyReused => true,
             FailureCode::ActorError
@@ -206,8 +205,13 @@ impl PendingReminder {
             | FailureCode::Overloaded
             | FailureCode::NoQuorum
             | FailureCode::DiskFull => false,
-            _ => waited_ms > TRIED_FOR.as_millis() && failed_for >= FAILING_FOR,
+            _ => self.is_overdue(now_unix_ms) && failed_for >= FAILING_FOR,
         }
+    }
+
+    /// Whether it has been due for more than a week.
+    pub(crate) fn is_overdue(&self, now_unix_ms: u64) -> bool {
+        u128::from(now_unix_ms.saturating_sub(self.row.due_unix_ms)) > TRIED_FOR.as_millis()
     }
 }
 

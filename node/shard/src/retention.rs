@@ -42,6 +42,22 @@ pub fn expired_idempotency_records(
     Ok((old.collect(), next, scanned))
 }
 
+/// The time of the newest answer among the first rows of a range of tokens, at most one page of them. `None` if there
+/// is no answer. The rows are in no order of time, so the result is near the newest of all answers.
+///
+/// # Errors
+/// If the disk cannot be read.
+pub fn recent_answer_time(
+    reads: &dyn Reads,
+    tokens: (Token, Token),
+    limits: &ReadLimits,
+) -> Result<Option<u64>, ShardStateError> {
+    let range = keys::token_range(tokens.0, tokens.1);
+    let rows = &range.start[..]..&range.end[..];
+    let (rows, _) = read_page(reads, disk_tables::IDEMPOTENCY_RECORD, rows, EXPIRED_RECORDS_MAX, limits)?;
+    Ok(rows.iter().filter_map(|(_, row)| IdempotencyRow::time_of(row)).max())
+}
+
 /// Finds dead letters that were made before `before_unix_ms`, in a range of tokens. The function scans the next `limit`
 /// rows, starting at a key, and fewer if they are large. Returns the commands that delete the old letters, and the key
 /// to continue from, or `None` at the end.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use gritmesh_actor::{CallError, Context, ReminderError, Schedule, actor, codec, handlers};
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
-use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions};
+use gritmesh_core::{
+    DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions, StoredQuery, StuckKind, StuckQuery,
+};
 use gritmesh_runtime::{ActorAddress, FailureCode};
 use gritmesh_sim::{Intervention, NodeIndex, Sim};
 use serde::{Deserialize, Serialize};
@@ -259,9 +261,52 @@ fn a_message_from_outside_is_retried_as_its_handler_says() {
     assert_eq!(filed_by_b(&mut sim, &node), ["stamp"]);
 }
 
+const EIGHT_DAYS_LATER: Intervention =
+    Intervention::JumpWallClock { node: NodeIndex(0), millis: 8 * 24 * 60 * 60 * 1_000 };
+
 /// After a long outage, a message is more than a week old at its first attempt.
 #[test]
 fn an_old_message_from_outside_is_given_up_only_after_an_hour_of_failures() {
+    let mut sim = with_message_for_paused_office();
+    sim.crash(0);
+    sim.inject_failure(&EIGHT_DAYS_LATER);
+    sim.restart(0);
+    assert!(sim.run_until(Duration::from_secs(20), Sim::is_ready));
+    expect_letter_after_an_hour(&mut sim, NEXT_ATTEMPT);
+}
+
+#[test]
+fn failures_before_a_jump_of_the_clock_do_not_count_towards_that_hour() {
+    // A running node doubts such a jump for ten minutes.
+    const DOUBT: Duration = Duration::from_secs(10 * 60);
+    let mut sim = with_message_for_paused_office();
+    sim.advance(Duration::from_secs(61 * 60));
+    sim.inject_failure(&EIGHT_DAYS_LATER);
+    expect_letter_after_an_hour(&mut sim, DOUBT + 2 * NEXT_ATTEMPT);
+}
+
+/// A list that seems complete too early would let an operator prune a build that is needed.
+#[test]
+fn a_new_leader_says_that_its_list_is_partial_until_it_has_read_its_rows() {
+    let mut sim = with_message_for_paused_office();
+    sim.inject_failure(&EIGHT_DAYS_LATER);
+    sim.advance(Duration::from_secs(80 * 60));
+    sim.restart(0);
+    let query = StuckQuery { kind: Some(StuckKind::Letter), ..StuckQuery::default() };
+    let serves = |node: &Arc<Node>| node.stored(&StoredQuery::default(), 1).shards == 1;
+    for _ in 0..20_000 {
+        sim.advance(Duration::from_millis(1));
+        let Some(node) = sim.node(0).cloned().filter(serves) else { continue };
+        let page =
+            sim.block_on(node.stuck_of(node.info().node_id, &query, 9, NEXT_ATTEMPT)).unwrap().unwrap();
+        if !page.is_partial {
+            return assert_eq!(page.stuck.len(), 1, "{page:?}");
+        }
+    }
+    panic!("the list stays partial");
+}
+
+fn with_message_for_paused_office() -> Sim {
     let options = NodeOptions { shards: 1, ..NodeOptions::default() };
     let mut sim = Sim::new(14).nodes(1).register::<Office>().node_options(options).start();
     let node = Arc::clone(sim.node(0).unwrap());
@@ -276,16 +321,14 @@ fn an_old_message_from_outside_is_given_up_only_after_an_hour_of_failures() {
         principal: None,
     };
     sim.block_on(async { node.send_durably(call, Duration::ZERO).await }).unwrap().unwrap();
-    drop(node);
+    sim
+}
 
-    sim.crash(0);
-    sim.inject_failure(&Intervention::JumpWallClock { node: NodeIndex(0), millis: 8 * 24 * 60 * 60 * 1_000 });
-    sim.restart(0);
-    assert!(sim.run_until(Duration::from_secs(20), Sim::is_ready));
+fn expect_letter_after_an_hour(sim: &mut Sim, margin: Duration) {
     let node = Arc::clone(sim.node(0).unwrap());
     sim.advance(Duration::from_secs(59 * 60));
-    assert_eq!(letters_of_b(&mut sim, &node), []);
-    sim.advance(Duration::from_secs(60) + NEXT_ATTEMPT);
-    let letters = letters_of_b(&mut sim, &node);
+    assert_eq!(letters_of_b(sim, &node), []);
+    sim.advance(Duration::from_secs(60) + margin);
+    let letters = letters_of_b(sim, &node);
     assert_eq!(letters.iter().map(|letter| &*letter.code).collect::<Vec<_>>(), ["paused"]);
 }

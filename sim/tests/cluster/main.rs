@@ -26,6 +26,7 @@ mod renamed;
 mod requests;
 mod restarts;
 mod scrubber;
+mod shard_time;
 mod type_hosts;
 mod upgrades;
 

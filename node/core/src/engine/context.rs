@@ -90,6 +90,12 @@ impl Shared {
         self.routes.as_ref()?.table.shard(shard).map(|shard| (shard.start, shard.end))
     }
 
+    /// The time of a recent answer of a shard on the disk. `None` if there is none, or if the disk cannot be read.
+    pub(crate) fn recent_answer_time(&self, shard: ShardId) -> Option<u64> {
+        let (disk, limits) = (&*self.options.disk, &self.options.limits.shard.read);
+        gritmesh_shard::recent_answer_time(disk, self.tokens(shard)?, limits).ok()?
+    }
+
     /// Whether the actors of the shard that has this token are leaving memory. Only this engine's shards are known.
     pub(crate) fn is_evicting(&self, token: Token) -> bool {
         self.routes.as_ref().is_some_and(|routes| self.evictions.running(routes.table.shard_of(token).id) > 0)

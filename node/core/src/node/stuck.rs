@@ -176,7 +176,11 @@ impl Oldest<'_> {
 /// Messages and reminders that an engine keeps retrying, and dead letters from outside. Also returns whether
 /// the list is complete.
 fn refused(engine: &Engine, query: &StuckQuery) -> (Vec<Found>, bool) {
-    let (mut found, mut is_all) = (Vec::new(), true);
+    // A new leader knows such work only after it has read its rows.
+    let is_wanted =
+        [StuckKind::Message, StuckKind::Reminder, StuckKind::Letter].map(|kind| wants(query, kind));
+    let mut is_all = !is_wanted.contains(&true) || engine.outputs().all(Outputs::is_read);
+    let mut found = Vec::new();
     let mut take = |matching: &mut dyn Iterator<Item = Found>| {
         found.extend((&mut *matching).take(SCANNED_MAX));
         is_all &= matching.next().is_none();

@@ -131,7 +131,7 @@ impl ShardEvent {
                         handle_fired(shard, &message, Ok(()), Some(letter), context);
                     }
                     // There is no room for another dead letter, so the message stays stored as a reminder and is
-                    // retried. If the next attempt fails too, the shard checks for room again.
+                    // retried. This failure ends its streak, so an overdue message gets another hour.
                     false => handle_fired(shard, &message, Err(letters_full(&message.actor)), None, context),
                 }
             }

@@ -80,6 +80,11 @@ impl Outputs {
         self.delivery.released_at(pair).filter(|_| !self.unread.as_ref().is_some_and(Unread::has_pairs))
     }
 
+    /// Whether all messages and reminders of earlier leaders have been read from the disk.
+    pub(crate) const fn is_read(&self) -> bool {
+        self.unread.is_none()
+    }
+
     /// See [`Delivery::handle_applied`].
     pub(super) const fn handle_applied(&mut self, index: u64) {
         self.delivery.handle_applied(index);

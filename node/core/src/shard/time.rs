@@ -20,7 +20,8 @@
 //!   batch that installs a snapshot stores the time of the snapshot's newest answer. So a shard without a stored
 //!   time has no answers, and can start from the wall clock even if that clock is wrong.
 //! * **If the stored time is unreadable**, the time is unknown until the log contains a new answer. Until
-//!   then no answer expires.
+//!   then no answer expires. A leader stamps its first answer with the time of a recent answer on its disk, because
+//!   the wall clock may be days ahead of the shard's. It uses the wall clock only if it can read no answer.
 //! * **If the wall clocks of all nodes jump while all are down**, no answer expires early, as after any restart.
 //!   Reminders use the node's own clock ([`steady`](crate::steady)), which trusts the wall clock at startup:
 //!   reminders that were due during the outage fire late, right after it.
@@ -102,7 +103,8 @@ impl ShardTime {
     }
 
     /// Adopts the time of the answer in a committed step, unless this leader stamped the answer (`own`). If no
-    /// time is stored yet, or a later one, returns a change that stores the time. The caller must write it with the step.
+    /// time is stored yet, or a later one, or a much earlier one, returns a change that stores the time. The caller must
+    /// write it with the step.
     #[must_use]
     pub(super) fn adopt_committed(
         &mut self,
@@ -117,7 +119,10 @@ impl ShardTime {
         }
         // After a restart from a later time, the answer would expire too early.
         let is_set_back = time.saturating_add(NEAR_MS) < self.stored_ms;
-        (self.stored_ms == 0 || is_set_back).then(|| self.store(shard, time))
+        // After a restart from a much earlier time, new answers would be older than this one. A snapshot would then
+        // set the clock to this one's time, and they would expire too early.
+        let is_far_ahead = time > self.stored_ms.saturating_add(UNSTORED_FULL_MS);
+        (self.stored_ms == 0 || is_far_ahead || is_set_back).then(|| self.store(shard, time))
     }
 
     /// Adopts the time of a snapshot from the leader, which has replaced the shard's state.
@@ -142,18 +147,20 @@ impl ShardTime {
         Change::put(Table::NODE, key(shard), time.to_le_bytes())
     }
 
-    /// Stamps the answer in a step with the time of the shard's clock.
+    /// Stamps the answer in a step with the time of the shard's clock, or with that of a `recent` answer if the clock's
+    /// time is unknown.
     pub(super) fn stamp_answer(
         &mut self,
         now: Instant,
         shard: ShardId,
         command: &mut Command,
         disk: &dyn Reads,
+        recent: impl FnOnce() -> Option<u64>,
     ) {
         let Command::Step(step) = command else { return };
         let Some((_, row)) = &mut step.answer else { return };
         let Some(given) = IdempotencyRow::time_of(row) else { return };
-        if let Some(time) = self.at(now, shard, given, disk)
+        if let Some(time) = self.at(now, shard, given, disk).or_else(recent)
             && time.abs_diff(given) > NEAR_MS
         {
             *row = Bytes::from(IdempotencyRow::with_time(row, time));

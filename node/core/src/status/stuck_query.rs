@@ -41,7 +41,8 @@ pub struct StuckPage {
     pub stuck: Vec<StuckStatus>,
     /// The number of all entries that match, on this page and after it.
     pub total: u64,
-    /// Whether there was too much stuck work to read all of it, or a read has failed. Then entries may be missing.
+    /// Whether there was too much stuck work to read all of it, a new leader still reads its rows, or a read has failed.
+    /// Then entries may be missing.
     pub is_partial: bool,
 }
 

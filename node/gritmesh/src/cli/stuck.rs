@@ -165,7 +165,7 @@ fn list(arguments: &StuckArguments, output: &Output) -> Result<(), CommandError>
 fn note_partial(partial: bool, output: &Output) {
     if partial {
         output.note(
-            "nodes could not read all stuck work, because of its amount or a damaged disk: use a filter, or ask again",
+            "nodes could not read all stuck work, because of its amount, a new leader or a damaged disk: use a filter, or ask again",
         );
     }
 }

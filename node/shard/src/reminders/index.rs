@@ -185,7 +185,9 @@ impl ReminderIndex {
         self.back_off(name, Some(&failure), context.now);
         self.failed.insert(name.clone());
         let entry = self.entry(name);
-        entry.failure = Some(Box::new(LastFailure::new(&failure, entry.failure.as_deref(), context.now)));
+        let is_overdue = context.clock.is_some_and(|it| entry.reminder.is_overdue(it.unix_ms(context.now)));
+        let last = LastFailure::new(&failure, entry.failure.as_deref(), is_overdue, context.now);
+        entry.failure = Some(Box::new(last));
         match failure.code {
             FailureCode::Paused => entry.panics = 0,
             FailureCode::ActorError => entry.refusals.add(context.now),
@@ -246,6 +248,9 @@ impl ReminderIndex {
         while let Some((_, name)) = self.timers.pop_due(context.now) {
             if matches!(self.entry(&name).state, EntryState::Firing { .. }) {
                 context.counters.unanswered += 1;
+                if let Some(failure) = &mut self.entry(&name).failure {
+                    failure.end_streak();
+                }
                 self.back_off(&name, None, context.now);
             } else {
                 let ticket = self.next_ticket;
@@ -269,7 +274,7 @@ impl ReminderIndex {
         let entry = self.entry(name);
         entry.state = EntryState::Firing { timer, retry };
         let (reminder, refusals) = (Arc::clone(&entry.reminder), entry.refusals);
-        let streak = entry.failure.as_deref().map(LastFailure::streak);
+        let streak = entry.failure.as_deref().and_then(LastFailure::streak);
         let skip = is_skipped(&reminder.row, unix_ms);
         context.counters.count_firing(retry, skip);
         let late_by_ms = unix_ms.saturating_sub(reminder.row.due_unix_ms);

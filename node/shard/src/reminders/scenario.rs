@@ -198,8 +198,7 @@ impl World {
     }
 
     fn jump(&mut self) {
-        let by = self.rng.below(90_000);
-        let back = self.rng.chance(0.5);
+        let (by, back) = (self.rng.below(90_000), self.rng.chance(0.5));
         self.offset = if back { self.offset - by } else { self.offset + by };
         if !(back && self.defect == Defect::KeepsOldTime) {
             self.tell_time();
@@ -219,7 +218,8 @@ impl World {
             let any = self.rows.keys().nth(self.rng.below(self.rows.len() as u64) as usize).cloned();
             self.step(&any.unwrap_or_else(|| row.key()), None);
         } else if self.rng.chance(0.2) {
-            let (arrived_ns, delay_ms) = (self.unix_ms() * 1_000_000, pick(&mut self.rng, &[0, 0, 500]));
+            let (age_ms, delay_ms) = pick(&mut self.rng, &[(0, 0), (0, 500), (model::WEEK_MS - 300, 0)]);
+            let arrived_ns = (self.unix_ms() - age_ms) * 1_000_000;
             for key in 0..=self.rng.below(3) {
                 let (key, method, arguments) =
                     (key.to_string(), row.row.method.clone(), row.row.arguments.clone());
@@ -364,7 +364,7 @@ impl SimulatedWorld for World {
             WorldEvent::Find { .. } => {}
             WorldEvent::Arrive { reminder, skip } => self.arrive(&reminder, skip),
             WorldEvent::Answer { name, due, answer } => {
-                self.model.handle_answer(self.timeline.now, &name, due, answer.as_ref().err());
+                self.model.handle_answer((self.timeline.now, self.clock), &name, due, answer.as_ref().err());
                 self.on_machine(|machine, now, out| match answer {
                     Ok(()) => machine.handle_fired(now, &name, due, out),
                     Err(failure) => machine.handle_refused(now, &name, due, failure, out),

@@ -1,13 +1,14 @@
-//! How long a firing has failed in the same way.
+//! How long an overdue firing has failed in the same way.
 //!
 //! The age of a message from outside comes from wall clocks, and includes times in which no leader has tried it. So the
-//! age alone does not show that its failure lasts. A streak does, because it counts on the leader's monotonic clock.
+//! age alone does not show that its failure lasts. A streak does, because it counts on the leader's monotonic clock. It
+//! begins only once the message is overdue, so that a jump of the clock leaves the whole streak still to come.
 
 use std::time::Duration;
 
 use gritmesh_runtime::{Failure, FailureCode, Instant};
 
-/// The latest failures of a firing that all have the same code. A new leader begins without a streak.
+/// The latest failures of an overdue firing that all have the same code. A new leader begins without a streak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailureStreak {
     /// The code of all these failures.
@@ -27,13 +28,15 @@ impl FailureStreak {
 #[derive(Debug)]
 pub(super) struct LastFailure {
     failure: Failure,
-    since: Instant,
+    /// `None` if the firing was not overdue at this failure, or if a later attempt got no answer.
+    since: Option<Instant>,
 }
 
 impl LastFailure {
     /// Keeps `failure` without the application's data. It continues the streak of `previous` if their codes are equal.
-    pub(super) fn new(failure: &Failure, previous: Option<&Self>, now: Instant) -> Self {
-        let since = previous.filter(|last| last.failure.code == failure.code).map_or(now, |last| last.since);
+    pub(super) fn new(failure: &Failure, previous: Option<&Self>, is_overdue: bool, now: Instant) -> Self {
+        let begun = previous.filter(|last| last.failure.code == failure.code).and_then(|last| last.since);
+        let since = is_overdue.then(|| begun.unwrap_or(now));
         Self { failure: Failure { data: Vec::new(), detail: failure.detail.clone(), ..*failure }, since }
     }
 
@@ -41,8 +44,12 @@ impl LastFailure {
         &self.failure
     }
 
-    pub(super) const fn streak(&self) -> FailureStreak {
-        FailureStreak { code: self.failure.code, since: self.since }
+    pub(super) fn streak(&self) -> Option<FailureStreak> {
+        self.since.map(|since| FailureStreak { code: self.failure.code, since })
+    }
+
+    pub(super) const fn end_streak(&mut self) {
+        self.since = None;
     }
 }
 

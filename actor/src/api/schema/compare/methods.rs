@@ -46,6 +46,11 @@ fn of_method(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &Met
         let detail = "the method is now internal: calls by HTTP and from the command line are refused";
         found.add(Impact::Breaks, name, detail);
     }
+    if old.internal && !new.internal {
+        let detail = "the method is no longer internal: a node with the old build makes a dead letter of a message from \
+                      outside. Let clients send it only after the update has ended";
+        found.add(Impact::Note, name, detail);
+    }
     if new.query != old.query {
         let change = if new.query { "is now a query" } else { "is no longer a query" };
         let detail = format!(

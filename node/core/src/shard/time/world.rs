@@ -7,7 +7,7 @@
 //! * A restart continues from the stored time as soon as the shard has a leader.
 //! * A replica with answers has a stored time. It is recent, and not later than an answer that it has just applied.
 //! * A deleted replica leaves no time from which a later one would continue.
-//! * A leader stamps answers with the time of its clock.
+//! * A leader stamps answers with the time of its clock. If that is unknown, it uses the time of a recent answer.
 //! * Only a clock that has started from the wall clock is doubted, and only for a while.
 
 use std::time::Duration;
@@ -68,7 +68,8 @@ impl World {
                     replica.apply(now_ms, log)?;
                 }
                 replica.own.push(log.len());
-                log.push(replica.stamp(now_ms)?);
+                let recent = log[..replica.applied].last().map(|(_, time)| *time);
+                log.push(replica.stamp(now_ms, recent)?);
             }
             5..=8 => replica.apply(now_ms, log)?,
             9 | 10 => replica.tick(now_ms, *kept, rng.chance(0.8))?,
@@ -133,14 +134,14 @@ impl Replica {
     }
 
     /// Makes a step with an answer. Returns it with the time of that answer.
-    fn stamp(&mut self, now_ms: u64) -> Checked<(StepCommand, u64)> {
+    fn stamp(&mut self, now_ms: u64, recent: Option<u64>) -> Checked<(StepCommand, u64)> {
         let wall_ms = self.wall_ms(now_ms);
         let mut command = Command::Step(Box::new(step_with_answer(wall_ms)));
-        self.clock.stamp_answer(instant(now_ms), SHARD, &mut command, &self.disk);
+        self.clock.stamp_answer(instant(now_ms), SHARD, &mut command, &self.disk, || recent);
         let Command::Step(step) = command else { return Err("a stamp replaces the command".into()) };
         let stamped = step.answer.as_ref().and_then(|(_, row)| IdempotencyRow::time_of(row));
         let stamped = stamped.ok_or("a stamp removes the answer")?;
-        let expected = self.expected_reading(now_ms).unwrap_or(wall_ms);
+        let expected = self.expected_reading(now_ms).or(recent).unwrap_or(wall_ms);
         require(stamped.abs_diff(expected) <= NEAR_MS, || {
             format!("an answer is stamped with {stamped} at the time {expected}")
         })?;
@@ -158,7 +159,8 @@ impl Replica {
         let change = self.clock.adopt_committed(instant(now_ms), SHARD, step, is_own);
         self.write(change, *time);
         let stored_ms = self.stored_ms;
-        require(stored_ms.is_some_and(|stored_ms| stored_ms <= time + NEAR_MS), || {
+        let allowed = time.saturating_sub(UNSTORED_FULL_MS)..=time + NEAR_MS;
+        require(stored_ms.is_some_and(|stored_ms| allowed.contains(&stored_ms)), || {
             format!("a replica has an answer of the time {time}, but the stored time {stored_ms:?}")
         })
     }

@@ -9,8 +9,13 @@ use gritmesh_testkit::Audit;
 use crate::FailureStreak;
 use crate::backoff::Refusals;
 use crate::limits::ShardLimits;
-use crate::reminders::{PendingReminder, ReminderCounters, ReminderEffect, ReminderName, Reminders};
+use crate::reminders::{
+    PendingReminder, ReminderCounters, ReminderEffect, ReminderName, Reminders, WallClock,
+};
 use crate::worlds::violation::{Checked, demand, same};
+
+/// A message is overdue after this time.
+pub(super) const WEEK_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 
 pub(super) struct Model {
     pub(super) limits: ShardLimits,
@@ -29,7 +34,7 @@ struct Known {
     refusals: u32,
     first_refusal: Option<Instant>,
     panics: u32,
-    /// All failures that were answers, with their times.
+    /// The failures, with their times, since the last attempt that got no answer or was not overdue.
     answers: Vec<(FailureCode, Instant)>,
     /// Whether the clock was set back before the due time after an attempt. The next attempt may then be no retry.
     was_early: bool,
@@ -67,7 +72,7 @@ impl Model {
 
     pub(super) fn handle_answer(
         &mut self,
-        now: Instant,
+        (now, clock): (Instant, Option<WallClock>),
         name: &ReminderName,
         due: u64,
         failure: Option<&Failure>,
@@ -80,7 +85,13 @@ impl Model {
         let is_awaited = |known: &&mut Known| known.is_firing() && known.reminder.row.due_unix_ms == due;
         let Some(known) = self.known.get_mut(name).filter(is_awaited) else { return };
         known.back_off(now, failure, &self.limits);
-        known.answers.extend(failure.map(|failure| (failure.code, now)));
+        match failure {
+            Some(failure) if clock.is_some_and(|clock| clock.unix_ms(now) > due + WEEK_MS) => {
+                known.answers.push((failure.code, now));
+            }
+            Some(_) => known.answers.clear(),
+            None => {}
+        }
         match failure.map(|failure| failure.code) {
             Some(FailureCode::Paused) => known.panics = 0,
             Some(FailureCode::ActorError) => {
@@ -105,6 +116,7 @@ impl Model {
         for known in self.known.values_mut() {
             if matches!(known.phase, Phase::Firing { until } if until <= now) {
                 known.back_off(now, None, &self.limits);
+                known.answers.clear();
                 self.counters.unanswered += 1;
             }
             // The machine's clock lags by less than a millisecond.
