@@ -63,14 +63,15 @@ impl Deployments {
     ///
     /// # Errors
     /// If the request is refused: [`DeploymentError::of`](gritmesh_deployment::DeploymentError::of) returns
-    /// the reason. If the bundle is invalid, or if the deployment actor does not answer.
+    /// the reason. If the bundle is invalid, or if the deployment actor does not answer. With the code `Unknown` if a build
+    /// is activated, but its bundle may still expire.
     pub async fn decide(&self, request: DeploymentRequest) -> Result<Build, Failure> {
         let (request, survey) = self.prepare(request).await?;
         let is_activation = matches!(request, DeploymentRequest::Activate { .. });
         let build = rounds::decide(&self.node, DeploymentEvent::Requested(request, survey)).await?;
         rounds::begin(&self.node);
         if is_activation {
-            bundles::pin(&self.node, &build.object).await;
+            bundles::pin(&self.node, &build.object).await?;
         }
         Ok(self.end_of_load(build).await)
     }
@@ -88,6 +89,10 @@ impl Deployments {
         let (mut over, mut pruned) = (self.list().await?, Vec::new());
         over.retain(|build| matches!(build.state, BuildState::Drained | BuildState::Failed));
         for build in over {
+            // Only an operator who names a build may overrule a reason to keep it.
+            if self.why_not_pruned(&build.build_id).await.is_ok_and(|needs| needs == [survey::NOT_LOADED]) {
+                continue;
+            }
             let request = DeploymentRequest::Prune { build: Some(build.build_id), dry_run };
             match self.decide(request).await {
                 Ok(build) => pruned.push(build),
@@ -190,7 +195,8 @@ impl Deployments {
             DeploymentRequest::Prune { build: Some(build), .. } => {
                 let table = self.table().await;
                 let build = table.find(build)?;
-                let needs = survey::why_needed(node, build).await;
+                let mut needs = survey::why_needed(node, build).await;
+                needs.retain(|need| need != survey::NOT_LOADED);
                 survey.needs.insert(build.build.build_id.clone(), needs);
             }
             DeploymentRequest::Rollback { .. }

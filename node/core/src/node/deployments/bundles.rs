@@ -29,13 +29,15 @@ pub(super) async fn store(node: &Arc<Node>, bundle: &[u8]) -> Result<String, Fai
 }
 
 /// Pins the bundle of a new build. The next round of pruning would do that too, but the cluster may stop before it, and
-/// return after the bundle has expired. That round also repairs a failure here.
-pub(super) async fn pin(node: &Node, object: &str) {
+/// return after the bundle has expired. For the same reason, a push is not acknowledged without its pin.
+pub(super) async fn pin(node: &Node, object: &str) -> Result<(), Failure> {
     if let Ok(id) = object.parse()
         && let Err(error) = objects(node).pin(id, true).await
     {
-        tracing::debug!(%error, "the bundle of a new build is pinned later");
+        let detail = format!("the build is activated, but its bundle may expire: send it again ({error})");
+        return Err(Failure::new(FailureCode::Unknown, detail));
     }
+    Ok(())
 }
 
 /// Pins the bundles of all builds, and lets all other bundles expire.

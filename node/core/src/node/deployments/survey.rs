@@ -15,6 +15,11 @@ use crate::deployments::LoadedBuild;
 use crate::node::Node;
 use crate::status::{StuckKind, StuckStatus};
 
+/// The reason to keep a build that has run, but that no node has loaded. Its bundle or one of its secrets may be missing
+/// only for a while. They may also be lost, so this reason does not stop an operator who names the build.
+pub(super) const NOT_LOADED: &str = "no node has loaded the build, so none can tell which work needs it: \
+                                     `deploy prune` with its id removes it anyway";
+
 /// The reasons why a build is still needed. Empty if the build can be pruned.
 pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<String> {
     let (table, object) = (node.hosting.builds.table(), &build.build.object);
@@ -37,23 +42,25 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
         }
     }
     reasons.extend(silent.into_iter().map(|name| format!("node {name} did not answer")));
-    let Some(Bundle::Loaded(loaded)) = node.hosting.builds.bundle(object) else {
-        reasons.extend(why_not_known(node, object, &reports));
-        return reasons;
-    };
     // An operator can make a replaced build inactive, so an inactive build may have run. Other bundles can take
     // over the types of a current build.
     let may_have_run = matches!(
         build.build.state,
         BuildState::Draining | BuildState::Drained | BuildState::Inactive | BuildState::Current
     );
+    let Some(Bundle::Loaded(loaded)) = node.hosting.builds.bundle(object) else {
+        let unknown = why_not_known(node, object, &reports);
+        let is_at_risk = may_have_run && reasons.is_empty();
+        reasons.extend(unknown.or_else(|| is_at_risk.then(|| NOT_LOADED.to_owned())));
+        return reasons;
+    };
     let work = waiting_work(node, &loaded, may_have_run).await;
     reasons.extend(work.unwrap_or_else(|error| vec![format!("the waiting work is not known: {error}")]));
     reasons
 }
 
 /// Returns a reason to keep a build whose bundle this node has not loaded: the node cannot tell which work needs the
-/// build. `None` if no node can load the bundle, because then the build can do no work.
+/// build. `None` if no other node can tell either.
 fn why_not_known(node: &Node, object: &str, reports: &[DeploymentReport]) -> Option<String> {
     let (asked, fetches) = (&node.info.name, node.options.limits.deployments.fetches);
     if matches!(node.hosting.builds.bundle(object), Some(Bundle::Loading { failures, .. }) if failures < fetches)

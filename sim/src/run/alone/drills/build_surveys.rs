@@ -270,9 +270,12 @@ impl Drill {
             !self.cluster.attempts(RELEASING.number).is_empty(),
             "a node is ready before it loads its code"
         );
-        // A build that no node can load does no work.
-        let reasons: &[&str] = if is_current_lost { &["it is the current build"] } else { &[] };
-        self.check_needs(lost, reasons);
+        // A build that no node can load stays, unless an operator names it.
+        let reason = if is_current_lost { "it is the current build" } else { "no node has loaded the build" };
+        self.check_needs(lost, &[reason]);
+        let build = Some(self.deployed[&lost].build_id.clone());
+        let pruned = self.cluster.decide(0, DeploymentRequest::Prune { build, dry_run: true });
+        assert_eq!(pruned.is_err(), is_current_lost, "an operator prunes build {lost}: {pruned:?}");
         let notes = self.cluster.sim.node(0).expect("the node runs").readiness().notes;
         let warning = format!("`{}`: the node cannot load the build", self.deployed[&lost].build_id);
         assert_eq!(
