@@ -90,7 +90,7 @@ pub(super) async fn answer(
         }
         NodeRequest::Schema => Ok(type_conflicts::own_schema(node)),
         NodeRequest::Excess { query, limit } => {
-            Ok(NodeAnswer::Excess(excess::page(node, &query, limit as usize).await))
+            excess::page(node, &query, limit as usize).await.map(NodeAnswer::Excess)
         }
         NodeRequest::Deployments { decision } => Ok(deployments::answer(node, from, decision).await),
         NodeRequest::MissingCopies => Ok(NodeAnswer::MissingCopies(redundancy::own(node))),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::stored::{FIXED_BYTES, Heads, fits, join};
 use super::{Node, history_cuts};
 use crate::admin::yield_once;
-use crate::requests::LISTED_BYTES_MAX;
+use crate::requests::{LISTED_BYTES_MAX, NodeRefusal};
 use crate::status::{ExcessPage, ExcessStatus, StoredQuery};
 
 /// The number of histories that are read before other tasks can run.
@@ -16,20 +16,24 @@ const READ_AT_ONCE: usize = 16;
 const PAGE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Lists the actors whose histories would lose steps in a cut now, in the shards that a node leads. The page has at
-/// most `limit` entries, and fits into one answer.
-pub(super) async fn page(node: &Node, query: &StoredQuery, limit: usize) -> ExcessPage {
+/// most `limit` entries, and fits into one answer. Fails if a head or a history cannot be read, because an operator
+/// would take the gap for steps that stay.
+pub(super) async fn page(node: &Node, query: &StoredQuery, limit: usize) -> Result<ExcessPage, NodeRefusal> {
     let mut page = ExcessPage { actors: Vec::new(), scanned_to: None };
     let until = node.environment.clock.now() + PAGE_TIME_MAX;
     let scanned_max = node.options.limits.shard.read.scanned_rows;
     let (mut scanned, mut size) = (0, 0);
-    for (key, address, _) in Heads::after(node, query) {
+    let mut heads = Heads::after(node, query);
+    let led = heads.shards;
+    for (key, address, _) in &mut heads {
         scanned += 1;
         if fits(query, &address) {
-            let excess = history_cuts::excess(node, &key, &address);
-            let (steps, bytes) = excess.unwrap_or_else(|error| {
+            // A cut may delete steps during the first attempt.
+            let excess = || history_cuts::excess(node, &key, &address);
+            let (steps, bytes) = excess().or_else(|_| excess()).map_err(|error| {
                 tracing::warn!(actor = %address, %error, "the history of an actor cannot be read");
-                (0, 0)
-            });
+                NodeRefusal::Malformed { detail: format!("the history of {address} cannot be read: {error}") }
+            })?;
             if steps > 0 {
                 let (actor, node) = (address.to_string(), node.info.name.clone());
                 size += actor.len() + node.len() + FIXED_BYTES;
@@ -45,7 +49,10 @@ pub(super) async fn page(node: &Node, query: &StoredQuery, limit: usize) -> Exce
             yield_once().await;
         }
     }
-    page
+    if heads.shards < led {
+        return Err(NodeRefusal::Malformed { detail: "the heads of its actors cannot be read".to_owned() });
+    }
+    Ok(page)
 }
 
 impl ExcessPage {

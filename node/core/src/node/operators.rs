@@ -228,7 +228,7 @@ impl Node {
     /// The actors whose histories a cut would shorten now, in the shards that `node` leads. `node` may be this node.
     ///
     /// # Errors
-    /// If the node cannot be reached, does not answer in time, or has an earlier release.
+    /// If the node cannot be reached, does not answer in time, has an earlier release, or cannot read a history.
     pub async fn excess_of(
         &self,
         node: NodeId,
@@ -239,7 +239,7 @@ impl Node {
         requests::refuse_older(self, node, "this request")?;
         let request = NodeRequest::Excess { query: query.clone(), limit: bounded(limit) };
         let page = |answer| if let NodeAnswer::Excess(page) = answer { Some(page) } else { None };
-        any_node::ask_for(self, node, request, timeout, page).await
+        any_node::ask_for(self, node, request, timeout, page).await.map_err(reminders::translated)
     }
 
     /// Asks the leader of a durable actor's shard about the actor. Each [`ActorQuery`] names the type of its

@@ -67,7 +67,7 @@ pub(super) async fn page(
     Ok(page)
 }
 
-/// Restores the meaning of a failure of [`page`]. It travels as `Malformed`, because earlier releases can decode no
+/// Restores the meaning of a page that cannot be read. It travels as `Malformed`, because earlier releases can decode no
 /// better refusal, but the request is not at fault.
 pub(super) fn translated(error: NodeRequestError) -> NodeRequestError {
     match error {

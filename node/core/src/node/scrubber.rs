@@ -270,8 +270,9 @@ impl Scrubber {
         let next = self.rechecked.len();
         let (is_repaired, bytes) = if let Some(Damage { token, id }) = self.progress.found.iter().nth(next) {
             let pack = intact_pack(&*node.environment.disk, *token, id);
-            let is_damaged = matches!(pack, Err(ShardStateError::Damaged { missing: false, .. }));
-            (!is_damaged, pack.ok().map(|pack| pack.len()))
+            // A missing pack was deleted meanwhile. Any other error does not show a repair.
+            let is_repaired = matches!(pack, Ok(_) | Err(ShardStateError::Damaged { missing: true, .. }));
+            (is_repaired, pack.ok().map(|pack| pack.len()))
         } else {
             let piece = self.damaged_pieces.iter().nth(next - self.progress.found.len())?;
             let bytes = objects::check(node, piece);

@@ -89,11 +89,12 @@ pub(super) fn read(node: &Node, piece: &Piece) -> Answer {
 }
 
 /// Checks a piece on the disk of this node, and returns the number of bytes that were read. If the piece is damaged or
-/// lost, this begins its repair and returns `None`.
+/// lost, this begins its repair and returns `None`. It also returns `None` if the disk fails to read it.
 pub(in crate::node) fn check(node: &Node, piece: &Piece) -> Option<usize> {
     match read(node, piece) {
         Answer::Found { bytes, .. } => Some(bytes.len()),
         Answer::Missing if !matches!(claim_of(&*node.environment.disk, piece), Ok(None)) => None,
+        Answer::Busy => None,
         _ => Some(0),
     }
 }

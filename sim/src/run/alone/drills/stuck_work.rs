@@ -63,6 +63,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         shards - 1,
         "the shards with readable heads"
     );
+    let cut = offices.sim.block_on(node.excess_of(node.info().node_id, &StoredQuery::default(), 100, SECOND));
+    assert!(matches!(cut, Ok(Err(NodeRequestError::NoAnswer { .. }))), "unreadable heads give {cut:?}");
     finish(&offices.sim)?;
     refuse_large_queues(seed)
 }
