@@ -48,7 +48,8 @@ pub(super) fn exit_code(
 pub(super) fn check_distinct(files: &[Option<&Path>]) -> io::Result<()> {
     let mut seen = Vec::new();
     for file in files.iter().flatten() {
-        let whole = path::absolute(file)?;
+        // A file that does not exist yet has no canonical path.
+        let whole = file.canonicalize().or_else(|_| path::absolute(file))?;
         if seen.contains(&whole) {
             return Err(io::Error::other(format!(
                 "{} is named twice: choose different files",

@@ -93,16 +93,15 @@ pub(super) fn replay(arguments: &Arguments, context: &mut CliContext<'_>) -> io:
     let Some(mut edn) = Edn::create(edn, context.log)? else { return Ok(USAGE) };
     write!(context.out, "{}", plan(&options))?;
     let again = options.again(TraceOptions::default());
-    let (report, took) = timed(options, &mut edn, context);
-    if let Some(unwritten) = report.findings.iter().find(|finding| finding.code == UNWRITTEN_TRACE) {
-        return refused(&unwritten.detail, context);
-    }
+    let (mut report, took) = timed(options, &mut edn, context);
+    let unwritten = report.findings.extract_if(.., |finding| finding.code == UNWRITTEN_TRACE).next();
+    let traced = unwritten.map_or(Ok(()), |finding| Err(io::Error::other(finding.detail)));
     show::report(&report, &again, context.out)?;
-    if let Some(path) = trace {
+    if let (Some(path), Ok(())) = (trace, &traced) {
         writeln!(context.log, "{} events are in {}", report.events, path.display())?;
     }
     let drawn = page.map_or(Ok(()), |page| page.write(&report, &again, context.log));
-    let written = edn.finish(context.log).and(drawn);
+    let written = edn.finish(context.log).and(drawn).and(traced);
     show::speed(report.virtual_time, took, context.log)?;
     show::difference(&report, recorded, context.log)?;
     exit_code(report.verdict(), written, context)

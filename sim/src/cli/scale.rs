@@ -44,12 +44,14 @@ pub(super) fn scale(arguments: &ScaleArgs, context: &mut CliContext<'_>) -> io::
     }
     let picture = arguments.report.as_ref().map(|path| path.with_extension("svg"));
     check_distinct(&[arguments.report.as_deref(), picture.as_deref()])?;
-    // The measurement takes minutes, so the command first checks that it can write the file.
-    if let Some(path) = &arguments.report
-        && let Err(error) = fs::OpenOptions::new().create(true).append(true).open(path)
-    {
-        writeln!(context.log, "error: the page cannot be written to {}: {error}", path.display())?;
-        return Ok(USAGE);
+    // The measurement takes minutes, so the command first checks that it can write the files.
+    for (what, path) in [("page", &arguments.report), ("plot", &picture)] {
+        if let Some(path) = path
+            && let Err(error) = fs::OpenOptions::new().create(true).append(true).open(path)
+        {
+            writeln!(context.log, "error: the {what} cannot be written to {}: {error}", path.display())?;
+            return Ok(USAGE);
+        }
     }
     let mut measured = Vec::new();
     for nodes in &arguments.nodes {

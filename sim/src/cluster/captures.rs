@@ -13,8 +13,12 @@ impl Sim {
         self.captures.due = moments.into();
     }
 
-    /// Returns the states captured so far.
+    /// Returns the states of all moments that have passed, also of those during the last call.
     pub(crate) fn take_captured_states(&mut self) -> Vec<ClusterState> {
+        while self.captures.due.front().is_some_and(|at| *at <= self.now()) {
+            self.captures.due.pop_front();
+            self.captures.captured.push(ClusterState { at: self.now(), ..self.state() });
+        }
         std::mem::take(&mut self.captures.captured)
     }
 

@@ -102,6 +102,9 @@ pub enum PlanError {
         /// The name of the option.
         name: &'static str,
     },
+    /// The plan replaces more than one disk. A shard may not have replaced its first lost replica by then.
+    #[error("the plan replaces more than one disk, which could destroy a majority: keep one `ReplaceDisk`")]
+    SecondReplacement,
     /// The least latency is greater than the greatest latency.
     #[error("`{name}.latency_micros_min` is more than `{name}.latency_micros_max`")]
     Latency {
@@ -128,6 +131,11 @@ impl Plan {
         self.check_options()?;
         for planned in &self.schedule {
             self.check_fault(planned, nodes)?;
+        }
+        let replaces =
+            |planned: &&PlannedIntervention| matches!(planned.intervention, Intervention::ReplaceDisk(_));
+        if self.schedule.iter().filter(replaces).count() > 1 {
+            return Err(PlanError::SecondReplacement);
         }
         let shown = self.schedule.iter().rev().find_map(|planned| match &planned.intervention {
             Intervention::Name(shown) => Some(shown.iter().collect::<BTreeSet<_>>().len()),

@@ -68,9 +68,9 @@ pub enum OptionsFileError {
     ClassIsOff(Intervention),
     /// The file sets a value that has no effect, because the seed has switched off its class.
     #[error(
-        "the seed has switched off the class of a fault in `{0}`: set that class to true under [classes]"
+        "the file sets a value of the class `{0}`, which the seed has switched off: add `{0} = true` under [classes]"
     )]
-    ClassOfValueIsOff(&'static str),
+    ClassOfValueIsOff(String),
     /// A number is too small or too large.
     #[error("`{name}` is {value}, and must be {} to {}", range.start(), range.end())]
     Range {
@@ -205,9 +205,18 @@ fn plain(value: &Value) -> String {
 }
 
 fn chosen(written: &BTreeMap<String, Value>) -> Result<Vec<ChosenLimit>, LimitError> {
-    let limits = written.iter().map(|(name, value)| ChosenLimit { name: name.clone(), value: plain(value) });
-    let limits: Vec<ChosenLimit> = limits.collect();
+    let limits: Vec<ChosenLimit> = written.iter().flat_map(|(name, value)| flattened(name, value)).collect();
     limits.iter().try_for_each(ChosenLimit::check).map(|()| limits)
+}
+
+/// TOML reads a name with dots and without quotes as nested tables.
+fn flattened(name: &str, value: &Value) -> Vec<ChosenLimit> {
+    match value.as_table() {
+        Some(table) => {
+            table.iter().flat_map(|(key, value)| flattened(&format!("{name}.{key}"), value)).collect()
+        }
+        None => vec![ChosenLimit { name: name.to_owned(), value: plain(value) }],
+    }
 }
 
 /// The plan that the seed draws, with the values of the file applied.
@@ -234,20 +243,26 @@ fn plan_of(written: OptionsFile, options: &RunOptions) -> Result<Plan, OptionsFi
         schedule: written.schedule.unwrap_or(drawn.schedule),
         aims: written.aims.unwrap_or(drawn.aims),
     };
-    let (wanted, mut plan) = (plan.clone().restricted_to(allowed), plan.restricted_to(classes));
-    let lost = [
-        ("scheduling", wanted.scheduling != plan.scheduling),
-        ("network", wanted.network != plan.network),
-        ("disk", wanted.disk != plan.disk),
-        ("drift_ppm_max", wanted.drift_ppm_max != plan.drift_ppm_max),
-        ("aims", wanted.aims != plan.aims),
-    ];
-    if let Some((name, _)) = lost.into_iter().find(|(_, is_lost)| *is_lost) {
-        return Err(OptionsFileError::ClassOfValueIsOff(name));
+    if let Some(class) = lost_class(&plan, allowed)? {
+        return Err(OptionsFileError::ClassOfValueIsOff(class));
     }
+    let mut plan = plan.restricted_to(classes);
     // The schedule may be out of order after manual edits.
     plan.schedule.sort_by_key(|planned| planned.at_micros);
     Ok(plan)
+}
+
+/// A class that only the seed has switched off, although a value of the plan needs it.
+fn lost_class(plan: &Plan, allowed: Classes) -> Result<Option<String>, OptionsFileError> {
+    let values =
+        |on: Classes| Plan { classes: allowed, schedule: Vec::new(), ..plan.clone().restricted_to(on) };
+    let classes = Table::try_from(plan.classes).expect("classes form a TOML table");
+    for (name, off) in classes.into_iter().filter(|(_, is_on)| *is_on == Value::Boolean(false)) {
+        if values(merged("classes", allowed, Table::from_iter([(name.clone(), off)]))?) != values(allowed) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 /// The drawn values, overridden by those of the file.

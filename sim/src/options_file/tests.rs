@@ -76,6 +76,14 @@ fn what_cannot_be_run_is_refused_with_its_name() {
         ("seed = 1\n[limits]\n\"driver.batch_events\" = 0".to_owned(), "is out of range"),
         ("seed = 1\ndrift_ppm_max = 2000000\nclasses.drift = true".to_owned(), "`drift_ppm_max` is 2000000"),
         ("seed = 1\ndisk.flipped_bits = 0.05".to_owned(), "`disk.flipped_bits` would affect all disks"),
+        ("seed = 1\n[limits]\ndriver.batch_events = 0".to_owned(), "is out of range"),
+        ("seed = 3\nnetwork.latency_micros_max = 600".to_owned(), "add `wide_area = true`"),
+        (
+            "seed = 1\nnodes = 5\nclasses.replaced_disks = true\nschedule = [\
+             { at_micros = 1, intervention = { ReplaceDisk = 0 } }, { at_micros = 2, intervention = { ReplaceDisk = 1 } }]"
+                .to_owned(),
+            "replaces more than one disk",
+        ),
         ("seed = 1\ndisk.full = true".to_owned(), "`disk.full` would affect all disks"),
         ("seed = 1\nnetwork.jitter_micros = 4000000\nclasses.jitter = true".to_owned(), "`network.jitter_micros` is"),
         (
@@ -137,7 +145,7 @@ fn a_value_is_ignored_only_if_the_file_says_so() {
         let plan = read(&bare, &Overrides::default()).unwrap().plan.unwrap();
         let text = format!("{bare}\nnetwork.vanish = 0.5");
         if !plan.classes.vanish {
-            assert!(refusal(&text).contains("a fault in `network`: set that class to true"));
+            assert!(refusal(&text).contains("add `vanish = true` under [classes]"));
         }
         for (is_on, vanish) in [(true, 0.5), (false, 0.0)] {
             let options = read(&format!("{text}\nclasses.vanish = {is_on}"), &Overrides::default()).unwrap();
