@@ -267,7 +267,7 @@ const EIGHT_DAYS_LATER: Intervention =
 /// After a long outage, a message is more than a week old at its first attempt.
 #[test]
 fn an_old_message_from_outside_is_given_up_only_after_an_hour_of_failures() {
-    let mut sim = with_message_for_paused_office();
+    let mut sim = with_messages_for_paused_office(1);
     sim.crash(0);
     sim.inject_failure(&EIGHT_DAYS_LATER);
     sim.restart(0);
@@ -279,7 +279,7 @@ fn an_old_message_from_outside_is_given_up_only_after_an_hour_of_failures() {
 fn failures_before_a_jump_of_the_clock_do_not_count_towards_that_hour() {
     // A running node doubts such a jump for ten minutes.
     const DOUBT: Duration = Duration::from_secs(10 * 60);
-    let mut sim = with_message_for_paused_office();
+    let mut sim = with_messages_for_paused_office(1);
     sim.advance(Duration::from_secs(61 * 60));
     sim.inject_failure(&EIGHT_DAYS_LATER);
     expect_letter_after_an_hour(&mut sim, DOUBT + 2 * NEXT_ATTEMPT);
@@ -288,7 +288,8 @@ fn failures_before_a_jump_of_the_clock_do_not_count_towards_that_hour() {
 /// A list that seems complete too early would let an operator prune a build that is needed.
 #[test]
 fn a_new_leader_says_that_its_list_is_partial_until_it_has_read_its_rows() {
-    let mut sim = with_message_for_paused_office();
+    const LETTERS: u64 = 300;
+    let mut sim = with_messages_for_paused_office(LETTERS);
     sim.inject_failure(&EIGHT_DAYS_LATER);
     sim.advance(Duration::from_secs(80 * 60));
     sim.restart(0);
@@ -300,14 +301,16 @@ fn a_new_leader_says_that_its_list_is_partial_until_it_has_read_its_rows() {
         let page =
             sim.block_on(node.stuck_of(node.info().node_id, &query, 9, NEXT_ATTEMPT)).unwrap().unwrap();
         if !page.is_partial {
-            return assert_eq!(page.stuck.len(), 1, "{page:?}");
+            return assert_eq!(page.total, LETTERS);
         }
     }
     panic!("the list stays partial");
 }
 
-fn with_message_for_paused_office() -> Sim {
-    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+fn with_messages_for_paused_office(messages: u64) -> Sim {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    // A new leader then needs several reads for the messages.
+    options.limits.engine.portion = 1;
     let mut sim = Sim::new(14).nodes(1).register::<Office>().node_options(options).start();
     let node = Arc::clone(sim.node(0).unwrap());
     let pause = ActorCommand::Pause { reason: "a holiday".to_owned() };
@@ -320,7 +323,9 @@ fn with_message_for_paused_office() -> Sim {
         key: None,
         principal: None,
     };
-    sim.block_on(async { node.send_durably(call, Duration::ZERO).await }).unwrap().unwrap();
+    for _ in 0..messages {
+        sim.block_on(node.send_durably(call.clone(), Duration::ZERO)).unwrap().unwrap();
+    }
     sim
 }
 
