@@ -94,7 +94,6 @@ async fn run(figures: &mut Figures) -> Result<()> {
 
     const ACTORS: usize = 300_000;
     let next = Arc::new(AtomicU64::new(0));
-    warm_memory();
     let activations = load::throughput(64, ACTORS, |_, rounds| {
         let (node, next) = (node.clone(), Arc::clone(&next));
         async move {
@@ -109,15 +108,6 @@ async fn run(figures: &mut Figures) -> Result<()> {
     figures.add("activations", "actors/s", activations);
     node.shutdown().await;
     Ok(())
-}
-
-/// Touches more memory than the activations need, and frees it.
-///
-/// The host of a virtual machine may take back the guest's free pages. The first touch of such a page then costs several
-/// times as much. That cost depends on what ran before, and no floor shows it.
-fn warm_memory() {
-    const WARM_BYTES: usize = 1 << 30;
-    drop(std::hint::black_box(vec![1_u8; WARM_BYTES]));
 }
 
 /// Measures the floor, which uses tokio's channels: one task with a bounded mailbox, and a oneshot channel
