@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use gritmesh_actor::{CallError, Context, ReminderError, Schedule, actor, codec, handlers};
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
-use gritmesh_core::{
-    DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions, StoredQuery, StuckKind, StuckQuery,
-};
+use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions, StuckKind, StuckQuery};
 use gritmesh_runtime::{ActorAddress, FailureCode};
 use gritmesh_sim::{Intervention, NodeIndex, Sim};
 use serde::{Deserialize, Serialize};
@@ -291,20 +289,27 @@ fn a_new_leader_says_that_its_list_is_partial_until_it_has_read_its_rows() {
     const LETTERS: u64 = 300;
     let mut sim = with_messages_for_paused_office(LETTERS);
     sim.inject_failure(&EIGHT_DAYS_LATER);
-    sim.advance(Duration::from_secs(80 * 60));
-    sim.restart(0);
     let query = StuckQuery { kind: Some(StuckKind::Letter), ..StuckQuery::default() };
-    let serves = |node: &Arc<Node>| node.stored(&StoredQuery::default(), 1).shards == 1;
-    for _ in 0..20_000 {
+    let list = |sim: &mut Sim| {
+        let node = sim.node(0).cloned()?;
+        // A shard whose leader does not serve yet counts as missed, and adds nothing to the page.
+        let listing = node.with_missed_shards(node.stuck_of(node.info().node_id, &query, 9, NEXT_ATTEMPT));
+        let (page, missed) = sim.block_on(listing).unwrap();
+        page.ok().filter(|_| missed == 0).map(|page| (page.total, page.is_partial))
+    };
+    sim.advance(Duration::from_secs(80 * 60));
+    assert_eq!(list(&mut sim), Some((LETTERS, false)), "before the restart");
+
+    sim.restart(0);
+    let mut lists = Vec::new();
+    for _ in 0..10_000 {
         sim.advance(Duration::from_millis(1));
-        let Some(node) = sim.node(0).cloned().filter(serves) else { continue };
-        let page =
-            sim.block_on(node.stuck_of(node.info().node_id, &query, 9, NEXT_ATTEMPT)).unwrap().unwrap();
-        if !page.is_partial {
-            return assert_eq!(page.total, LETTERS);
-        }
+        lists.extend(list(&mut sim));
     }
-    panic!("the list stays partial");
+    lists.dedup();
+    assert_eq!(lists.pop(), Some((LETTERS, false)));
+    assert!(lists.iter().any(|(total, _)| *total < LETTERS), "the test misses the reading: {lists:?}");
+    assert!(lists.iter().all(|(_, is_partial)| *is_partial), "{lists:?}");
 }
 
 fn with_messages_for_paused_office(messages: u64) -> Sim {
