@@ -16,6 +16,7 @@ use crate::budget::Options;
 use crate::failure::translate;
 use crate::ingest::Ingester;
 use crate::journal::Journal;
+use crate::layout::{FORMAT, FORMAT_KEY};
 use crate::open::{Opened, open};
 use crate::open_error::OpenError;
 use crate::reclaimer::Reclaimer;
@@ -25,8 +26,9 @@ use crate::writer::Writer;
 
 /// The tables of a node in one RocksDB database.
 pub struct RocksDisk {
-    writer: Writer,
+    /// Dropped before the writer, because a write follows each load.
     ingester: Ingester,
+    writer: Writer,
     reclaimer: Reclaimer,
     /// The open database; `None` after the disk was closed.
     database: RwLock<Option<Arc<DB>>>,
@@ -90,7 +92,7 @@ impl RocksDisk {
         let reclaimer = Reclaimer::start(Arc::clone(&database), tables, space.clone(), journal)
             .map_err(|source| OpenError::directory(directory, source))?;
         let (database, options) = (RwLock::new(Some(database)), database_options);
-        Ok(Self { writer, ingester, reclaimer, database, options, space, tables })
+        Ok(Self { ingester, writer, reclaimer, database, options, space, tables })
     }
 
     /// Writes all queued batches, calls their completions, and releases the directory as soon as the last snapshot
@@ -162,7 +164,16 @@ impl Disk for RocksDisk {
     }
 
     fn load(&self, rows: Arc<[Change]>, done: OnPersisted) {
-        self.ingester.load(rows, done);
+        // A synced change that changes nothing follows the load. The module `synced` says why.
+        let format = Change::put(Table::NODE, FORMAT_KEY, FORMAT.to_le_bytes());
+        let write_format = self.writer.write_later(Batch::synced(vec![format]));
+        let loaded = move |result: Result<(), DiskError>| {
+            if !matches!(result, Err(DiskError::Overloaded)) {
+                write_format();
+            }
+            done(result);
+        };
+        self.ingester.load(rows, Box::new(loaded));
     }
 
     fn has_room(&self) -> bool {

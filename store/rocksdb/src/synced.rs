@@ -8,6 +8,9 @@
 //! change in a small file. If the opened database ends before this number, synced changes are lost. The file
 //! itself is never synced, so its number may be too small after a power failure, but never too large. If it
 //! is too small, some damage stays undetected. But no intact database is ever refused.
+//!
+//! A bulk load takes a number, too, but is not in the log. So a database that ends with a load reaches the stored number
+//! even if its log is damaged. A synced change therefore follows each load.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -130,25 +130,13 @@ impl Writer {
 
     /// Adds a batch to the queue.
     pub(crate) fn write(&self, batch: Arc<Batch>, done: OnPersisted) {
-        let bytes = bytes_of(&batch);
-        let mut queue = self.shared.queue.lock();
-        if queue.closed {
-            drop(queue);
-            return done(Err(DiskError::Closed));
-        }
-        let waiting = if queue.has_room(bytes) {
-            queue.batches += 1;
-            queue.bytes += bytes;
-            QueuedBatch { batch: Some(batch), bytes, done }
-        } else {
-            QueuedBatch { batch: None, bytes: 0, done }
-        };
-        queue.waiting.push_back(waiting);
-        let writing = queue.writing;
-        drop(queue);
-        if !writing {
-            self.shared.ready.notify_one();
-        }
+        self.shared.write(batch, done);
+    }
+
+    /// Returns a function that adds a batch to the queue, and ignores the result.
+    pub(crate) fn write_later(&self, batch: Batch) -> impl FnOnce() + Send + use<> {
+        let shared = Arc::clone(&self.shared);
+        move || shared.write(batch.into(), Box::new(drop))
     }
 
     /// Writes all queued batches and stops the threads. Later batches fail with `Closed`.
@@ -176,6 +164,28 @@ impl Drop for Writer {
 }
 
 impl Shared {
+    fn write(&self, batch: Arc<Batch>, done: OnPersisted) {
+        let bytes = bytes_of(&batch);
+        let mut queue = self.queue.lock();
+        if queue.closed {
+            drop(queue);
+            return done(Err(DiskError::Closed));
+        }
+        let waiting = if queue.has_room(bytes) {
+            queue.batches += 1;
+            queue.bytes += bytes;
+            QueuedBatch { batch: Some(batch), bytes, done }
+        } else {
+            QueuedBatch { batch: None, bytes: 0, done }
+        };
+        queue.waiting.push_back(waiting);
+        let writing = queue.writing;
+        drop(queue);
+        if !writing {
+            self.ready.notify_one();
+        }
+    }
+
     /// Writes one group, then calls its completions while the other thread may write. Returns `false` when
     /// the writer is closed and the queue is empty.
     fn take_turn(&self, committer: &Committer<'_>) -> bool {

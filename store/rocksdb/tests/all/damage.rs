@@ -129,6 +129,22 @@ fn a_flipped_bit_before_the_last_sync_is_reported_when_opening() {
 }
 
 #[test]
+fn a_bulk_load_does_not_hide_a_flipped_bit_in_the_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = open(folder.path());
+    write_numbered(&disk, 0..20, true);
+    // With an open snapshot, the load gets its own sequence number.
+    let (snapshot, (done, loaded)) = (disk.snapshot().unwrap(), sync_channel(1));
+    let rows = [put(tables::KEYED, &[0xf0], b"loaded")];
+    disk.load(rows.into(), Box::new(move |result| done.send(result).unwrap()));
+    loaded.recv().unwrap().unwrap();
+    drop((snapshot, disk));
+    flip(&largest_journal(folder.path()), |bytes| bytes / 2);
+    let error = RocksDisk::open(folder.path(), &tables::ALL, SMALL).unwrap_err();
+    assert!(matches!(error, OpenError::Journal { .. }), "{error:?}");
+}
+
+#[test]
 fn a_log_that_is_torn_behind_the_last_sync_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let disk = open(folder.path());
