@@ -9,6 +9,7 @@ use crate::api::method::Refusal;
 use crate::api::volatile::VolatileCodec;
 use crate::call::codec;
 use crate::call::codec::wrapper::{NO_FIELDS, unwrapped, wrapped};
+use crate::durable::state_codec::StateCodec;
 use crate::frames::{Bytes, ErrorFrame, InvocationFrame, ResultFrame};
 use crate::node;
 
@@ -173,10 +174,13 @@ fn ended(turn: &Turn, answer: Result<Vec<u8>, Refusal>, state: Option<Vec<u8>>) 
     }
 }
 
-/// Returns a state as a map, which the node expects. A struct that omits all its fields gets no wrapper, because the node
-/// adds the fields of newer builds to it.
+/// Returns a state as a map, which the node expects. The node takes an empty map for the initial state. So a struct that
+/// omits all its fields needs a wrapper, unless its initial state does the same.
 fn for_node<A: Actor>(state: Vec<u8>) -> Vec<u8> {
-    match state == NO_FIELDS && A::STATE_CODEC.is_some_and(|codec| codec.is_struct()) {
+    let is_initial = |codec: StateCodec<A>| {
+        codec.is_struct() && codec.initial().is_ok_and(|it| it.as_ref() == Some(&state))
+    };
+    match state == NO_FIELDS && A::STATE_CODEC.is_some_and(is_initial) {
         true => state,
         false => wrapped(state),
     }

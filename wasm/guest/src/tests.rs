@@ -184,6 +184,28 @@ impl Roles {
     }
 }
 
+/// A struct that can omit all its fields, but begins with one.
+#[actor]
+#[derive(Serialize, Deserialize)]
+struct Access {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    levels: Vec<u32>,
+}
+
+impl Default for Access {
+    fn default() -> Self {
+        Self { levels: vec![7] }
+    }
+}
+
+#[handlers]
+impl Access {
+    /// Removes all levels, and returns their sum.
+    fn clear(&mut self) -> u32 {
+        self.levels.drain(..).sum()
+    }
+}
+
 /// A volatile actor with a state.
 #[actor(volatile)]
 #[derive(Default, Serialize, Deserialize)]
@@ -224,6 +246,7 @@ fn offer(invocation: &mut Invocation<'_>) {
     invocation.begin::<Tariff>(None);
     invocation.begin::<Basket>(None);
     invocation.begin::<Roles>(None);
+    invocation.begin::<Access>(None);
     invocation.begin::<Menu>(None);
 }
 
@@ -365,11 +388,13 @@ fn default_fills_a_collection_only_once() {
 }
 
 #[test]
-fn an_emptied_map_differs_from_no_state() {
-    let state = call("roles.clear", &(), None).unwrap().state.unwrap();
-    assert_ne!(state, codec::wrapper::NO_FIELDS);
-    let second = call("roles.clear", &(), Some(&state)).unwrap();
-    assert_eq!((answer::<u32>(&second), second.state), (0, None));
+fn an_emptied_map_or_struct_differs_from_no_state() {
+    for method in ["roles.clear", "access.clear"] {
+        let state = call(method, &(), None).unwrap().state.unwrap();
+        assert_ne!(state, codec::wrapper::NO_FIELDS);
+        let second = call(method, &(), Some(&state)).unwrap();
+        assert_eq!((answer::<u32>(&second), second.state), (0, None));
+    }
 }
 
 #[test]

@@ -85,7 +85,10 @@ impl DescribedState {
     pub(super) fn replace_fields(&mut self, fields: Vec<u8>, schema: &TypeSchema) {
         let is_migrated = self.older_version.take().is_some();
         let is_known = |name: &str| {
-            schema.state.contains_key(name) || schema.removed.iter().any(|removed| removed == name)
+            // The empty name is that of a wrapper.
+            name.is_empty()
+                || schema.state.contains_key(name)
+                || schema.removed.iter().any(|removed| removed == name)
         };
         // An enum or a map is listed under the empty name. Its keys are variants or data, and may well disappear.
         // An optional struct is listed there too, and has its named fields unless it is `None`, which comes wrapped.
