@@ -249,7 +249,15 @@ fn wait(
     }
     *until_check = CHECK_EVERY;
     running.retain(|number, run| {
-        let Some(report) = run.watchdog.check(&run.handlers) else { return true };
+        let hang = run.watchdog.check(&run.handlers);
+        if let Some(note) = run.watchdog.note(&run.handlers) {
+            print(&format!(
+                "{}, seed {}: {note}",
+                thread::current().name().unwrap_or("a test"),
+                run.options.seed
+            ));
+        }
+        let Some(report) = hang else { return true };
         let options = run.options.again(TraceOptions::default());
         results.failures.insert(*number, (options, Failure { report, ..Failure::default() }));
         false

@@ -18,6 +18,9 @@ const HANDLER_CHECKS_MAX: u32 = 10;
 /// The limit is high, because a test may compute for some time.
 const TEST_CHECKS_MAX: u32 = 120;
 
+/// A run that has lasted for this number of the watchdog's checks gets a note. Most runs take less than a second.
+const NOTED_CHECKS: u32 = 60;
+
 /// The activity of the handlers. The thread of the simulation writes it, and the test's own thread reads it.
 #[derive(Debug, Default)]
 pub(super) struct Handlers {
@@ -98,12 +101,14 @@ impl Standstill {
 pub(super) struct Watchdog {
     polls: Standstill,
     time: Standstill,
+    checks: u32,
 }
 
 impl Watchdog {
     /// Checks for progress. Must be called once a second. Describes the hang if the simulation has been stuck for too
     /// long.
     pub(super) fn check(&mut self, handlers: &Handlers) -> Option<String> {
+        self.checks = self.checks.saturating_add(1);
         let polled = *handlers.polled.lock();
         let without_polls = self.polls.count(handlers.polls.load(Ordering::Relaxed));
         // Polls are no progress of the test. A call to an actor on the same node takes no virtual time, so a loop
@@ -122,11 +127,35 @@ impl Watchdog {
             _ => None,
         }
     }
+
+    /// Describes a long run, after one of the checks. Such a run does not fail, because a test may wait for days.
+    pub(super) fn note(&self, handlers: &Handlers) -> Option<String> {
+        (self.checks == NOTED_CHECKS).then(|| {
+            format!(
+                "still runs after {NOTED_CHECKS} s of real time, at {} s of virtual time. If the test waits in a loop, \
+                 give the loop a limit with `sim.run_until(..)`.\n",
+                handlers.nanos() / 1_000_000_000
+            )
+        })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_test_that_lets_time_pass_without_end_gets_one_note() {
+        let (handlers, mut watchdog) = (Handlers::default(), Watchdog::default());
+        let notes = (1..1000).filter_map(|seconds| {
+            handlers.note_time(Instant::from_nanos(seconds * 7_000_000_000));
+            assert_eq!(watchdog.check(&handlers), None);
+            watchdog.note(&handlers)
+        });
+        assert!(
+            matches!(&notes.collect::<Vec<_>>()[..], [note] if note.contains("at 420 s of virtual time"))
+        );
+    }
 
     #[test]
     fn a_test_that_runs_handlers_without_letting_time_pass_is_stuck() {

@@ -11,7 +11,7 @@
 //! of each run is therefore limited, and the search gives up runs that block their threads.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
@@ -23,6 +23,7 @@ use super::handlers::Handlers;
 use super::seed::{Failure, try_out};
 use super::silence::SilentThreads;
 use super::{Trial, files, jobs, print};
+use crate::faults::Intervention;
 use crate::options::TraceOptions;
 use crate::run::{RunOptions, plan};
 use crate::shrink::{ShrinkProgress, smallest_failing};
@@ -87,6 +88,17 @@ fn size(options: &RunOptions) -> String {
     format!("{faults} faults, {nodes} nodes, {shards} shards, {} s", duration.as_secs())
 }
 
+/// The builds that the nodes of a run have at its end.
+fn last_builds(options: &RunOptions) -> BTreeSet<usize> {
+    let mut builds: BTreeMap<_, _> = (0..options.nodes).map(|node| (node, 0)).collect();
+    for planned in plan(options).schedule {
+        if let Intervention::Update { node, build } = planned.intervention {
+            builds.insert(node.0, build);
+        }
+    }
+    builds.into_values().collect()
+}
+
 /// How a run fails.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Cause {
@@ -106,14 +118,17 @@ struct Attempts<'a> {
     cause: Cause,
     /// The virtual time by which a run must end.
     until: Instant,
+    /// The builds with which the original run ends.
+    last_builds: BTreeSet<usize>,
 }
 
 impl<'a> Attempts<'a> {
     /// Repeats the original run. Returns `None` if it does not fail again.
     fn new(trial: &'a Trial, options: &RunOptions) -> Option<Self> {
         let threads = SilentThreads::named(format!("{}::{}, run ", trial.module, trial.name));
+        let (cause, last_builds) = (Cause::default(), last_builds(options));
         let mut attempts =
-            Self { trial, threads, runs: Cell::new(0), cause: Cause::default(), until: Instant::MAX };
+            Self { trial, threads, runs: Cell::new(0), cause, until: Instant::MAX, last_builds };
         let (cause, at) = attempts.failures(std::slice::from_ref(options)).remove(&0)?;
         (attempts.cause, attempts.until) = (cause, at + LONGER_MAX);
         Some(attempts)
@@ -129,7 +144,9 @@ impl<'a> Attempts<'a> {
     fn failures(&self, runs: &[RunOptions]) -> BTreeMap<usize, (Cause, Instant)> {
         let (sender, receiver) = sync_channel(runs.len());
         let mut watched = Vec::new();
-        for (number, options) in runs.iter().enumerate() {
+        // A test may rely on the end of the update. Without it, the test would fail in the same line for another reason.
+        let is_valid = |(_, options): &(usize, &RunOptions)| last_builds(options) == self.last_builds;
+        for (number, options) in runs.iter().enumerate().filter(is_valid) {
             let handlers = Arc::new(Handlers::default());
             watched.push(Arc::clone(&handlers));
             let name = self.threads.name(self.runs.replace(self.runs.get() + 1));
