@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use crate::tree;
 
 /// Folders whose changes do not affect the programs.
-const NOT_IN_PROGRAMS: [&str; 3] = ["tests/", "bench/", "docs/"];
+const NOT_IN_PROGRAMS: [&str; 3] = ["bench/", "docs/", "sim/mutants/"];
 
 /// The stock binary.
 pub(crate) fn gritmesh() -> PathBuf {
@@ -50,7 +50,10 @@ fn newest_source() -> SystemTime {
     };
     let root = tree::root();
     let paths = tree::paths(is_source);
-    let built = paths.iter().filter(|path| !NOT_IN_PROGRAMS.iter().any(|folder| path.starts_with(folder)));
+    // A change of a test does not renew the programs. A build here would enable other features, and take minutes.
+    let is_test = |path: &str| path.split('/').any(|part| part == "tests" || part == "tests.rs");
+    let is_apart = |path: &str| NOT_IN_PROGRAMS.iter().any(|folder| path.starts_with(folder));
+    let built = paths.iter().filter(|path| !is_test(path) && !is_apart(path));
     let changed = built.filter_map(|path| root.join(path).metadata().ok()?.modified().ok());
     changed.max().expect("there are sources")
 }
