@@ -45,7 +45,6 @@ use crate::activation::erased::ActivationStatus;
 use crate::activation::info::ActivationInfo;
 use crate::activation::mailbox::{Jobs, PhaseAtClose};
 use crate::activation::on_stack::{OnStack, SpinWait};
-use crate::activation::panics::catch_panic;
 use crate::activation::pending_commits::{PendingCommits, ReleaseGuard};
 use crate::activation::queue_progress::QueueProgress;
 use crate::call::chain::Chain;
@@ -267,9 +266,7 @@ impl<S> Activation<S> {
         // The phase is still `Running`. So while this thread does not hold the lock, other threads can only
         // queue jobs.
         drop(mailbox);
-        if let Err(message) = catch_panic(|| drop(state)) {
-            self.info.panicked(&message);
-        }
+        self.info.discard(state);
         self.resubmit(self.retire(self.mailbox.lock()));
     }
 
@@ -297,9 +294,7 @@ impl<S> Activation<S> {
         let (jobs, commits) = mailbox.close();
         self.leave_stack();
         drop(mailbox);
-        if let Err(message) = catch_panic(|| drop(phase)) {
-            self.info.panicked(&message);
-        }
+        self.info.discard(phase);
         drop(commits);
         // Wakes the task of a waiting turn. The task then finds the mailbox closed, and drops its handler.
         waiting.into_iter().for_each(Waker::wake);

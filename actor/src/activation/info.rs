@@ -7,6 +7,7 @@ use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 use crate::activation::erased::AnyActivation;
 use crate::activation::handler_watch::HandlerWatch;
 use crate::activation::host::{DeadLetter, Host};
+use crate::activation::panics::catch_panic;
 use crate::call::envelope::Envelope;
 
 /// The constant data of an activation.
@@ -36,6 +37,13 @@ impl ActivationInfo {
     /// Reports a panic of application code to the node.
     pub(crate) fn panicked(&self, message: &str) {
         self.host.panicked(&self.address, message);
+    }
+
+    /// Drops a value of the application, and reports a panic of its destructor.
+    pub(crate) fn discard<T>(&self, value: T) {
+        if let Err(message) = catch_panic(|| drop(value)) {
+            self.panicked(&message);
+        }
     }
 
     /// Refuses a call or message that did not run.

@@ -18,7 +18,7 @@ use gritmesh_runtime::{BoxFuture, Failure, FailureCode};
 
 use crate::activation::Activation;
 use crate::activation::behaviour::{Job, Turn, TurnEnd, poll_turn};
-use crate::activation::panics::catch_panic;
+use crate::activation::info::ActivationInfo;
 
 /// Runs queries while one turn waits.
 pub(super) struct Queries<S> {
@@ -63,7 +63,7 @@ impl<S: Send + 'static> Queries<S> {
         };
         if !may_run {
             // After a rollback, this copy of the state may be outdated.
-            self.clear();
+            self.clear(&activation.info);
         }
         let state = self.state.take().or_else(|| if may_run { turn.state_before() } else { None });
         // Without a copy of the state, a query must wait until the turn ends. If the turn itself waits for the
@@ -88,8 +88,8 @@ impl<S: Send + 'static> Queries<S> {
 
     /// Drops the copy of the state. Called when the turn has ended, because the next turn begins with another
     /// state.
-    pub(super) fn clear(&mut self) {
-        let _ = catch_panic(|| drop(self.state.take()));
+    pub(super) fn clear(&mut self, info: &ActivationInfo) {
+        info.discard(self.state.take());
     }
 }
 
@@ -136,7 +136,7 @@ impl<S: Send + 'static> Future for WaitingQuery<S> {
         let this = self.get_mut();
         loop {
             if let Poll::Ready(end) = poll_turn(this.turn.as_mut(), &this.activation, cx) {
-                let _ = catch_panic(|| drop(end));
+                this.activation.info.discard(end);
                 return Poll::Ready(());
             }
             let Some(alarm) = &mut this.alarm else { return Poll::Pending };

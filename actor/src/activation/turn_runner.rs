@@ -144,7 +144,8 @@ impl<S: Send + 'static> Future for TurnRunner<S> {
                     return Poll::Pending;
                 }
                 Poll::Ready(end) => {
-                    self.queries.clear();
+                    let this = &mut *self;
+                    this.queries.clear(&this.activation.info);
                     self.alarm = None;
                     let next = self.activation.next(end);
                     turns += 1;

@@ -20,7 +20,6 @@ use crate::activation::host::persistence::OnCommit;
 use crate::activation::host::step::{Draft, cancel_all};
 use crate::activation::info::TurnOwner;
 use crate::activation::mailbox::Queued;
-use crate::activation::panics::catch_panic;
 use crate::call::codec::encode;
 use crate::call::envelope::{EncodedCall, Envelope, Payload};
 use crate::call::header::Header;
@@ -115,7 +114,7 @@ fn run<A>(
         if !delete(activation, &header, payload, cell.durable()) {
             return TurnEnd::State(cell);
         }
-        let _ = catch_panic(|| drop(cell));
+        activation.details().discard(cell);
         // Nothing has panicked: `Panicked` only closes the activation. The next call loads an empty actor.
         return TurnEnd::Panicked;
     }
@@ -137,7 +136,7 @@ fn run<A>(
             payload.answer(Err(failure_of(error)));
             // Some collections may be flushed already, and no later step would contain their changes. So
             // the state is dropped, and the next call loads the actor again.
-            let _ = catch_panic(|| drop((cell, durable)));
+            activation.details().discard((cell, durable));
             return TurnEnd::Panicked;
         }
         Ok((version, step)) => {

@@ -251,6 +251,12 @@ impl<A> StateCodec<A> {
     pub(crate) fn encode(&self, state: &A, oldest_value: u32) -> Result<Vec<u8>, String> {
         let encoded = catch_panic(|| (self.encode)(state))?.map_err(|error| error.to_string())?;
         let version = Version { oldest_value, ..self.version };
+        if self.migrate.is_some() && codec::header(&encoded).is_none() {
+            // The version would be lost, so every load would migrate the state again.
+            return Err(
+                "a state with `migrate` must be a struct for serde: remove `transparent` or `into`".into()
+            );
+        }
         let Some(migrate_back) = self.migrate_back else { return Ok(version.put(encoded)) };
         let encoded = match catch_panic(|| migrate_back(Some(state)).encoded)? {
             None => encoded,
@@ -288,7 +294,9 @@ impl<A> StateCodec<A> {
         }
         // `decode` would take an unreadable state without fields for the initial state.
         let (version, fields) = self.version.take_readable(encoded);
-        self.decode_fields(version, &fields).map(drop).map_err(|it| it.detail)
+        let copy = self.decode_fields(version, &fields).map_err(|it| it.detail)?;
+        // If the destructor panics, that of the original may do so during the unwinding, which would abort the process.
+        catch_panic(|| drop(copy))
     }
 
     /// Whether [`Self::decode`] calls `migrate` for these plain fields.

@@ -11,6 +11,7 @@ use crate::activation::Activation;
 use crate::activation::behaviour::{Turn, TurnEnd};
 use crate::activation::host::persistence::DedupResult;
 use crate::activation::host::step::Draft;
+use crate::activation::info::ActivationInfo;
 use crate::activation::panics::catch_panic;
 use crate::call::header::Header;
 use crate::call::invocation_source::InvocationSource;
@@ -133,7 +134,7 @@ impl<A: Send + 'static> DurableTurn<A> {
             return TurnEnd::State(cell);
         }
         // The actor was deleted, or its state could not be read. The activation closes.
-        let _ = catch_panic(|| drop(cell));
+        self.responder.info().discard(cell);
         TurnEnd::Panicked
     }
 
@@ -314,7 +315,7 @@ impl Ending<'_> {
 
     /// Restores the state from before this turn. Returns whether it could be read.
     fn roll_back(&self, durable: &DurableState, actor: &mut dyn TurnState) -> bool {
-        match actor.restore(durable) {
+        match actor.restore(durable, self.responder.info()) {
             Ok(()) => true,
             Err(failure) => {
                 tracing::warn!(actor = %self.responder.info().address, %failure, "rollback failed, so the actor is loaded again");
@@ -329,7 +330,7 @@ trait TurnState: ErasedState {
     /// Returns the differences between the state and the newest step.
     fn save(&mut self, durable: &mut DurableState) -> Result<StateChanges, SaveError>;
     /// Replaces the state with that of the newest step.
-    fn restore(&mut self, durable: &DurableState) -> Result<(), Failure>;
+    fn restore(&mut self, durable: &DurableState, info: &ActivationInfo) -> Result<(), Failure>;
 }
 
 impl<A> TurnState for TypedState<'_, A> {
@@ -337,10 +338,9 @@ impl<A> TurnState for TypedState<'_, A> {
         durable.save(self.codec, self.state)
     }
 
-    fn restore(&mut self, durable: &DurableState) -> Result<(), Failure> {
+    fn restore(&mut self, durable: &DurableState, info: &ActivationInfo) -> Result<(), Failure> {
         let restored = durable.restore(self.codec)?;
-        let discarded = std::mem::replace(self.state, restored);
-        let _ = catch_panic(|| drop(discarded));
+        info.discard(std::mem::replace(self.state, restored));
         Ok(())
     }
 }

@@ -51,6 +51,53 @@ impl Drop for Trap {
     }
 }
 
+/// Its destructor panics if a handler has armed it.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct DurableTrap {
+    #[serde(skip)]
+    is_armed: bool,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl DurableTrap {
+    async fn arm_and_refuse(&mut self) -> Result<(), CallError> {
+        self.is_armed = true;
+        Err(CallError::Paused { detail: "for good".to_owned() })
+    }
+
+    async fn arm_and_delete(&mut self, ctx: &mut Context<'_>) {
+        self.is_armed = true;
+        ctx.delete_self();
+    }
+}
+
+impl Drop for DurableTrap {
+    fn drop(&mut self) {
+        assert!(!self.is_armed, "still armed");
+    }
+}
+
+/// The copy with which a step checks the encoded state is armed, too.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct StoredTrap {
+    is_armed: bool,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl StoredTrap {
+    async fn arm(&mut self) {
+        self.is_armed = true;
+    }
+}
+
+impl Drop for StoredTrap {
+    fn drop(&mut self) {
+        assert!(!self.is_armed, "still armed");
+    }
+}
+
 #[actor(crate = gritmesh_actor)]
 #[derive(Default, Serialize, Deserialize)]
 struct Wallet {
@@ -247,6 +294,29 @@ fn a_panic_of_a_destructor_at_the_end_of_the_run_fails_the_test() {
     };
     let report = report_of(Trial { registry: traps, ..calm(test) });
     assert!(report.contains("trap/a panicked: still armed") && !report.contains("it is down"), "{report}");
+}
+
+#[test]
+fn a_panic_of_a_destructor_during_a_step_fails_the_test() {
+    let roll_back = |sim: &mut Sim| {
+        let trap = sim.actor::<DurableTrap>("a");
+        assert!(sim.block_on(async { trap.arm_and_refuse().await }).unwrap().is_err());
+    };
+    let delete = |sim: &mut Sim| {
+        let trap = sim.actor::<DurableTrap>("a");
+        sim.block_on(async { trap.arm_and_delete().await }).unwrap().unwrap();
+    };
+    let store = |sim: &mut Sim| {
+        let trap = sim.actor::<StoredTrap>("a");
+        assert!(sim.block_on(async { trap.arm().await }).unwrap().is_err());
+    };
+    for test in [roll_back as fn(&mut Sim), delete, store] {
+        let report = report_of(Trial {
+            registry: || Registry::new().with::<DurableTrap>().with::<StoredTrap>(),
+            ..calm(test)
+        });
+        assert!(report.contains("trap/a panicked: ") && report.contains("still armed"), "{report}");
+    }
 }
 
 #[test]

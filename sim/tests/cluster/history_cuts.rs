@@ -1,10 +1,12 @@
 //! Cuts of histories keep up with the steps, so that disks stay bounded.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use gritmesh_actor::KeptHistory;
-use gritmesh_core::NodeOptions;
+use gritmesh_core::{NodeOptions, StoredQuery, disk_tables};
+use gritmesh_shard::keys;
 use gritmesh_sim::{NodeIndex, Sim};
 
 use crate::Tally;
@@ -80,4 +82,21 @@ fn a_dry_run_cuts_only_the_steps_before_a_deletion() {
     add(&mut sim, "again", 100);
     sim.advance(3 * round);
     assert_eq!(stored_steps(&sim, "again"), 101, "the deletion and all later steps");
+}
+
+#[test]
+fn an_unreadable_history_fails_the_list_of_steps_that_would_be_cut() {
+    let options = NodeOptions { history_dry_run: true, ..options() };
+    let mut sim = Sim::new(5).nodes(1).node_options(options).register::<Tally>().start();
+    add(&mut sim, "long", 2 * KEPT_STEPS as usize);
+    sim.advance(Duration::from_secs(5));
+    let excess = |sim: &mut Sim| {
+        let (node, query) = (Arc::clone(sim.node(0).unwrap()), StoredQuery::default());
+        sim.block_on(node.excess_of(node.info().node_id, &query, 9, Duration::from_secs(1))).unwrap()
+    };
+    assert_eq!(excess(&mut sim).unwrap().actors[0].steps, KEPT_STEPS);
+    let token = sim.actor::<Tally>("long").address().token();
+    sim.world_mut().damage_record(NodeIndex(0), disk_tables::OBJECT, &keys::indexed_step(token, 1));
+    let error = excess(&mut sim).unwrap_err().to_string();
+    assert!(error.contains("the history of tally/long cannot be read"), "{error}");
 }

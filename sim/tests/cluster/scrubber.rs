@@ -1,12 +1,13 @@
 //! The scrubber repairs damaged data before anybody reads it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use gritmesh_core::NodeOptions;
 use gritmesh_core::disk_tables;
 use gritmesh_runtime::Token;
-use gritmesh_shard::keys::token_range;
-use gritmesh_shard::{ReadLimits, check_page};
+use gritmesh_shard::keys::{self, token_range};
+use gritmesh_shard::{Damage, ReadLimits, ShardStateError, check_page};
 use gritmesh_sim::{DiskFaults, NodeIndex, Sim};
 
 use crate::Tally;
@@ -15,12 +16,16 @@ const BAD: NodeIndex = NodeIndex(1);
 
 /// The number of damaged objects on a disk.
 fn damaged(sim: &Sim) -> usize {
+    damage(sim).len()
+}
+
+fn damage(sim: &Sim) -> Vec<Damage> {
     let (disk, mut range) = (sim.world().disk_contents(BAD), token_range(Token(0), Token(u64::MAX)));
-    let mut damaged = 0;
+    let mut damaged = Vec::new();
     loop {
         let page = check_page(&*disk, disk_tables::OBJECT, &range.start..&range.end, &ReadLimits::PRODUCTION)
             .unwrap();
-        damaged += page.damaged.len();
+        damaged.extend(page.damaged.iter().filter_map(ShardStateError::damage));
         match page.next {
             Some(next) => range.start = next,
             None => return damaged,
@@ -55,4 +60,25 @@ fn damaged_objects_are_repaired_without_any_reader() {
 fn damage_stays_unnoticed_without_a_scrubber() {
     let mut sim = with_damage(None);
     assert!(!sim.run_until(Duration::from_secs(120), |sim| damaged(sim) == 0));
+}
+
+#[test]
+fn a_damaged_object_that_becomes_unreadable_does_not_count_as_repaired() {
+    let mut sim = with_damage(Some(1 << 20));
+    [0, 2].into_iter().for_each(|node| sim.crash(node));
+    // The round has now found the damage, and waits a minute for repairs.
+    sim.advance(Duration::from_secs(60));
+    let found = damage(&sim);
+    for Damage { token, id } in &found {
+        sim.world_mut().damage_record(BAD, disk_tables::OBJECT, &keys::object(*token, id));
+    }
+    for _ in 0..100 {
+        sim.advance(Duration::from_secs(1));
+        let node = Arc::clone(sim.node(BAD.0).unwrap());
+        let scrub = sim.block_on(node.disk_usage()).unwrap().scrub;
+        if scrub.completed_unix_ms.is_some() {
+            return assert_eq!(scrub.unrepaired, found.len() as u64);
+        }
+    }
+    panic!("the round does not end");
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod findings;
 mod methods;
+mod migrations;
 mod shapes;
 mod state;
 

@@ -330,3 +330,44 @@ fn two_builds_can_be_compared_before_they_run() {
         "the older build can read the state: {found:?}"
     );
 }
+
+/// Serde stores it as a number, which has no room for a version.
+#[actor(version = 1, crate = gritmesh_actor)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(into = "u64", from = "u64")]
+struct Purse {
+    cents: u64,
+}
+
+impl From<u64> for Purse {
+    fn from(cents: u64) -> Self {
+        Self { cents }
+    }
+}
+
+impl From<Purse> for u64 {
+    fn from(purse: Purse) -> Self {
+        purse.cents
+    }
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Purse {
+    fn migrate(_: u32, old: StoredState<'_>) -> Result<Self, StateError> {
+        Ok(Self { cents: old.read::<u64>()? * 100 })
+    }
+
+    fn add(&mut self, cents: u64) {
+        self.cents += cents;
+    }
+}
+
+#[test]
+fn a_state_is_never_stored_without_its_version() {
+    let world = World::default();
+    let host = host::<Purse>(&world);
+    let purse = host.actor::<Purse>("a");
+    let error = world.block_on(async move { purse.add(3).await }).unwrap_err();
+    assert!(error.to_string().contains("must be a struct for serde"), "{error}");
+    assert_eq!(host.store().steps("purse/a"), 0);
+}

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 
 use gritmesh_runtime::{NodeId, Reads, ShardId, Token, TrafficClass};
-use gritmesh_shard::{Cursor, Proposer, TransferRequest, intact_pack, next_chunk, repair, stored_level};
+use gritmesh_shard::{
+    Cursor, Proposer, ShardStateError, TransferRequest, intact_pack, next_chunk, repair, stored_level,
+};
 use gritmesh_store::ObjectId;
 
 use super::copies::Urgency;
@@ -129,7 +131,10 @@ fn read_chunk(
         Err(error) => {
             node.metrics.bad_transfers.inc();
             tracing::warn!(peer = %to.short(), %shard, %error, "a chunk of a snapshot cannot be sent");
+            // Before its first commit, a leader may list steps whose packs were cut. That commit replaces its snapshots.
+            let is_early = || node.machines.shards_here().get(&shard).is_none_or(|here| !here.leads);
             match error.damage() {
+                Some(_) if matches!(error, ShardStateError::Damaged { missing: true, .. }) && is_early() => {}
                 Some(damage) => node.damaged(damage),
                 None if error.is_damage() => {
                     node.machines.tell_shard(shard, ShardEvent::RecordsDamaged(error.to_string()));

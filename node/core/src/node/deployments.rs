@@ -32,6 +32,7 @@ use crate::deployments::{DeploymentActor, decider_of};
 use crate::requests::NodeAnswer;
 pub(super) use report::served_terms;
 pub(super) use rounds::look;
+use survey::Unloaded;
 
 /// Deploys builds to the cluster of a node. Cheap to clone.
 #[derive(Clone)]
@@ -66,7 +67,11 @@ impl Deployments {
     /// the reason. If the bundle is invalid, or if the deployment actor does not answer. With the code `Unknown` if a build
     /// is activated, but its bundle may still expire.
     pub async fn decide(&self, request: DeploymentRequest) -> Result<Build, Failure> {
-        let (request, survey) = self.prepare(request).await?;
+        self.decide_with(request, Unloaded::MayGo).await
+    }
+
+    async fn decide_with(&self, request: DeploymentRequest, unloaded: Unloaded) -> Result<Build, Failure> {
+        let (request, survey) = self.prepare(request, unloaded).await?;
         let is_activation = matches!(request, DeploymentRequest::Activate { .. });
         let build = rounds::decide(&self.node, DeploymentEvent::Requested(request, survey)).await?;
         rounds::begin(&self.node);
@@ -89,12 +94,8 @@ impl Deployments {
         let (mut over, mut pruned) = (self.list().await?, Vec::new());
         over.retain(|build| matches!(build.state, BuildState::Drained | BuildState::Failed));
         for build in over {
-            // Only an operator who names a build may overrule a reason to keep it.
-            if self.why_not_pruned(&build.build_id).await.is_ok_and(|needs| needs == [survey::NOT_LOADED]) {
-                continue;
-            }
             let request = DeploymentRequest::Prune { build: Some(build.build_id), dry_run };
-            match self.decide(request).await {
+            match self.decide_with(request, Unloaded::Stays).await {
                 Ok(build) => pruned.push(build),
                 Err(failure) if is_needed_or_gone(&failure) => {}
                 Err(failure) if dry_run || pruned.is_empty() => return Err(failure),
@@ -136,7 +137,7 @@ impl Deployments {
     /// [`NotFound`](gritmesh_runtime::FailureCode::NotFound) if there is no such build.
     pub async fn why_not_pruned(&self, build: &str) -> Result<Vec<String>, Failure> {
         let table = self.table().await;
-        Ok(survey::why_needed(&self.node, table.find(build)?).await)
+        Ok(survey::why_needed(&self.node, table.find(build)?, Unloaded::Stays).await)
     }
 
     /// Calls an actor with the code of a given build, even if another build normally runs the actor. Returns the answer
@@ -175,6 +176,7 @@ impl Deployments {
     async fn prepare(
         &self,
         mut request: DeploymentRequest,
+        unloaded: Unloaded,
     ) -> Result<(DeploymentRequest, DeploymentSurvey), Failure> {
         let (node, mut survey) = (&self.node, DeploymentSurvey::default());
         match &mut request {
@@ -195,8 +197,7 @@ impl Deployments {
             DeploymentRequest::Prune { build: Some(build), .. } => {
                 let table = self.table().await;
                 let build = table.find(build)?;
-                let mut needs = survey::why_needed(node, build).await;
-                needs.retain(|need| need != survey::NOT_LOADED);
+                let needs = survey::why_needed(node, build, unloaded).await;
                 survey.needs.insert(build.build.build_id.clone(), needs);
             }
             DeploymentRequest::Rollback { .. }

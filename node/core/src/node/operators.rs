@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 
 use super::cluster_view::shards;
 use super::{
-    DynamicCall, Node, administration, all_nodes, any_node, disk_usage, gauges, leaving, readiness,
-    reminders, report, requests, search, stored, stuck,
+    DynamicCall, Node, administration, all_nodes, any_node, disk_usage, gauges, leaving, readiness, report,
+    requests, search, stored, stuck,
 };
 use crate::admin::{self, ActorCommand, ActorQuery};
 use crate::engine::ReplicaReport;
@@ -187,7 +187,7 @@ impl Node {
         requests::refuse_older(self, node, "this request")?;
         let request = NodeRequest::Reminders { query: query.clone(), limit: bounded(limit) };
         let page = |answer| if let NodeAnswer::Reminders(page) = answer { Some(page) } else { None };
-        any_node::ask_for(self, node, request, timeout, page).await.map_err(reminders::translated)
+        any_node::ask_for(self, node, request, timeout, page).await.map_err(requests::translated)
     }
 
     /// Stuck work in the shards that `node` leads, oldest first. `node` may be this node. The page has at most `limit`
@@ -239,7 +239,7 @@ impl Node {
         requests::refuse_older(self, node, "this request")?;
         let request = NodeRequest::Excess { query: query.clone(), limit: bounded(limit) };
         let page = |answer| if let NodeAnswer::Excess(page) = answer { Some(page) } else { None };
-        any_node::ask_for(self, node, request, timeout, page).await.map_err(reminders::translated)
+        any_node::ask_for(self, node, request, timeout, page).await.map_err(requests::translated)
     }
 
     /// Asks the leader of a durable actor's shard about the actor. Each [`ActorQuery`] names the type of its

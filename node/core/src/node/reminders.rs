@@ -14,7 +14,7 @@ use super::Node;
 use super::newest_rows::NewestRows;
 use crate::admin::yield_once;
 use crate::disk_tables;
-use crate::requests::{LISTED_BYTES_MAX, NodeRefusal, NodeRequestError};
+use crate::requests::{LISTED_BYTES_MAX, NodeRefusal};
 use crate::status::{ReminderPage, ReminderPosition, ReminderQuery, ReminderStatus};
 
 /// The number of rows in one read.
@@ -65,17 +65,6 @@ pub(super) async fn page(
         }
     }
     Ok(page)
-}
-
-/// Restores the meaning of a page that cannot be read. It travels as `Malformed`, because earlier releases can decode no
-/// better refusal, but the request is not at fault.
-pub(super) fn translated(error: NodeRequestError) -> NodeRequestError {
-    match error {
-        NodeRequestError::Refused { name, refusal: NodeRefusal::Malformed { detail } } => {
-            NodeRequestError::NoAnswer { name, detail }
-        }
-        other => other,
-    }
 }
 
 /// The tokens of the shards that a node leads and that may have matching reminders, in order.

@@ -53,3 +53,14 @@ pub(super) fn refuse_older(node: &Node, asked: NodeId, what: &str) -> Result<(),
     let (name, refusal) = (node.cluster.name_of(asked), NodeRefusal::Malformed { detail });
     Err(NodeRequestError::Refused { name, refusal })
 }
+
+/// Restores the meaning of a page that cannot be read. It travels as `Malformed`, because earlier releases can decode no
+/// better refusal, but the request is not at fault.
+pub(super) fn translated(error: NodeRequestError) -> NodeRequestError {
+    match error {
+        NodeRequestError::Refused { name, refusal: NodeRefusal::Malformed { detail } } => {
+            NodeRequestError::NoAnswer { name, detail }
+        }
+        other => other,
+    }
+}

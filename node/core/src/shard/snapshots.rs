@@ -183,7 +183,9 @@ impl Snapshots {
         view.until = context.now + limits.kept;
         view.verify |= view.begun.as_ref() == Some(&request.cursor);
         view.begun = Some(request.cursor.clone());
-        self.unsent.insert(from, Some(request.cursor.place()));
+        // A follower that refuses a chunk of a later request begins again, so no two requests in a row are equal.
+        let has_begun = self.unsent.insert(from, Some(request.cursor.place())).is_some();
+        view.verify |= has_begun && request.cursor == Cursor::first(request.tokens);
         let mut sender = SnapshotSender {
             index,
             stream,

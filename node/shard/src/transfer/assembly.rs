@@ -7,8 +7,8 @@ use bytes::Bytes;
 use gritmesh_runtime::{Change, Reads, Table, Token};
 use gritmesh_store::ObjectId;
 
-use super::chunk::{Chunk, Item, ROW_TABLES};
-use super::incoming::{IncomingActor, UNREQUESTED};
+use super::chunk::{Chunk, Item, ROW_TABLES, check_row};
+use super::incoming::{IncomingActor, UNREQUESTED, on_this_disk};
 use super::leftovers::Leftovers;
 use super::limits::{HEADS_BYTES_MAX, TransferLimits, WINDOW_HEADS_MAX};
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest, is_within};
@@ -18,7 +18,7 @@ use crate::error::ShardStateError;
 use crate::keys::{self, ActorKey};
 use crate::level::{FIRST_LEVEL, FORMAT_LEVEL, check_level};
 use crate::purge_record::PurgeRecord;
-use crate::rows::{DeadLetterRow, HeadRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
+use crate::rows::HeadRow;
 use crate::state::read_head;
 
 /// A shard's state, assembled from the chunks of a transfer.
@@ -39,7 +39,7 @@ pub struct SnapshotAssembly {
     is_restarted: bool,
     /// The table and key of the last row. Rows must arrive in order and without duplicates.
     last: Option<(usize, Bytes)>,
-    /// The newest [`IdempotencyRow::time_unix_ms`] among the received answers.
+    /// The time of the newest received answer.
     newest_answer_ms: Option<u64>,
     /// The heads of actors whose packs were all received before a restart of the transfer. For these actors,
     /// the replica requests only newer steps.
@@ -146,7 +146,7 @@ impl SnapshotAssembly {
             Ok((ActorKey::read(key.into())?, KnownHistory::of(&HeadRow::decode(row)?)))
         };
         let heads: Result<BTreeMap<_, _>, ShardStateError> = rows.into_iter().map(known).collect();
-        let mut heads = heads?;
+        let mut heads = heads.map_err(on_this_disk)?;
         if let Some(from) = from {
             let bounds = (Bound::Included(from), Bound::Unbounded);
             for (key, known) in self.complete_heads.range::<[u8], _>(bounds).take(window_heads + 1) {
@@ -169,7 +169,9 @@ impl SnapshotAssembly {
     ) -> Result<Option<KnownHistory>, ShardStateError> {
         match (self.complete_heads.get(actor.as_bytes()), reads) {
             (Some(known), _) => Ok(Some(*known)),
-            (None, Some(reads)) => Ok(read_head(actor, reads)?.map(|row| KnownHistory::of(&row))),
+            (None, Some(reads)) => {
+                Ok(read_head(actor, reads).map_err(on_this_disk)?.map(|row| KnownHistory::of(&row)))
+            }
             (None, None) => Ok(None),
         }
     }
@@ -232,8 +234,7 @@ impl SnapshotAssembly {
         self.cursor.is_none()
     }
 
-    /// The newest [`IdempotencyRow::time_unix_ms`] among the received answers; `None` if there are no
-    /// answers.
+    /// The time of the newest received answer, in Unix milliseconds; `None` if there are no answers.
     pub const fn newest_answer_ms(&self) -> Option<u64> {
         self.newest_answer_ms
     }
@@ -314,20 +315,7 @@ impl SnapshotAssembly {
     }
 
     fn row(&mut self, table: Table, key: Bytes, value: Bytes) -> Result<(), ShardStateError> {
-        ActorKey::split(&key)?;
-        match table {
-            disk_tables::OUTBOX => drop((keys::read_outbox(&key)?, OutboxRow::decode(value.clone())?)),
-            disk_tables::REMINDER => drop(ReminderRow::decode(value.clone())?),
-            disk_tables::IDEMPOTENCY_RECORD => {
-                let given_ms = IdempotencyRow::decode(value.clone())?.time_unix_ms;
-                self.newest_answer_ms = self.newest_answer_ms.max(Some(given_ms));
-            }
-            disk_tables::DEAD_LETTER => {
-                drop((keys::read_dead_letter(&key)?, DeadLetterRow::decode(value.clone())?))
-            }
-            disk_tables::PAUSED => drop(PausedRow::decode(value.clone())?),
-            _ => return Err(ShardStateError::Malformed { what: "the table of a row" }),
-        }
+        self.newest_answer_ms = self.newest_answer_ms.max(check_row(table, &key, &value)?);
         let at = ROW_TABLES.iter().position(|other| *other == table).expect("the table was matched");
         self.check_order(at + 1, key.clone())?;
         self.rows.add(table, &key, &value);

@@ -8,8 +8,10 @@ use gritmesh_store::ObjectId;
 
 use super::request::Cursor;
 use crate::disk_tables;
-use crate::keys::ActorKey;
+use crate::error::ShardStateError;
+use crate::keys::{self, ActorKey};
 use crate::level::FIRST_LEVEL;
+use crate::rows::{DeadLetterRow, IdempotencyRow, OutboxRow, PausedRow, ReminderRow};
 
 /// The tables that a transfer sends after the heads, in this order. No log command may read them: see the
 /// [module](super).
@@ -78,4 +80,22 @@ impl Item {
             Self::Level(_) => 2,
         }
     }
+}
+
+/// Checks that a row of one of the [`ROW_TABLES`] can be decoded. Returns its time if it is an answer.
+pub(super) fn check_row(table: Table, key: &Bytes, value: &Bytes) -> Result<Option<u64>, ShardStateError> {
+    ActorKey::split(key)?;
+    match table {
+        disk_tables::OUTBOX => drop((keys::read_outbox(key)?, OutboxRow::decode(value.clone())?)),
+        disk_tables::REMINDER => drop(ReminderRow::decode(value.clone())?),
+        disk_tables::IDEMPOTENCY_RECORD => {
+            return Ok(Some(IdempotencyRow::decode(value.clone())?.time_unix_ms));
+        }
+        disk_tables::DEAD_LETTER => {
+            drop((keys::read_dead_letter(key)?, DeadLetterRow::decode(value.clone())?))
+        }
+        disk_tables::PAUSED => drop(PausedRow::decode(value.clone())?),
+        _ => return Err(ShardStateError::Malformed { what: "the table of a row" }),
+    }
+    Ok(None)
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use gritmesh_runtime::{KeyValue, Reads, Table};
 use gritmesh_store::{ObjectId, Pack};
 
-use super::chunk::{Chunk, Item, ROW_TABLES};
+use super::chunk::{Chunk, Item, ROW_TABLES, check_row};
 use super::limits::TransferLimits;
 use super::request::{Cursor, KnownHistory, NextPack, TransferRequest};
 use crate::disk_tables;
@@ -23,8 +23,8 @@ use crate::step_index::is_indexed;
 const FIRST: ObjectId = ObjectId::from_bytes([0; ID_BYTES]);
 
 /// Reads the chunk that follows a cursor from a snapshot of the leader's disk. With `verify`, the leader
-/// checks the hashes of all objects. The replica checks them anyway, so `verify` is only needed after a
-/// replica has rejected a chunk.
+/// checks the hashes of all objects, that no pack is missing, and that all rows can be decoded. The replica checks
+/// that anyway, so `verify` is only needed after a replica has rejected a chunk.
 ///
 /// # Errors
 /// If the state cannot be read, or one of its objects is damaged.
@@ -259,6 +259,9 @@ impl ChunkBuilder<'_> {
         first: ObjectId,
     ) -> Result<Option<ObjectId>, ShardStateError> {
         let (mut from, end) = (keys::object(actor.token(), &first), keys::indexed_step(actor.token(), 0));
+        if self.verify && first == FIRST {
+            DiskObjects::new(self.reads, actor.token()).pack(&head.id)?;
+        }
         loop {
             let Some((key, row)) = self.next_object(&from, &end)? else { return Ok(None) };
             from = key_after(&key);
@@ -280,6 +283,13 @@ impl ChunkBuilder<'_> {
                 continue;
             }
             let is_own = actor.has_address(step.actor_key());
+            // A scan does not notice a missing pack. The index tells the kept steps from outdated ones.
+            if let Some(previous) =
+                step.previous().filter(|_| self.verify && is_own && step.number() > head.oldest())
+                && is_indexed(self.reads, actor.token(), step.number(), &id)?
+            {
+                DiskObjects::new(self.reads, actor.token()).pack(&previous)?;
+            }
             if is_own && !self.add(Item::Pack(row.into())) {
                 return Ok(Some(id));
             }
@@ -337,9 +347,12 @@ impl ChunkBuilder<'_> {
             let Some((last, _)) = rows.last() else { break };
             from = key_after(last);
             for (key, value) in rows {
-                let item = Item::Row { table, key: key.clone().into(), value: value.into() };
-                if !self.add(item) {
-                    return Ok(Continue::InNextChunk(Cursor::Rows { table, from: key }));
+                let (key, value) = (Bytes::from(key), Bytes::from(value));
+                if self.verify {
+                    check_row(table, &key, &value)?;
+                }
+                if !self.add(Item::Row { table, key: key.clone(), value }) {
+                    return Ok(Continue::InNextChunk(Cursor::Rows { table, from: key.into() }));
                 }
             }
         }

@@ -209,10 +209,10 @@ impl IncomingActor {
     }
 }
 
-/// Reports a malformed step index on the local disk as disk corruption, so that the replica is replaced.
+/// Reports a malformed row on the local disk as disk corruption, so that the replica is replaced.
 /// Otherwise the error would look like an invalid chunk of the leader, and the transfer would be repeated
 /// forever.
-fn on_this_disk(error: ShardStateError) -> ShardStateError {
+pub(super) fn on_this_disk(error: ShardStateError) -> ShardStateError {
     match error {
         ShardStateError::Malformed { what } => {
             DiskError::Corrupt { detail: format!("{what} is damaged") }.into()

@@ -432,3 +432,42 @@ fn a_verifying_leader_finds_every_damaged_pack() {
         }
     }
 }
+
+#[test]
+fn a_verifying_leader_names_every_missing_pack() {
+    let (empty, after) = history(&[(1, 1), (1, 2), (1, 3)], 0);
+    let request = SnapshotAssembly::new(ALL, LIMITS).request(&empty).unwrap().unwrap();
+    let mut packs = after.rows();
+    packs.retain(|(table, key), row| *table == disk_tables::OBJECT && key.len() == 8 + 32 && row.len() > 32);
+    assert_eq!(packs.len(), 3);
+    for (table, key) in packs.into_keys() {
+        let tables = after.copy();
+        tables.apply(&[Change::delete(table, key.clone())]);
+        assert!(
+            transfer(&tables, &empty.copy(), LIMITS.chunk_bytes).is_err(),
+            "the replica refuses the history"
+        );
+        let error = next_chunk(&tables, &request, &request.cursor, true, &LIMITS).unwrap_err();
+        assert_eq!(error.damage().map(|damage| crate::keys::object(damage.token, &damage.id)), Some(key));
+    }
+}
+
+#[test]
+fn the_side_with_an_undecodable_row_finds_its_own_damage() {
+    let (empty, after) = history(&[(1, 1)], 0);
+    let request = SnapshotAssembly::new(ALL, LIMITS).request(&empty).unwrap().unwrap();
+    let (_, actor) = after.rows().into_keys().find(|(table, _)| *table == disk_tables::HEAD).unwrap();
+    for table in chunk::ROW_TABLES {
+        let leader = after.copy();
+        leader.apply(&[Change::put(table, actor.clone(), [])]);
+        let chunk = next_chunk(&leader, &request, &request.cursor, true, &LIMITS);
+        assert!(chunk.is_err_and(|error| error.is_damage()), "{table:?}");
+    }
+    let is_own = |error| matches!(error, ShardStateError::Disk(error) if error.is_damage());
+    let mut assembly = SnapshotAssembly::new(ALL, LIMITS);
+    let chunk =
+        chunk_of(&after, &assembly.request(&empty).unwrap().unwrap(), &request.cursor, LIMITS.chunk_bytes);
+    empty.apply(&[Change::put(disk_tables::HEAD, actor, [])]);
+    assert!(assembly.take(chunk.unwrap(), &empty).is_err_and(is_own));
+    assert!(SnapshotAssembly::new(ALL, LIMITS).request(&empty).is_err_and(is_own));
+}

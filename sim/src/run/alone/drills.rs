@@ -32,6 +32,8 @@ mod deployed_types;
 mod disk_usage;
 mod failing_actors;
 mod full_disks;
+#[cfg(test)]
+mod kept_builds;
 mod kept_letters;
 mod large_catalog;
 mod letter_cluster;

@@ -1,7 +1,7 @@
 //! Compares the methods of a type in two builds.
 
 use super::findings::{Findings, Impact};
-use super::shapes::{ignored_field, incompatibility, lost_default, lost_field};
+use super::shapes::{ignored_field, incompatibility, lost_alias, lost_default, lost_field, rounded_integer};
 use crate::api::schema::{MethodSchema, Parameter, TypeSchema};
 
 pub(super) fn of_methods(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeSchema) {
@@ -70,15 +70,8 @@ fn of_method(found: &mut Findings<'_>, name: &str, old: &MethodSchema, new: &Met
         if let Some((impact, detail)) = of_parameter(was, is, &new.parameters) {
             found.add(impact, name, detail);
         }
-        if incompatibility(&was.shape, &is.shape).is_none()
-            && let Some(field) = lost_field(&was.shape, &is.shape)
-        {
-            let detail = format!(
-                "the field `{field}` of argument `{}` is gone: messages and reminders of the old build run without it. \
-                 If it was renamed, add `#[serde(rename = \"{field}\")]` to the new field",
-                is.name
-            );
-            found.add(Impact::Note, name, detail);
+        if incompatibility(&was.shape, &is.shape).is_none() {
+            of_lost_data(found, name, was, is);
         }
         if let Some(field) = lost_default(&is.name, &was.shape, &is.shape) {
             let detail = format!(
@@ -148,5 +141,28 @@ fn of_messages_to_old_build(found: &mut Findings<'_>, name: &str, old: &MethodSc
     }
     for added in new.parameters.iter().skip(old.parameters.len()).filter(|added| added.optional) {
         found.add(Impact::Waits, name, format!("the old build does not accept `{}`: {WAIT}", added.name));
+    }
+}
+
+/// Reports what gets lost when the new build reads an argument of the old build.
+fn of_lost_data(found: &mut Findings<'_>, method: &str, was: &Parameter, is: &Parameter) {
+    let (argument, was, is) = (&is.name, &was.shape, &is.shape);
+    let field = lost_field(was, is).map(|field| {
+        format!(
+            "the field `{field}` of argument `{argument}` is gone: messages and reminders of the old build run without it. \
+             If it was renamed, add `#[serde(rename = \"{field}\")]` to the new field"
+        )
+    });
+    let alias = lost_alias(was, is).map(|alias| {
+        format!(
+            "the field or alias `{alias}` of argument `{argument}` is gone: make sure that no caller, stored message or \
+             reminder uses that name"
+        )
+    });
+    let rounded = rounded_integer(was, is).map(|change| {
+        format!("in argument `{argument}`, {change}: make sure that no caller sends such a value")
+    });
+    for detail in [field, alias, rounded].into_iter().flatten() {
+        found.add(Impact::Note, method, detail);
     }
 }

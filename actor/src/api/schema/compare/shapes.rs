@@ -109,6 +109,11 @@ pub(super) fn lost_field(was: &Shape, is: &Shape) -> Option<String> {
     missing_field(was, is, |field| !matches!(field, Shape::Aliased(_)))
 }
 
+/// Finds a lost name of a field with aliases. The shapes do not say whether it is the name that the old build writes.
+pub(super) fn lost_alias(was: &Shape, is: &Shape) -> Option<String> {
+    missing_field(was, is, |field| matches!(field, Shape::Aliased(_)))
+}
+
 /// Finds a field in the new build's data that the old build does not know. A renamed field is reported even if it has
 /// an alias, because serde writes the new name.
 pub(super) fn ignored_field(new: &Shape, old: &Shape) -> Option<String> {

@@ -3,38 +3,39 @@
 use std::collections::BTreeMap;
 
 use super::findings::{Findings, Impact};
+use super::migrations::of_migrations;
 use super::shapes::{
-    are_same_keys, ignored_field, incompatibility, is_needed, lost_default, lost_field, parent_of,
+    ignored_field, incompatibility, is_needed, lost_alias, lost_default, lost_field, parent_of,
     rounded_integer,
 };
 use crate::api::schema::{Shape, TypeSchema};
 
 /// A durable type in the old and in the new build.
 #[derive(Clone, Copy)]
-struct Builds<'a> {
-    old: &'a TypeSchema,
-    new: &'a TypeSchema,
+pub(super) struct Builds<'a> {
+    pub(super) old: &'a TypeSchema,
+    pub(super) new: &'a TypeSchema,
 }
 
 impl Builds<'_> {
-    fn is_version_newer(self) -> bool {
+    pub(super) fn is_version_newer(self) -> bool {
         self.new.version > self.old.version
     }
 
     /// Whether the old build can load, and therefore change, the states that the new build writes.
-    fn share_states(self) -> bool {
+    pub(super) fn share_states(self) -> bool {
         !self.is_version_newer() || (1..=self.old.version).contains(&self.new.readable_from)
     }
 
     /// Whether the old build reads `part` of the state in the new build's own form. False if the old build cannot load
     /// the new build's states at all, or if it reads this part from the older form that `migrate_back` writes.
-    fn share_form(self, part: &str) -> bool {
+    pub(super) fn share_form(self, part: &str) -> bool {
         let has_older_form = self.is_version_newer() && self.new.older_form.is_some();
         self.share_states() && (!has_older_form || collection_of(part, &self.old.state).is_some())
     }
 
     /// Whether the new build migrates a part of the stored state.
-    fn migrates(self, part: &str) -> bool {
+    pub(super) fn migrates(self, part: &str) -> bool {
         let migrates = match collection_of(part, &self.old.state) {
             Some(collection) => self.new.migrated_collections.iter().any(|migrated| migrated == collection),
             None => self.new.migrates,
@@ -55,11 +56,8 @@ impl Findings<'_> {
             );
             return self.add(Impact::Breaks, "", detail);
         }
-        self.of_newer_version(builds);
-        self.of_lost_migrations(builds);
-        self.of_migrated_collections(builds);
-        self.of_migrated_inner_fields(builds);
-        self.of_migrated_plain_fields(builds);
+        of_migrations(self, builds);
+        self.of_stored_names(builds);
         if old.older_form.is_some()
             && new.older_form.is_none()
             && (1..=old.readable_from).contains(&new.readable_from)
@@ -83,6 +81,20 @@ impl Findings<'_> {
         }
         for (name, is) in new.state.iter().filter(|(name, _)| !old.state.contains_key(*name)) {
             self.of_new_field(builds, name, is);
+        }
+    }
+
+    /// Finds collections that the new build stores under an alias, where the old build does not look.
+    fn of_stored_names(&mut self, builds: Builds<'_>) {
+        let Builds { old, new } = builds;
+        for (field, stored) in new.stored_as.iter().filter(|_| builds.share_states()) {
+            if old.state.get(field).is_some_and(Shape::is_collection) && !old.state.contains_key(stored) {
+                let detail = format!(
+                    "new entries are stored under the first alias `{stored}`, where the old build does not find them. If \
+                     it adds others, the new build cannot load the actor: remove the alias"
+                );
+                self.add(Impact::Breaks, field, detail);
+            }
         }
     }
 
@@ -128,143 +140,6 @@ impl Findings<'_> {
         }
     }
 
-    /// Checks what a migration of values does not cover: the keys, and the steps of the old build.
-    fn of_migrated_collections(&mut self, builds: Builds<'_>) {
-        for (name, was) in builds.old.state.iter().filter(|(name, _)| builds.migrates(name)) {
-            let is = builds.new.state.get(name).map(Shape::value);
-            let (Shape::Entries(was, _), Some(Shape::Entries(is, _))) = (was.value(), is) else { continue };
-            if !are_same_keys(was, is) {
-                let detail = format!(
-                    "the keys were {was} and are now {is}, and `#[migrate]` converts only values: copy the entries to a \
-                     new collection"
-                );
-                self.add(Impact::Breaks, name, detail);
-            } else if builds.share_states() && builds.new.older_form.is_none() {
-                let detail = "the old build reads migrated values as its own, and those that it changes are migrated \
-                              again: remove `readable_from`, unless both are harmless";
-                self.add(Impact::Note, name, detail);
-            }
-        }
-    }
-
-    /// Finds new inner fields of migrated parts that the old build deletes. A migration runs only afterwards, so it
-    /// cannot copy them.
-    fn of_migrated_inner_fields(&mut self, builds: Builds<'_>) {
-        let Builds { old, new } = builds;
-        if !builds.share_states() || new.older_form.is_some() {
-            return;
-        }
-        for (name, was) in old.state.iter().filter(|(name, _)| builds.migrates(name)) {
-            let ignored = new.state.get(name).and_then(|is| ignored_field(is, was));
-            if let Some(field) = ignored.filter(|_| !lists_fields_of(name, &old.state)) {
-                let detail = format!(
-                    "steps of the old build delete the new field `{field}`, so the migration cannot copy it. Remove \
-                     `readable_from`, so that the old build does not change such states"
-                );
-                self.add(Impact::Breaks, name, detail);
-            }
-        }
-    }
-
-    /// Finds migrated plain fields whose new form the old build gets, but cannot load.
-    fn of_migrated_plain_fields(&mut self, builds: Builds<'_>) {
-        let (old, new) = (&builds.old.state, &builds.new.state);
-        for (name, was) in old {
-            let is_own_field = parent_of(name, old).is_none() && collection_of(name, old).is_none();
-            if !(is_own_field && builds.migrates(name) && builds.share_form(name)) {
-                continue;
-            }
-            let reason = match new.get(name) {
-                Some(is) => incompatibility(is, was),
-                None => is_needed(name, old, new).then(|| "a required field is missing".to_owned()),
-            };
-            if let Some(reason) = reason {
-                let detail = format!(
-                    "for the old build, {reason}: it cannot load migrated states, although `readable_from` says so. \
-                     Write `migrate_back`, or remove `readable_from`"
-                );
-                self.add(Impact::Waits, name, detail);
-            }
-        }
-    }
-
-    /// Finds migrations that the new build lacks. Actors that have not changed for a long time may still need them.
-    fn of_lost_migrations(&mut self, Builds { old, new }: Builds<'_>) {
-        let is_lost =
-            |name: &&String| new.state.contains_key(*name) && !new.migrated_collections.contains(name);
-        let collections = old.migrated_collections.iter().filter(is_lost).map(String::as_str);
-        for part in (old.migrates && !new.migrates).then_some("").into_iter().chain(collections) {
-            let detail = format!(
-                "the migration is gone, so the new build reads data of older versions as its own: run `gritmesh actor \
-                 migrate {}` to its end before you deploy. It does not convert collection values of WebAssembly types",
-                self.place
-            );
-            self.add(Impact::Note, part, detail);
-        }
-    }
-
-    fn of_newer_version(&mut self, builds: Builds<'_>) {
-        let Builds { old, new } = builds;
-        if old.migrates && new.migrates && builds.is_version_newer() {
-            let detail = format!(
-                "`migrate` now also gets states of version {}, which it has already converted: it must check `from`",
-                old.version
-            );
-            self.add(Impact::Note, "", detail);
-        }
-        if !builds.share_states() {
-            let waits = "the old build cannot read states of the new one: such actors run only on nodes \
-                         with the new build";
-            // A type without a version cannot read a versioned state, so `readable_from` would not help.
-            let detail = match old.version {
-                0 => waits.to_owned(),
-                old => format!("{waits}. If version {old} can read them, declare `readable_from = {old}`"),
-            };
-            self.add(Impact::Waits, "", detail);
-        } else if let Some(older_form) = new.older_form.as_ref().filter(|_| builds.is_version_newer()) {
-            self.of_older_form(builds, older_form);
-        } else if builds.is_version_newer() && new.migrates {
-            let detail = format!(
-                "after each step of the old build, `migrate` runs again, and the fields of version {} that it does not copy \
-                 are lost: begin with `let stored: Self = old.read()?`",
-                new.version
-            );
-            self.add(Impact::Note, "", detail);
-        }
-    }
-
-    /// Compares the result of `migrate_back` with the plain fields of the old build.
-    fn of_older_form(&mut self, Builds { old, new }: Builds<'_>, older_form: &BTreeMap<String, Shape>) {
-        for name in new.migrated_collections.iter().filter(|name| old.state.contains_key(*name)) {
-            let detail = "`migrate_back` does not convert the values of a collection, so the old build would read their new \
-                          form as its own: copy the entries to a new collection, or remove `readable_from`";
-            self.add(Impact::Breaks, name, detail);
-        }
-        // `migrate_back` writes the form of the version `readable_from`. An old build with a higher version than that
-        // runs its own `migrate` on this form. So its fields need not match the form, and are not compared.
-        if old.version > new.readable_from && old.migrates {
-            return;
-        }
-        let is_plain =
-            |name: &str| parent_of(name, &old.state).is_none() && collection_of(name, &old.state).is_none();
-        for (name, was) in old.state.iter().filter(|(name, _)| is_plain(name)) {
-            let Some(is) = older_form.get(name) else {
-                let detail = "the result of `migrate_back` lacks the field, so the old build loses its value";
-                self.add(Impact::Breaks, name, detail);
-                continue;
-            };
-            if let Some(reason) = incompatibility(is, was) {
-                let detail =
-                    format!("for the old build, {reason}: it cannot load the result of `migrate_back`");
-                self.add(Impact::Waits, name, detail);
-            } else if let Some(field) = lost_field(is, was).filter(|_| !lists_fields_of(name, &old.state)) {
-                let detail =
-                    format!("steps of the old build delete `{field}` from the result of `migrate_back`");
-                self.add(Impact::Breaks, name, detail);
-            }
-        }
-    }
-
     /// Compares a field that both builds have.
     fn of_field(&mut self, builds: Builds<'_>, name: &str, (was, is): (&Shape, &Shape)) {
         if was.value().is_collection() != is.value().is_collection() {
@@ -301,8 +176,8 @@ impl Findings<'_> {
         if builds.share_form(name) {
             if let Some(reason) = incompatibility(&is, &was) {
                 let detail = format!(
-                    "for the old build, {reason}: it cannot load states of the new build with such a value. Increase \
-                     `version`, so that such actors move to nodes with the new build"
+                    "for the old build, {reason}: it cannot load states of the new build with such a value, or rounds \
+                     it if it is a float. Increase `version`, so that such actors move to nodes with the new build"
                 );
                 self.add(Impact::Waits, name, detail);
             }
@@ -316,6 +191,11 @@ impl Findings<'_> {
         }
         if let Some(field) = now_required {
             let detail = format!("`{field}` has lost its default: make sure that no stored data lacks it");
+            self.add(Impact::Note, name, detail);
+        }
+        if let Some(alias) = lost_alias(&was, &is).filter(|_| !new_keeps_fields) {
+            let detail =
+                format!("the field or alias `{alias}` is gone: make sure that no stored data has that name");
             self.add(Impact::Note, name, detail);
         }
         if let Some(change) = rounded_integer(&was, &is) {
@@ -384,13 +264,13 @@ impl Findings<'_> {
 }
 
 /// The collection to which a part of the stored state belongs. `None` for a plain field.
-fn collection_of<'a>(part: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a str> {
+pub(super) fn collection_of<'a>(part: &'a str, state: &BTreeMap<String, Shape>) -> Option<&'a str> {
     let field = part.split_once('.').map_or(part, |(field, _)| field);
     state.get(field).is_some_and(Shape::is_collection).then_some(field)
 }
 
 /// Whether the schema lists the inner fields of the field `name`, which is a struct or a collection of structs. If so,
 /// the build also preserves the unknown fields of these structs.
-fn lists_fields_of(name: &str, state: &BTreeMap<String, Shape>) -> bool {
+pub(super) fn lists_fields_of(name: &str, state: &BTreeMap<String, Shape>) -> bool {
     state.keys().any(|field| parent_of(field, state) == Some(name))
 }

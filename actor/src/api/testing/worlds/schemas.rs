@@ -173,7 +173,7 @@ fn change_state(rng: &mut Rng) {
             (is_shared && is.extra.is_some(), Impact::Breaks),
             (is_shared && !loads(&is), Impact::Waits),
             (was.is_rounded, Impact::Note),
-            (was.loses_field(), Impact::Note),
+            (was.extra.is_some(), Impact::Note),
         ]
     };
     check_part(&old, &new, &expected);
@@ -199,7 +199,8 @@ fn change_argument(rng: &mut Rng) {
     let goes_back = was.is_readable && (!is_renamed || knows_new_name);
     let breaks = !was.is_readable || (goes_back && is.extra.is_some());
     let waits = goes_back && !is.is_readable;
-    let expected = [(breaks, Impact::Breaks), (waits, Impact::Waits), (was.loses_field(), Impact::Note)];
+    let notes = was.is_readable && (was.is_rounded || was.extra.is_some());
+    let expected = [(breaks, Impact::Breaks), (waits, Impact::Waits), (notes, Impact::Note)];
     check_part(&old, &new, &expected);
 }
 

@@ -13,8 +13,8 @@ use gritmesh_runtime::{
     ShardId, Token,
 };
 use gritmesh_shard::{
-    ActorKey, CutPlanner, Damage, FIRST_LEVEL, Histories, Proposal, Proposer, TransferRequest, intact_pack,
-    next_chunk, repair, stored_level,
+    ActorKey, CutPlanner, Damage, FIRST_LEVEL, Histories, Proposal, Proposer, ShardStateError,
+    TransferRequest, intact_pack, next_chunk, repair, stored_level,
 };
 use gritmesh_sharding::{
     Descriptor, Hosting, ReplicaLimits, ReplicaStatus, Routing, RoutingMember, ShardTable, Version,
@@ -480,10 +480,20 @@ impl World {
         match task {
             BulkTask::SendChunk { to, stream_id, sender, number, request, cursor, snapshot, verify } => {
                 self.chunks += 1;
-                let chunk =
-                    next_chunk(&*snapshot, &request, &cursor, verify, &NodeLimits::default().shard.transfer)
-                        .expect("a snapshot can be read");
-                let StreamId { shard, index, stream } = stream_id;
+                let (StreamId { shard, index, stream }, limits) =
+                    (stream_id, NodeLimits::default().shard.transfer);
+                let chunk = match next_chunk(&*snapshot, &request, &cursor, verify, &limits) {
+                    // A snapshot from before the leader's first commit may lack the packs of cut steps.
+                    Err(ShardStateError::Damaged { missing: true, .. }) if !self.leads(site) => {
+                        next.push(Event::Shard(shard, ShardEvent::ChunkSent { to, sender, next: None }));
+                        return self.send(
+                            site,
+                            to,
+                            Packet::Bulk(Bulk::Gone { shard: shard.0, index }.to_bytes()),
+                        );
+                    }
+                    chunk => chunk.expect("a snapshot can be read"),
+                };
                 let chunk =
                     chunk.with_level(stored_level(&*snapshot, shard).expect("a snapshot can be read"));
                 let sent = ShardEvent::ChunkSent { to, sender, next: chunk.next.clone() };

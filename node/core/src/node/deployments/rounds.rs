@@ -18,7 +18,7 @@ use super::builds_here::is_loading;
 use super::bundles;
 use super::follow::{catch_up, follow, learn, load_missing, save};
 use super::report::{DeploymentReport, ask_all, members, own};
-use super::survey::why_needed;
+use super::survey::{Unloaded, why_needed};
 use crate::deployments::{DeploymentActor, decider, decider_of, refused};
 use crate::node::Node;
 
@@ -184,7 +184,8 @@ pub(super) fn has_stragglers(
 async fn prune(node: &Arc<Node>) {
     let table = node.hosting.builds.table();
     for build in to_survey(&table) {
-        let (needs, build_id) = (why_needed(node, build).await, build.build.build_id.clone());
+        let needs = why_needed(node, build, Unloaded::Stays).await;
+        let build_id = build.build.build_id.clone();
         let event = match (build.build.state, needs.is_empty()) {
             (BuildState::Drained, true) => {
                 let request = DeploymentRequest::Prune { build: Some(build_id), dry_run: false };

@@ -15,13 +15,20 @@ use crate::deployments::LoadedBuild;
 use crate::node::Node;
 use crate::status::{StuckKind, StuckStatus};
 
-/// The reason to keep a build that has run, but that no node has loaded. Its bundle or one of its secrets may be missing
-/// only for a while. They may also be lost, so this reason does not stop an operator who names the build.
-pub(super) const NOT_LOADED: &str = "no node has loaded the build, so none can tell which work needs it: \
-                                     `deploy prune` with its id removes it anyway";
+/// What becomes of a build that has run, but that no node has loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unloaded {
+    /// It stays, because its bundle or one of its secrets may be missing only for a while.
+    Stays,
+    /// They may also be lost, so an operator who names the build can prune it.
+    MayGo,
+}
+
+const NOT_LOADED: &str = "no node has loaded the build, so none can tell which work needs it: \
+                          `deploy prune` with its id removes it anyway";
 
 /// The reasons why a build is still needed. Empty if the build can be pruned.
-pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<String> {
+pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild, unloaded: Unloaded) -> Vec<String> {
     let (table, object) = (node.hosting.builds.table(), &build.build.object);
     let mut reasons = table.why_needed(build);
     let runs_same_code = |other: &DeployedBuild| {
@@ -50,7 +57,7 @@ pub(super) async fn why_needed(node: &Arc<Node>, build: &DeployedBuild) -> Vec<S
     );
     let Some(Bundle::Loaded(loaded)) = node.hosting.builds.bundle(object) else {
         let unknown = why_not_known(node, object, &reports);
-        let is_at_risk = may_have_run && reasons.is_empty();
+        let is_at_risk = may_have_run && reasons.is_empty() && unloaded == Unloaded::Stays;
         reasons.extend(unknown.or_else(|| is_at_risk.then(|| NOT_LOADED.to_owned())));
         return reasons;
     };

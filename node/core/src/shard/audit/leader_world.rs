@@ -166,7 +166,7 @@ pub(crate) fn check_sent_chunks(rng: &mut Rng) {
         let request = (TransferRequest { tokens, cursor: cursor(from), heads: Vec::new(), end }, up_to);
         match way {
             0 => {
-                checks |= begun.replace(from) == Some(from);
+                checks |= begun.replace(from).is_some_and(|before| before == from || from == 0);
                 (current, place, sent, granted, is_busy) = (current + 1, from, 0, up_to.min(2), false);
                 snapshots.request(node, stream_of(current), request, current, context);
                 until = context.now + limits.pulls.kept;
