@@ -102,14 +102,14 @@ pub(crate) fn split_class_and_size(number: u64) -> (Option<TrafficClass>, u64) {
 /// A fast digest that is good enough to tell two runs apart. Only the hash over the whole trace is cryptographic.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-    let mut words = bytes.chunks_exact(8);
+    let (words, rest) = bytes.as_chunks();
     let mut hash = bytes.len() as u64;
     let mut mix = |word: u64| hash = (hash.rotate_left(29) ^ word).wrapping_mul(FACTOR);
-    for word in &mut words {
-        mix(u64::from_le_bytes(word.try_into().expect("the chunk has eight bytes")));
+    for word in words {
+        mix(u64::from_le_bytes(*word));
     }
     let mut last = [0; 8];
-    last[..words.remainder().len()].copy_from_slice(words.remainder());
+    last[..rest.len()].copy_from_slice(rest);
     mix(u64::from_le_bytes(last));
     hash ^ (hash >> 32)
 }

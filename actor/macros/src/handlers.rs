@@ -3,7 +3,7 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{Error, FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Path, Result, Type};
+use syn::{Error, FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Path, ReceiverKind, Result, Type};
 
 use crate::arguments::handlers_library;
 use crate::expansion::Expansion;
@@ -51,7 +51,7 @@ fn read_block(item: TokenStream) -> Result<(ItemImpl, Path)> {
         let starts_block = item.clone().into_iter().any(|token| token.to_string() == "impl");
         if starts_block { error } else { Error::new_spanned(&item, wrong) }
     })?;
-    if let Some((_, of, _)) = &block.trait_ {
+    if let Some((of, _)) = &block.trait_ {
         return Err(Error::new_spanned(of, wrong));
     }
     if !block.generics.params.is_empty() {
@@ -165,7 +165,7 @@ fn check_hook(function: &ImplItemFn, has_state: bool, form: &str) -> Result<()> 
     match (signature.receiver(), has_state) {
         (None, true) => return Err(wrong(&signature.ident)),
         (Some(receiver), false) => return Err(wrong(receiver)),
-        (Some(receiver), true) if receiver.reference.is_none() || receiver.colon_token.is_some() => {
+        (Some(receiver), true) if !matches!(receiver.kind, ReceiverKind::Reference(..)) => {
             return Err(wrong(receiver));
         }
         _ => {}

@@ -5,8 +5,8 @@ use quote::{ToTokens, quote, quote_spanned};
 use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
 use syn::{
-    Attribute, Error, Expr, FnArg, ImplItemFn, LitStr, Meta, Pat, Path, Receiver, Result, ReturnType,
-    Signature, Token, Type,
+    Attribute, Error, Expr, FnArg, ImplItemFn, LitStr, Meta, Pat, Path, Receiver, ReceiverKind, Result,
+    ReturnType, Safety, Signature, Token, Type,
 };
 
 use crate::on_error::OnError;
@@ -129,12 +129,11 @@ fn check_receiver(receiver: Option<&Receiver>, signature: &Signature, query: boo
     let Some(receiver) = receiver else {
         return Err(Error::new_spanned(&signature.ident, "a query takes `&self`"));
     };
-    let borrowed = receiver.reference.is_some() && receiver.colon_token.is_none();
-    if !borrowed {
+    let ReceiverKind::Reference(_, _, mutability) = &receiver.kind else {
         let reason = "a handler takes `&mut self` or `&self`: the actor stays in memory after the call";
         return Err(Error::new_spanned(receiver, reason));
-    }
-    match query && receiver.mutability.is_some() {
+    };
+    match query && mutability.is_some() {
         true => Err(Error::new_spanned(receiver, "a query takes `&self`: it only reads")),
         false => Ok(()),
     }
@@ -150,9 +149,11 @@ fn check_plain(signature: &Signature) -> Result<()> {
                       `#[handlers]` block is a handler; put others into a block without the attribute";
         return Err(Error::new_spanned(&signature.generics, reason));
     }
-    match &signature.unsafety {
-        Some(token) => Err(Error::new_spanned(token, "a handler cannot be unsafe: anyone may call it")),
-        None => Ok(()),
+    match &signature.safety {
+        Safety::Unsafe(token) => {
+            Err(Error::new_spanned(token, "a handler cannot be unsafe: anyone may call it"))
+        }
+        Safety::Safe(_) | Safety::Default => Ok(()),
     }
 }
 

@@ -121,9 +121,9 @@ impl Directory {
     /// The activations between two tokens, both included, ordered by token and address.
     pub fn range(&self, start: Token, end: Token) -> Vec<Arc<dyn AnyActivation>> {
         let mut found = Vec::new();
-        for partition in index(start)..=index(end) {
+        for partition in self.partitions.iter().take(index(end) + 1).skip(index(start)) {
             let inside = |entry: &&Arc<dyn AnyActivation>| (start..=end).contains(&entry.token());
-            found.extend(self.partitions[partition].read().iter().filter(inside).cloned());
+            found.extend(partition.read().iter().filter(inside).cloned());
         }
         found.sort_by(|a, b| (a.token(), a.address()).cmp(&(b.token(), b.address())));
         found

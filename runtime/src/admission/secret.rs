@@ -124,6 +124,14 @@ mod tests {
     const A: NodeId = NodeId([1; 32]);
     const B: NodeId = NodeId([2; 32]);
 
+    /// Nodes of different builds must derive the same key. The expected one is from Argon2's reference implementation.
+    #[test]
+    fn the_key_of_a_text_never_changes() {
+        let key = Secret::from_text("correct horse battery staple").0;
+        let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(key, "a92d6ed4a9ef589e8b0937fafe1c8209844f97427eee673313766f2d3b9460c6");
+    }
+
     #[test]
     fn a_proof_is_valid_for_one_pair_of_nonces_and_one_direction() {
         let secret = Secret::none();

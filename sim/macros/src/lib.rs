@@ -58,7 +58,7 @@ fn refuse(function: &ItemFn, error: &Error) -> TokenStream {
 }
 
 fn expand(options: &Options, function: &ItemFn) -> proc_macro2::TokenStream {
-    let ItemFn { attrs, vis, sig, block } = function;
+    let ItemFn { attrs, vis, sig, block, .. } = function;
     let (name, inputs) = (&sig.ident, &sig.inputs);
     let Options { actors, registry, update, seeds, nodes, seconds, patience, faults, large_objects } =
         options;

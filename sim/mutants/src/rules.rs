@@ -16,7 +16,7 @@ use proc_macro2::Span;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Arm, Attribute, BinOp, Block, Expr, ExprBinary, ExprUnary, ImplItemFn, ItemFn, ItemImpl, ItemMod};
-use syn::{Signature, UnOp};
+use syn::{Pat, PatGuard, Signature, UnOp};
 
 use crate::bug::{BY_RULE, Bug};
 use crate::edit::Edit;
@@ -116,7 +116,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_item_impl(&mut self, item: &'ast ItemImpl) {
-        let shows = item.trait_.as_ref().and_then(|(_, path, _)| path.segments.last());
+        let shows = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
         if is_for_tests(&item.attrs) || shows.is_some_and(|it| it.ident == "Debug" || it.ident == "Display") {
             return;
         }
@@ -154,7 +154,9 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_arm(&mut self, arm: &'ast Arm) {
-        if let Some((_, guard)) = arm.guard.as_ref().filter(|(_, guard)| !has_let(guard)) {
+        if let Pat::Guard(PatGuard { guard, .. }) = &arm.pat
+            && !has_let(guard)
+        {
             self.replace(guard.span(), "true".to_owned());
         }
         visit::visit_arm(self, arm);

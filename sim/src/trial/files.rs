@@ -12,9 +12,10 @@ const FOLDER: &str = "gritmesh-sim";
 
 /// The path of a file about one run of a test.
 pub(super) fn path(trial: &Trial, seed: &str, extension: &str) -> PathBuf {
-    // Cargo puts the programs of tests into `target/debug/deps`.
+    // Cargo puts the programs of tests into `target/debug/build/PACKAGE/HASH/out`.
     let program = env::current_exe().ok();
-    let profile = program.as_deref().and_then(|program| program.ancestors().nth(2));
+    let builds = program.as_deref().and_then(|program| program.ancestors().nth(4));
+    let profile = builds.filter(|builds| builds.ends_with("build")).and_then(Path::parent);
     let test = format!("{}::{}", trial.module, trial.name).replace("::", ".");
     let folder = profile.map_or_else(env::temp_dir, Path::to_path_buf).join(FOLDER);
     folder.join(format!("{test}-{seed}.{extension}"))

@@ -58,7 +58,7 @@ impl Pinger {
         peers.iter().for_each(|info| environment.network.add_peer(info));
         let mut rng = environment.seed.child("pinger").rng();
         let mut due = environment.clock.now();
-        for round in 0u64.. {
+        for round in 0..u64::MAX {
             due += period + Duration::from_nanos(rng.below(period.as_nanos() as u64));
             environment.spawn.sleep_until(due).await;
             self.send(peers[rng.below(peers.len() as u64) as usize].node_id, PING);

@@ -6,8 +6,6 @@
 //! * `conformance`: the contract of a network, over sockets and in the simulator
 //! * `real`: real processes, with signals, ports and files
 
-#![expect(clippy::unwrap_used, reason = "tests fail by panicking, also in shared functions")]
-
 mod browser;
 mod conformance;
 mod docs;

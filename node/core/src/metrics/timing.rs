@@ -43,7 +43,7 @@ impl Timing {
 impl EncodeMetric for Timing {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), fmt::Error> {
         let seconds = |bound_us: u64| Duration::from_micros(bound_us).as_secs_f64();
-        let bounds = BOUNDS_US.into_iter().map(seconds).chain([f64::MAX]);
+        let bounds = BOUNDS_US.into_iter().map(seconds).chain([f64::INFINITY]);
         let counts = self.0.buckets.iter().map(|count| count.load(Ordering::Relaxed));
         let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use figment::error::Kind;
-use figment::providers::{Format, Toml};
+use figment::providers::{Format, Named, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
@@ -97,7 +97,7 @@ impl Layers {
         if let Some(path) = &self.file {
             let text = std::fs::read_to_string(path);
             let text = text.map_err(|source| ConfigError::Read { path: path.clone(), source })?;
-            let layer = Named { name: format!("file {}", path.display()), inner: Toml::string(&text) };
+            let layer = Named::new(format!("file {}", path.display()), Toml::string(&text));
             figment = figment.merge(layer);
         }
         for (name, value) in self.environment {
@@ -165,7 +165,7 @@ impl ConfigError {
         };
         let key = path.join(".");
         let by_key = || figment.find_metadata(&key).map(|metadata| metadata.name.to_string());
-        let by_error = || error.metadata.as_ref().map(|metadata| metadata.name.to_string());
+        let by_error = || error.origins().first().map(|origin| origin.metadata.name.to_string());
         let place = by_key().or_else(by_error).unwrap_or_else(|| UNPLACED.into());
         let reason = if key.is_empty() { what } else { format!("`{key}`: {what}") };
         Self::Bad { place, reason }
@@ -176,22 +176,6 @@ impl ConfigError {
 fn one_line(text: &str) -> String {
     let said = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.contains('|'));
     said.collect::<Vec<_>>().join(": ")
-}
-
-/// A layer with a name for error messages.
-struct Named<P> {
-    name: String,
-    inner: P,
-}
-
-impl<P: Provider> Provider for Named<P> {
-    fn metadata(&self) -> Metadata {
-        Metadata::named(self.name.clone())
-    }
-
-    fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
-        self.inner.data()
-    }
 }
 
 /// A layer with a single setting, from an environment variable or a flag.

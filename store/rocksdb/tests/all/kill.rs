@@ -23,7 +23,7 @@ fn writes_until_it_is_killed() {
     let disk = open(&directory);
     let written = count(&disk);
     let (sender, receiver) = std::sync::mpsc::sync_channel(IN_FLIGHT_MAX as usize);
-    for number in written + 1.. {
+    for number in written + 1..u64::MAX {
         let key = number.to_be_bytes();
         let changes = vec![put(tables::QUEUE, &key, &[number as u8; 256]), put(tables::SMALL, b"last", &key)];
         let (sync, sender) = (number % SYNC_EVERY == 0, sender.clone());

@@ -29,7 +29,7 @@ fn refuses(net: &mut dyn TestNetwork, setups: [Setup; 2], expected: impl Fn(&Ref
     let seen = [(a, b), (b, a)].map(|(endpoint, other)| match net.next_event(endpoint) {
         Event::Refused { address, peer, by_us, refusal } => {
             assert_eq!(peer, Some(net.info(other).node_id));
-            assert_eq!(address, Some(dialled.clone()).filter(|_| endpoint == a));
+            assert_eq!(address, (endpoint == a).then(|| dialled.clone()));
             assert!(expected(&refusal), "{refusal:?}");
             by_us
         }

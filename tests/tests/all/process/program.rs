@@ -23,7 +23,7 @@ pub(crate) fn example(name: &str) -> PathBuf {
 /// the program, because cargo's own check takes longer than most tests here.
 fn built(package: &str, name: &str) -> PathBuf {
     let this = std::env::current_exe().expect("this test has a path");
-    let folder = this.parent().and_then(Path::parent).expect("tests lie in `deps` of the profile's folder");
+    let folder = this.ancestors().nth(5).expect("a test lies in `PROFILE/build/PACKAGE/HASH/out`");
     let program = folder.join(name);
     let built_at = program.metadata().and_then(|program| program.modified());
     if built_at.is_ok_and(|built_at| built_at > newest_source()) {

@@ -135,12 +135,12 @@ impl Progress {
             begun_ms: u64::from_le_bytes(begun_ms),
             completed_ms: u64::from_le_bytes(completed_ms),
             unrepaired: u64::from_le_bytes(unrepaired),
-            found: found.chunks_exact(DAMAGE_BYTES).filter_map(read_damage).collect(),
+            found: found.as_chunks().0.iter().filter_map(read_damage).collect(),
         })
     }
 }
 
-fn read_damage(bytes: &[u8]) -> Option<Damage> {
+fn read_damage(bytes: &[u8; DAMAGE_BYTES]) -> Option<Damage> {
     let (token, id) = bytes.split_first_chunk()?;
     Some(Damage { token: Token(u64::from_be_bytes(*token)), id: ObjectId::from_bytes(id.try_into().ok()?) })
 }
