@@ -4,8 +4,10 @@
 //! previous one. A request that was sent but not answered may have run, so the client does not repeat it.
 
 mod bytes;
+mod connector;
 mod target;
 
+use std::fmt::Display;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,11 +16,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::config::ConfigBuilder;
 use ureq::http::Response;
-use ureq::http::header::AUTHORIZATION;
+use ureq::http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use ureq::tls::{RootCerts, TlsConfig};
 use ureq::typestate::AgentScope;
+use ureq::unversioned::resolver::DefaultResolver;
 use ureq::{Agent, RequestBuilder, Timeout};
 
+use connector::{MarkingConnector, NotConnected};
 pub(crate) use target::{Target, UserHeader};
 
 /// Largest answer that the client reads. A page of stuck work with the longest reasons has about 60 MB.
@@ -117,8 +121,9 @@ pub(crate) fn agent_settings(timeout: Duration) -> ConfigBuilder<AgentScope> {
 impl HttpClient {
     /// A client for these nodes. `timeout` limits each request.
     pub(crate) fn new(targets: Vec<Target>, timeout: Duration) -> Self {
+        let config = agent_settings(timeout).build();
         Self {
-            agent: agent_settings(timeout).build().into(),
+            agent: Agent::with_parts(config, MarkingConnector::default(), DefaultResolver::default()),
             targets,
             first: AtomicUsize::new(0),
             headers: Vec::new(),
@@ -313,6 +318,12 @@ fn answer(
     match serde_json::from_str::<Value>(&text) {
         Ok(value) if status.is_success() => Ok(Ok(value)),
         Ok(problem) if problem["code"].is_string() => Ok(Err(ApiError(problem))),
+        // A body without a length ends with its connection, so only the JSON shows that a part is missing.
+        Err(error)
+            if status.is_success() && error.is_eof() && !response.headers().contains_key(CONTENT_LENGTH) =>
+        {
+            Err(RequestError::Unanswered(format!("the answer of {target} is incomplete: {error}")))
+        }
         // A proxy may have lost its connection to the node. Then it is unknown whether the
         // request ran.
         _ if status.is_server_error() => Err(RequestError::Unanswered(format!(
@@ -325,35 +336,19 @@ fn answer(
 }
 
 fn request_error(target: &Target, error: &ureq::Error) -> RequestError {
-    use io::ErrorKind as Kind;
-    let unreached = || RequestError::Unreached(format!("cannot reach a node at {target}: {error}"));
+    let unreached =
+        |why: &dyn Display| RequestError::Unreached(format!("cannot reach a node at {target}: {why}"));
     match error {
-        ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect)
+        ureq::Error::Other(cause) if cause.is::<NotConnected>() => unreached(cause),
+        ureq::Error::Timeout(Timeout::Resolve)
         | ureq::Error::HostNotFound
-        | ureq::Error::ConnectionFailed
         | ureq::Error::BadUri(_)
-        | ureq::Error::Http(_)
-        | ureq::Error::Tls(_)
-        | ureq::Error::Rustls(_) => unreached(),
+        | ureq::Error::Http(_) => unreached(error),
         ureq::Error::Timeout(_) => {
             RequestError::Unanswered(format!("the node at {target} did not answer in time"))
         }
         ureq::Error::Protocol(_) => RequestError::NotANode(format!("{target} does not speak HTTP: {error}")),
-        // These errors occur before the request is sent, for example if nothing listens or a certificate is
-        // not trusted.
-        ureq::Error::Io(cause)
-            if matches!(
-                cause.kind(),
-                Kind::ConnectionRefused
-                    | Kind::HostUnreachable
-                    | Kind::NetworkUnreachable
-                    | Kind::AddrNotAvailable
-                    | Kind::InvalidData
-            ) =>
-        {
-            unreached()
-        }
-        ureq::Error::Io(cause) if is_unknown_host(cause) => unreached(),
+        ureq::Error::Io(cause) if is_unknown_host(cause) => unreached(error),
         _ if target.is_for_peers() => {
             RequestError::NotANode(format!("{target} is a node's address for peers, not for HTTP"))
         }

@@ -29,6 +29,9 @@ const LOG_PERIOD: Duration = Duration::from_secs(5);
 /// command fails.
 const ALONE_MAX: u32 = 15;
 
+/// How long progress requests may fail before the command gives up. A connection between nodes returns much sooner.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
 pub(super) fn drain(arguments: &DrainArguments, output: &Output) -> Result<(), CommandError> {
     let client = arguments.connection.client()?;
     let (_, status) = read::<ClusterStatus>(&client, "/v1/cluster")?;
@@ -135,16 +138,16 @@ impl DrainWait<'_> {
     /// Waits until the node itself reports that it holds no shards.
     fn until_drained(&self, timeout: Option<Duration>) -> Result<(), ApiError> {
         let path = format!("/v1/node?node={}", self.member.node_id);
-        let begun = Instant::now();
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let mut progress = Progress::new(self.output);
         let mut alone = 0;
         loop {
-            let (_, report) = read::<NodeReport>(self.client, &path)?;
+            let report = self.next_report(&path, deadline)?;
             progress.show(&report);
             // The only node that could take over may be slow and seem unreachable for a moment. So the count
             // restarts whenever a report shows a node that can take over.
             alone = if report.takeover_candidates == 0 { alone + 1 } else { 0 };
-            let is_over = timeout.is_some_and(|timeout| begun.elapsed() >= timeout);
+            let is_over = is_past(deadline);
             // With `--force` and a timeout, the command keeps waiting until the timeout, because another node may still
             // join.
             let is_forced = self.forced && timeout.is_some();
@@ -154,6 +157,30 @@ impl DrainWait<'_> {
             }
         }
     }
+
+    /// Reads the node's report. Repeats a request that has no answer, because the drain continues meanwhile.
+    fn next_report(&self, path: &str, deadline: Option<Instant>) -> Result<NodeReport, ApiError> {
+        let begun = Instant::now();
+        loop {
+            let why = match read::<NodeReport>(self.client, path) {
+                Ok((_, report)) => return Ok(report),
+                Err(why) if why.is_retryable() || matches!(why.code(), "unreachable" | "unknown_outcome") => {
+                    why
+                }
+                Err(why) => return Err(why),
+            };
+            if is_past(deadline) || begun.elapsed() >= SILENCE_MAX {
+                let (name, why) = (&self.member.name, why.detail());
+                let detail = format!("the drain of {name} has begun, but its progress is unknown: {why}");
+                return Err(ApiError::retryable("not_drained", detail));
+            }
+            std::thread::sleep(PROGRESS_PERIOD);
+        }
+    }
+}
+
+fn is_past(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|deadline| Instant::now() >= deadline)
 }
 
 /// The result of the wait, or `None` if the drain continues.
@@ -242,7 +269,12 @@ impl Drop for Progress<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
     use super::*;
+    use crate::cli::output::Format;
+    use crate::config::LogFormat;
 
     fn report(draining: bool, drained: bool, takeover_candidates: u32) -> NodeReport {
         let (node_id, name) = ("3f9a".to_owned(), "node-1".to_owned());
@@ -276,6 +308,28 @@ mod tests {
             build: None,
             this_node: false,
         }
+    }
+
+    #[test]
+    fn the_wait_for_a_drain_outlasts_a_request_without_an_answer() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let node = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let serving = std::thread::spawn(move || {
+            for (status, body) in
+                [(504, json!({ "code": "unknown_outcome" })), (200, json!(report(true, true, 1)))]
+            {
+                let (mut stream, _) = listener.accept().unwrap();
+                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                write!(stream, "HTTP/1.1 {status} \r\nConnection: close\r\n\r\n{body}").unwrap();
+            }
+        });
+        let (client, member) =
+            (&HttpClient::new(vec![node], SILENCE_MAX), &member("node-1", "3f9a", "alive"));
+        let output = &Output::new(Format::Json, LogFormat::Pretty);
+        let wait = DrainWait { client, member, output, forced: false };
+        assert_eq!(wait.until_drained(None), Ok(()));
+        serving.join().unwrap();
+        assert_eq!(wait.until_drained(Some(Duration::ZERO)).unwrap_err().code(), "not_drained");
     }
 
     #[test]

@@ -18,7 +18,8 @@ use crate::config::{LogFilter, LogFormat};
 /// filter overrides them.
 ///
 /// `multistream_select` and `yamux` warn about every closed connection. These warnings are not needed,
-/// because a node itself logs which connections end, and why.
+/// because a node itself logs which connections end, and why. `yamux` also logs an error for each invalid
+/// frame, so a stranger could fill the log.
 const LIBRARIES: [(&str, LevelFilter); 8] = [
     ("if_watch", LevelFilter::WARN),
     ("libp2p", LevelFilter::WARN),
@@ -27,7 +28,7 @@ const LIBRARIES: [(&str, LevelFilter); 8] = [
     ("rtnetlink", LevelFilter::WARN),
     ("rustls", LevelFilter::WARN),
     ("ureq", LevelFilter::WARN),
-    ("yamux", LevelFilter::ERROR),
+    ("yamux", LevelFilter::OFF),
 ];
 
 type Replace = Box<dyn Fn(EnvFilter) -> Result<(), reload::Error>>;
@@ -166,15 +167,15 @@ mod tests {
     fn libraries_log_less_than_nodes_unless_the_filter_names_them() {
         for (filter, expected) in [
             ("off", ""),
-            ("error", "1"),
-            ("warn", "1 4"),
-            ("info", "1 4 8"),
-            ("debug", "1 4 8 9 10"),
-            ("TRACE", "1 4 8 9 10"),
-            ("info,gritmesh_core=debug", "1 4 8 9"),
+            ("error", ""),
+            ("warn", "4"),
+            ("info", "4 8"),
+            ("debug", "4 8 9 10"),
+            ("TRACE", "4 8 9 10"),
+            ("info,gritmesh_core=debug", "4 8 9"),
             ("gritmesh_core=debug", "8 9"),
-            ("debug,libp2p_swarm=debug", "1 4 5 6 8 9 10"),
-            ("info,libp2p=info", "1 4 5 8"),
+            ("debug,libp2p_swarm=debug", "4 5 6 8 9 10"),
+            ("info,libp2p=info", "4 5 8"),
             ("info,yamux=warn,multistream_select=warn", "1 2 3 4 8"),
             ("yamux=off,info", "4 8"),
         ] {

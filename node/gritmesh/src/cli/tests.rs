@@ -94,7 +94,11 @@ fn the_tenant_is_part_of_the_address_or_a_flag() {
     is("gritmesh call counter/a add --tenant acme", "acme:counter/a");
     is("gritmesh call acme:counter/a add --tenant acme", "acme:counter/a");
     is("gritmesh call counter/a add", "counter/a");
-    for refused in ["other:counter/a add --tenant acme", "counter/a add --tenant a/b"] {
+    for refused in [
+        "other:counter/a add --tenant acme",
+        "default:counter/a add --tenant acme",
+        "counter/a add --tenant a/b",
+    ] {
         let refused = address(&format!("gritmesh call {refused}"));
         assert!(matches!(refused, Err(output::CommandError::Usage(_))), "{refused:?}");
     }

@@ -79,6 +79,7 @@ pub(super) async fn finalize_upgrade(
 ) -> Result<Json<UpgradeStatus>, Problem> {
     let FinalizeOrder { dry_run } = read_command(request).await?;
     tracing::info!(%peer, dry_run, "request to finalize an upgrade of Gritmesh");
+    refuse_before_joining(&state.core)?;
     Ok(Json(state.core.finalize_upgrade(dry_run, ANSWER_TIME_MAX).await?))
 }
 
@@ -129,9 +130,18 @@ pub(super) fn refuse_unknown_type(core: &gritmesh_core::Node, actor_type: &str) 
     match may {
         true => Ok(()),
         false => {
+            refuse_before_joining(core)?;
             let detail = format!("no node of the cluster hosts the type `{actor_type}`");
             Err(Failure::new(FailureCode::UnknownType, detail).into())
         }
+    }
+}
+
+/// A node without a shard table knows only itself, so it cannot speak for the cluster.
+fn refuse_before_joining(core: &gritmesh_core::Node) -> Result<(), Problem> {
+    match core.shard_count() {
+        0 => Err(Failure::new(FailureCode::NotDelivered, "this node has not joined a cluster yet").into()),
+        _ => Ok(()),
     }
 }
 

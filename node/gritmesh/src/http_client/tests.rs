@@ -116,8 +116,10 @@ fn a_post_request_that_was_sent_is_not_repeated() {
     for (answer, code) in [
         ("", "unknown_outcome"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 400\r\n\r\n{", "unknown_outcome"),
+        ("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{\"total\":", "unknown_outcome"),
         ("HTTP/1.1 504 Gateway Timeout\r\nContent-Length: 4\r\n\r\nlost", "unknown_outcome"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsoup", "not_a_node"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "not_a_node"),
         ("\u{13}/multistream/1.0.0\n", "not_a_node"),
     ] {
         let ((one, first), other) = (serve_once(answer), unused_address());

@@ -51,6 +51,7 @@ fn every_failure_has_its_exit_code_and_its_document() {
         (&["node", "drain", "nobody"], &node, 1, "unknown_node"),
         (&["cluster", "status", token[0], token[1]], &node, 2, "usage"),
         (&["call", "counter/x", "add", "1", "--timeout", "300ms"], &waiting, 3, "not_delivered"),
+        (&["cluster", "finalize-upgrade"], &waiting, 3, "not_delivered"),
         (&["call", "counter/x", "add", "1"], &nobody, 5, "unreachable"),
         (&["cluster", "status"], &nobody, 5, "unreachable"),
         (&["cluster", "status"], &peers, 5, "not_a_node"),
@@ -201,6 +202,19 @@ fn a_node_behind_a_proxy_is_asked_by_https() {
     let refused = typed(&empty, &["call", "counter/a", "add", "5"]);
     assert_eq!(refused.code, Some(5), "{refused:?}");
     assert!(refused.stderr.contains("certificate"), "{refused:?}");
+    assert_eq!(cluster.add_one(0, "counter/a"), 6);
+}
+
+#[test]
+fn a_call_is_not_repeated_at_the_next_node_after_a_damaged_tls_record() {
+    let cluster = Cluster::start(1);
+    let address = cluster.nodes[0].web.address();
+    let nodes = format!("https://localhost:{},{address}", proxy::start_damaging(address));
+    let mut command = Command::new(gritmesh());
+    command.args(["call", "counter/a", "add", "5", "--node", &nodes]);
+    command.env("SSL_CERT_FILE", crate::tree::root().join("tests/tests/all/real/command_line/authority.pem"));
+    let finished = finish_command(cluster.folder.path(), &mut command);
+    assert_eq!(finished.code, Some(4), "{finished:?}");
     assert_eq!(cluster.add_one(0, "counter/a"), 6);
 }
 

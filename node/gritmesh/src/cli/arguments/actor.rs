@@ -1,8 +1,10 @@
 //! Arguments of commands about actors.
 
+use std::str::FromStr;
+
 use clap::{Args, Subcommand};
 use gritmesh_actor::codec;
-use gritmesh_runtime::{ActorAddress, DEFAULT_TENANT};
+use gritmesh_runtime::ActorAddress;
 
 use super::connection::ConnectionArguments;
 use crate::cli::output::{CommandError, Format};
@@ -114,18 +116,36 @@ pub(in crate::cli) enum LettersVerb {
 pub(in crate::cli) struct Subject {
     /// The actor: `type/id`, or `tenant:type/id`
     #[arg(value_name = "ACTOR")]
-    address: ActorAddress,
+    address: TypedAddress,
     /// The actor's tenant, if the address has none
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
 }
 
+/// An address as the user has typed it. `default:counter/a` and `counter/a` differ only if `--tenant` is given.
+#[derive(Clone, Debug)]
+struct TypedAddress {
+    address: ActorAddress,
+    has_tenant: bool,
+}
+
+impl FromStr for TypedAddress {
+    type Err = <ActorAddress as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let has_tenant = text.split_once('/').is_some_and(|(head, _)| head.contains(':'));
+        Ok(Self { address: text.parse()?, has_tenant })
+    }
+}
+
 impl Subject {
     /// The full address, with the tenant of `--tenant`.
     pub(in crate::cli) fn address(&self) -> Result<ActorAddress, CommandError> {
-        let (address, Some(tenant)) = (&self.address, &self.tenant) else { return Ok(self.address.clone()) };
-        if ![DEFAULT_TENANT, tenant].contains(&address.tenant()) {
-            let reason = format!("`{address}` names its tenant; `--tenant {tenant}` names another");
+        let TypedAddress { address, has_tenant } = &self.address;
+        let Some(tenant) = &self.tenant else { return Ok(address.clone()) };
+        if *has_tenant && address.tenant() != tenant {
+            let named = address.tenant();
+            let reason = format!("the address names the tenant `{named}`; `--tenant {tenant}` names another");
             return Err(CommandError::Usage(reason));
         }
         let address = ActorAddress::in_tenant(tenant, address.actor_type(), address.id());

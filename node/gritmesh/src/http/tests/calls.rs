@@ -137,6 +137,9 @@ async fn a_call_that_reaches_no_actor_is_retryable() {
     assert_eq!(answer.problem(), (503, "not_delivered"));
     assert_eq!((answer.retry_after.as_deref(), &answer.value["retryable"]), (Some("1"), &json!(true)));
     assert_eq!(node.get("/v1/where/counter/a").problem(), (503, "no_leader"));
+    // Other nodes may host a type that this one lacks.
+    assert_eq!(node.post("/v1/send/cart/a/add", "1").problem(), (503, "not_delivered"));
+    assert_eq!(node.get("/v1/where/cart/a").problem(), (503, "not_delivered"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,8 +14,22 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 const CERTIFICATE: &[u8] = include_bytes!("server.pem");
 const KEY: &[u8] = include_bytes!("server.key");
 
+type Client = StreamOwned<ServerConnection, TcpStream>;
+
+/// Replies to a client, given the node's answer.
+type Reply = fn(&mut Client, &[u8]) -> io::Result<()>;
+
 /// Forwards requests to a node, and its answers back, until the test ends. Returns the proxy's port.
 pub(in crate::real) fn start(node: &str) -> u16 {
+    listen(node, pass_answer)
+}
+
+/// Like [`start`], but the client gets a damaged TLS record in place of each answer.
+pub(super) fn start_damaging(node: &str) -> u16 {
+    listen(node, |client, _| client.sock.write_all(&[&b"\x17\x03\x03\x00\x20"[..], &[0; 32]].concat()))
+}
+
+fn listen(node: &str, reply: Reply) -> u16 {
     let certificate = CertificateDer::from_pem_slice(CERTIFICATE).unwrap();
     let key = PrivateKeyDer::from_pem_slice(KEY).unwrap();
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
@@ -30,22 +44,25 @@ pub(in crate::real) fn start(node: &str) -> u16 {
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // A client that does not trust the certificate closes the connection.
-            let _ = pass_on(ServerConnection::new(Arc::clone(&config)).unwrap(), stream, &node);
+            let _ = pass_on(ServerConnection::new(Arc::clone(&config)).unwrap(), stream, &node, reply);
         }
     });
     port
 }
 
 /// Forwards one request and its answer. Both must have a `Content-Length`.
-fn pass_on(connection: ServerConnection, stream: TcpStream, node: &str) -> io::Result<()> {
+fn pass_on(connection: ServerConnection, stream: TcpStream, node: &str, reply: Reply) -> io::Result<()> {
     let mut client = BufReader::new(StreamOwned::new(connection, stream));
     let request = message(&mut client)?;
     let mut node = BufReader::new(TcpStream::connect(node)?);
     node.get_mut().write_all(&request)?;
-    let answer = message(&mut node)?;
-    client.get_mut().write_all(&answer)?;
-    client.get_mut().conn.send_close_notify();
-    client.get_mut().flush()
+    reply(client.get_mut(), &message(&mut node)?)
+}
+
+fn pass_answer(client: &mut Client, answer: &[u8]) -> io::Result<()> {
+    client.write_all(answer)?;
+    client.conn.send_close_notify();
+    client.flush()
 }
 
 /// Reads one HTTP request or answer.
