@@ -49,8 +49,12 @@ pub enum Event<'a> {
         /// The address, as in the request.
         address: &'a str,
     },
-    /// A connection was refused at admission. A connection to another process with this node's key is also
-    /// refused, with [`Refusal::DuplicateIdentity`].
+    /// A dial has reached another process that has this node's key.
+    OwnIdentity {
+        /// The address that was dialled.
+        address: &'a str,
+    },
+    /// A connection was refused at admission.
     Refused {
         /// The address that was dialled, if this node dialled.
         address: Option<&'a str>,

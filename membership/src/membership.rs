@@ -169,9 +169,12 @@ impl Membership {
             Event::Resolved { name, addresses } => self.cluster.handle_resolved(name, addresses, context),
             Event::LedBack { address } => self.cluster.handle_led_back(address, context),
             Event::OwnAddress { address } => self.cluster.handle_own_address(address, context),
-            Event::Refused { address, by_us: _, refusal } => {
-                let later = address.and_then(|address| self.verifications.searched_at(context.now, address));
-                self.cluster.handle_refused(address, refusal, later, context);
+            Event::OwnIdentity { address } => {
+                let later = self.verifications.searched_at(context.now, address);
+                self.cluster.handle_own_identity(address, later, context);
+            }
+            Event::Refused { address, by_us, refusal } => {
+                self.cluster.handle_refused(address, by_us, refusal, context);
             }
             Event::ClusterPersisted => {
                 if self.cluster.handle_persisted(context) {

@@ -334,24 +334,39 @@ impl Cluster {
         self.seeds.mark_failed(address);
     }
 
-    /// Handles a refused connection. `later` is set if this node dialled `address` to check a report that a later
-    /// incarnation of itself runs there. A refusal for a duplicate identity then confirms the report.
     pub(super) fn handle_refused(
         &mut self,
         address: Option<&str>,
+        by_us: bool,
         refusal: &Refusal,
-        later: Option<SocketAddr>,
         context: &mut Context,
     ) {
         context.counters.refused += 1;
         let Some(address) = address else { return };
         self.seeds.mark_failed(address);
-        if *refusal != Refusal::DuplicateIdentity {
-            return;
+        // If this node has refused, it is the peer that runs twice.
+        if !by_us && *refusal == Refusal::DuplicateIdentity {
+            self.handle_duplicate(context);
         }
-        if let Some(address) = later {
-            return context.out.push(Effect::Fatal(Fatal::Superseded { address }));
+    }
+
+    /// Handles a dial that has reached another process with this node's key. `later` is set if this node dialled to
+    /// check a report that its later incarnation runs there. Only the key confirms that: any peer could refuse falsely.
+    pub(super) fn handle_own_identity(
+        &mut self,
+        address: &str,
+        later: Option<SocketAddr>,
+        context: &mut Context,
+    ) {
+        context.counters.refused += 1;
+        self.seeds.mark_failed(address);
+        match later {
+            Some(address) => context.out.push(Effect::Fatal(Fatal::Superseded { address })),
+            None => self.handle_duplicate(context),
         }
+    }
+
+    fn handle_duplicate(&mut self, context: &mut Context) {
         let now = context.now;
         if now - context.started > context.options.limits.young {
             return;

@@ -1,7 +1,7 @@
 //! Verifies reports of peers about other members and about this node. The module `swim::evidence` decides
 //! which reports must be verified.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -59,7 +59,9 @@ impl Verifications {
     /// Handles members that are known only from reports. This node dials them.
     pub(super) fn handle_unverified(&mut self, members: Vec<NodeId>, context: &mut Context) {
         if !members.is_empty() {
-            self.to_dial.extend(members);
+            // A peer can report a member again faster than this node dials. One place each bounds the queue.
+            let mut queued: BTreeSet<NodeId> = self.to_dial.iter().copied().collect();
+            self.to_dial.extend(members.into_iter().filter(|member| queued.insert(*member)));
             if !self.dialling {
                 self.dial_unverified(context);
             }

@@ -15,7 +15,8 @@ use crate::{Effect, Event, Fatal};
 cases! {
     a_second_process_with_the_same_identity_stops_after_a_while,
     a_process_stops_if_it_reaches_a_later_incarnation_of_itself,
-    a_refusal_from_another_address_or_long_after_the_search_proves_no_later_incarnation,
+    a_node_that_refuses_the_copy_of_a_peer_does_not_stop,
+    a_copy_at_another_address_or_long_after_the_search_proves_no_later_incarnation,
     a_process_on_an_old_data_directory_stops_if_most_peers_know_a_later_incarnation,
     an_outdated_process_that_introduces_itself_learns_of_the_later_incarnation,
 }
@@ -45,11 +46,21 @@ fn a_process_stops_if_it_reaches_a_later_incarnation_of_itself(seed: &Seed) {
     let effects = bench.receive(2, &Message::Observation { members });
     assert_eq!(effects, [Effect::Dial { address: "10.9.9.9:1".into() }]);
     let (address, refusal) = (Some("10.9.9.9:1"), &Refusal::DuplicateIdentity);
-    let effects = bench.handle(Event::Refused { address, by_us: true, refusal });
+    assert_eq!(bench.handle(Event::Refused { address, by_us: false, refusal }), [], "a peer may lie");
+    let effects = bench.handle(Event::OwnIdentity { address: "10.9.9.9:1" });
     assert_eq!(effects, [Effect::Fatal(Fatal::Superseded { address: later.peer_address })]);
 }
 
-fn a_refusal_from_another_address_or_long_after_the_search_proves_no_later_incarnation(seed: &Seed) {
+fn a_node_that_refuses_the_copy_of_a_peer_does_not_stop(seed: &Seed) {
+    let mut bench = Bench::new(seed, 1, Some(CLUSTER), &[2]);
+    let (copy, refusal) = (address(2), &Refusal::DuplicateIdentity);
+    for _ in 0..10 {
+        assert_eq!(bench.handle(Event::Refused { address: Some(&copy), by_us: true, refusal }), []);
+        bench.advance(Duration::from_secs(1));
+    }
+}
+
+fn a_copy_at_another_address_or_long_after_the_search_proves_no_later_incarnation(seed: &Seed) {
     let mut later = NodeInfo { peer_address: info(9).peer_address, ..info(1) };
     later.incarnation.0 = 2;
     for (number, wait) in [(8, 0), (9, 11)] {
@@ -57,11 +68,7 @@ fn a_refusal_from_another_address_or_long_after_the_search_proves_no_later_incar
         let effects = bench.receive(2, &observation(SwimMember::alive(Identity::new(later.clone()))));
         assert_eq!(dialled(&effects), [address(9)]);
         bench.advance(Duration::from_secs(wait));
-        let refusal = &Refusal::DuplicateIdentity;
-        assert_eq!(
-            bench.handle(Event::Refused { address: Some(&address(number)), by_us: true, refusal }),
-            []
-        );
+        assert_eq!(bench.handle(Event::OwnIdentity { address: &address(number) }), []);
     }
 }
 

@@ -217,8 +217,7 @@ fn a_later_incarnation_is_searched_for_at_most_once_a_second_until_it_is_found(s
         }
         bench.advance(millis(rng.below(2_000)));
     }
-    let (by_us, refusal) = (rng.chance(0.5), &Refusal::DuplicateIdentity);
-    let effects = bench.handle(Event::Refused { address: Some(&target), by_us, refusal });
+    let effects = bench.handle(Event::OwnIdentity { address: &target });
     assert_eq!(effects, [Effect::Fatal(Fatal::Superseded { address: info(9).peer_address })]);
 }
 

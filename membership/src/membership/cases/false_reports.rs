@@ -19,6 +19,7 @@ cases! {
     a_packet_of_the_member_overrides_reports_about_it_immediately,
     a_report_of_a_dead_later_incarnation_does_not_change_the_stored_address,
     invented_members_are_dialled_suspected_and_forgotten,
+    repeated_reports_of_invented_members_do_not_queue_more_dials,
     an_unverified_member_has_more_time_to_refute_if_many_peers_are_connected,
     an_unknown_suspect_is_added_only_after_its_refutation,
     unknown_dead_members_are_ignored,
@@ -52,6 +53,25 @@ fn in_both_messages(member: &SwimMember) -> [Message<'static>; 2] {
         Message::Members { members: vec![member.clone()], last: true },
         Message::Observation { members: vec![member.clone()] },
     ]
+}
+
+fn repeated_reports_of_invented_members_do_not_queue_more_dials(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 2);
+    for round in 0..3 {
+        let invented = |number| {
+            let mut info = info(number);
+            info.incarnation.0 += round;
+            alive(info)
+        };
+        bench.receive(2, &Message::Members { members: (100..200).map(invented).collect(), last: true });
+    }
+    let effects = bench.advance(Duration::from_secs(1));
+    let mut addresses = dialled(&effects);
+    addresses.sort();
+    assert!(
+        !addresses.is_empty() && addresses.array_windows().all(|[one, next]| one != next),
+        "{addresses:?}"
+    );
 }
 
 fn a_later_incarnation_of_a_connected_member_is_rejected(seed: &Seed) {

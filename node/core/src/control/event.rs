@@ -22,6 +22,8 @@ pub(crate) enum Destination {
     ThisNode,
     /// This node, and possibly others, because the address belongs to a load balancer.
     LoadBalancer,
+    /// Another process that has this node's key.
+    Copy,
 }
 
 /// Events of Control.

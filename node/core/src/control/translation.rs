@@ -30,6 +30,7 @@ pub(super) const fn failed_dial(address: &str, destination: Destination) -> memb
     match destination {
         Destination::LoadBalancer => membership::Event::LedBack { address },
         Destination::ThisNode => membership::Event::OwnAddress { address },
+        Destination::Copy => membership::Event::OwnIdentity { address },
         Destination::Unknown => membership::Event::DialFailed { address },
     }
 }

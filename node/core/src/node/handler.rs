@@ -57,16 +57,17 @@ fn dial_failed(node: &Node, address: String, error: &DialError) {
     let destination = match error {
         DialError::Own { .. } => control::Destination::ThisNode,
         DialError::Itself { .. } => control::Destination::LoadBalancer,
+        DialError::DuplicateIdentity { .. } => control::Destination::Copy,
         _ => control::Destination::Unknown,
     };
-    if let DialError::DuplicateIdentity { .. } = error {
-        tracing::error!(address, %error, "another node has the same identity");
-        return refused(node, Some(address), false, Refusal::DuplicateIdentity);
-    }
     if let DialError::Connect { detail, .. } = error {
         node.log.silent(&address, detail);
     }
     match error {
+        DialError::DuplicateIdentity { .. } => {
+            tracing::error!(address, %error, "another node has the same identity");
+            node.log.refused(&address, &Refusal::DuplicateIdentity);
+        }
         DialError::Resolve { .. } if node.log.warns_once(&format!("unknown {address}")) => {
             tracing::warn!(address, %error, "a seed cannot be resolved");
         }
