@@ -34,6 +34,7 @@ pub(crate) mod migration;
 mod migration_budget;
 pub(crate) mod migration_trials;
 pub(crate) mod older_form;
+mod pages;
 pub(crate) mod pending_reply;
 mod recent_refusals;
 mod responder;

@@ -15,12 +15,10 @@ use crate::call::codec::{self, Shape};
 use crate::durable::first_failure::FirstFailure;
 use crate::durable::large_blob::{BlobWatch, ChangedBlobs};
 use crate::durable::migration_budget::{CHANGED_COLLECTION_BYTES, MigrationBudget};
+use crate::durable::pages::{each_entry, empty};
 use crate::durable::state_error::StateError;
 use crate::durable::stored_state::EmptyField;
 use crate::durable::value_codec::ValueCodec;
-
-/// Number of entries in one read when a collection is emptied, or when all its entries are visited.
-const PAGE: usize = 1_000;
 
 /// A field of which only the changes are stored. Implemented only by the collections of this crate.
 #[diagnostic::on_unimplemented(
@@ -339,28 +337,6 @@ impl Inner {
     }
 }
 
-fn each_entry(
-    stored: &mut dyn Collection,
-    mut visit: impl FnMut(&mut dyn Collection, &[u8], &[u8]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut from = Vec::new();
-    while !stored.is_empty() {
-        let page = stored.range(&from, None, PAGE)?;
-        page.iter().try_for_each(|(key, value)| visit(stored, key, value))?;
-        let Some((last, _)) = page.last() else { return Ok(()) };
-        from = [&last[..], &[0]].concat();
-    }
-    Ok(())
-}
-
-/// Removes all entries in one pass. A page that began at the start again would have to skip all removed entries.
-fn empty(stored: &mut dyn Collection) -> Result<(), Failure> {
-    each_entry(stored, |stored, key, _| {
-        stored.remove(key);
-        Ok(())
-    })
-}
-
 /// Encodes the collection as `()` among the plain fields of its actor, because the entries are stored
 /// separately.
 ///
@@ -410,60 +386,6 @@ mod tests {
         sold: bool,
         row: Option<u32>,
         hall: Option<String>,
-    }
-
-    /// Like a tree, it keeps removed entries until the flush, and has a wrong length after a failed read.
-    struct Unflushed {
-        /// Whether each entry is still present.
-        entries: BTreeMap<Vec<u8>, bool>,
-        len: u64,
-    }
-
-    impl Collection for Unflushed {
-        fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
-            Ok((self.entries.get(key) == Some(&true)).then(Vec::new))
-        }
-
-        fn put(&mut self, key: &[u8], _: Vec<u8>) {
-            self.len += u64::from(self.entries.insert(key.to_vec(), true) != Some(true));
-        }
-
-        fn remove(&mut self, key: &[u8]) {
-            self.len -= u64::from(self.entries.insert(key.to_vec(), false) == Some(true));
-        }
-
-        fn len(&self) -> u64 {
-            self.len
-        }
-
-        fn range(&self, from: &[u8], _: Option<&[u8]>, limit: usize) -> Result<Entries, Failure> {
-            let mut page = Entries::new();
-            for (key, is_present) in self.entries.range(from.to_vec()..).take(limit) {
-                assert!(*is_present, "a removed entry is read again");
-                page.push((key.clone(), Vec::new()));
-            }
-            Ok(page)
-        }
-
-        fn is_changed(&self) -> bool {
-            true
-        }
-
-        fn flush(&mut self) -> Result<Flushed, Failure> {
-            Ok(Flushed::default())
-        }
-    }
-
-    #[test]
-    fn a_collection_is_emptied_in_one_pass_even_if_its_length_is_wrong() {
-        for excess in [0, 1] {
-            let mut stored = Unflushed { entries: BTreeMap::new(), len: excess };
-            for number in 0..=2 * PAGE {
-                stored.put(&number.to_be_bytes(), Vec::new());
-            }
-            empty(&mut stored).unwrap();
-            assert_eq!(stored.len, excess);
-        }
     }
 
     #[test]

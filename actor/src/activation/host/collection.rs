@@ -20,7 +20,8 @@ pub trait Collection: Send {
     /// Removes a key.
     fn remove(&mut self, key: &[u8]);
 
-    /// The number of entries, including changes that are not flushed yet.
+    /// The number of entries, including changes that are not flushed yet. It must take constant time, because guests
+    /// may ask for it as often as they like.
     fn len(&self) -> u64;
 
     /// Whether the collection is empty.
@@ -33,6 +34,14 @@ pub trait Collection: Send {
     /// # Errors
     /// If the entries cannot be read.
     fn range(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, Failure>;
+
+    /// The keys from `from` on, in order, at most `limit`. A store should not read the values, which may be large.
+    ///
+    /// # Errors
+    /// If the keys cannot be read.
+    fn keys(&self, from: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Failure> {
+        Ok(self.range(from, None, limit)?.into_iter().map(|(key, _)| key).collect())
+    }
 
     /// Whether the collection has changed since the last flush.
     fn is_changed(&self) -> bool;

@@ -111,7 +111,8 @@ impl GuestAccess {
         if key.len() > MAP_KEY_BYTES_MAX {
             return Err(self.refuse(format!("a key has {} bytes, more than {MAP_KEY_BYTES_MAX}", key.len())));
         }
-        self.changed(collection)?.put(key, value).map_err(failure_of)
+        self.changed(collection)?.contents.put(key, value);
+        Ok(())
     }
 
     /// Removes a key from a collection.
@@ -119,7 +120,8 @@ impl GuestAccess {
     /// # Errors
     /// If the type has no such collection, the handler is a query, or the store fails.
     pub fn remove(&mut self, collection: &str, key: &[u8]) -> Result<(), Failure> {
-        self.changed(collection)?.remove(key).map_err(failure_of)
+        self.changed(collection)?.contents.remove(key);
+        Ok(())
     }
 
     /// Removes all entries of a collection.
@@ -127,7 +129,7 @@ impl GuestAccess {
     /// # Errors
     /// If the type has no such collection, the handler is a query, or the store fails.
     pub fn clear(&mut self, collection: &str) -> Result<(), Failure> {
-        self.changed(collection)?.clear().map_err(failure_of)
+        self.changed(collection)?.contents.clear().map_err(failure_of)
     }
 
     /// The number of entries in a collection.
@@ -135,7 +137,7 @@ impl GuestAccess {
     /// # Errors
     /// If the type has no such collection, or the store fails.
     pub fn len(&mut self, collection: &str) -> Result<u64, Failure> {
-        Ok(self.collection(collection)?.len())
+        Ok(self.collection(collection)?.contents.len())
     }
 
     /// Entries with `from <= key < to`, in order, at most `limit`.
@@ -179,7 +181,7 @@ impl GuestAccess {
             // A store error fails the turn. Otherwise, a program that ignores the error would see an empty collection.
             contents.attach(turn.collection(declared).inspect_err(|failure| turn.fail(failure.clone()))?);
         }
-        self.state.collections.push(OpenCollection::new(declared, contents));
+        self.state.collections.push(OpenCollection { info: declared, contents });
         Ok(self.state.collections.len() - 1)
     }
 

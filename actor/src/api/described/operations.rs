@@ -24,15 +24,20 @@ pub(super) struct Operations {
 }
 
 impl Operations {
-    /// Adds an operation, and returns its number. The operation begins when the handler waits.
-    pub(super) fn start(&mut self, operation: Operation) -> Result<u32, Failure> {
+    /// Fails if the handler may start no further operation now.
+    pub(super) fn check_room(&self) -> Result<(), Failure> {
         if self.running.len() >= AT_ONCE_MAX {
             let detail = format!("a handler runs at most {AT_ONCE_MAX} operations at the same time");
             return Err(Failure::new(FailureCode::Overloaded, detail));
         }
+        Ok(())
+    }
+
+    /// Adds an operation after [`Self::check_room`], and returns its number. It begins when the handler waits.
+    pub(super) fn start(&mut self, operation: Operation) -> u32 {
         self.latest += 1;
         self.running.push((self.latest, operation));
-        Ok(self.latest)
+        self.latest
     }
 
     /// Drops an operation, because the handler no longer waits for it.

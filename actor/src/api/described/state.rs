@@ -22,45 +22,6 @@ pub(crate) struct DescribedState {
 pub(super) struct OpenCollection {
     pub(super) info: CollectionInfo,
     pub(super) contents: Contents,
-    /// The cached number of entries; `None` until a handler asks for it. To count the entries, the store looks up each
-    /// changed key. Without this cache, a handler that asks repeatedly would occupy its thread for minutes.
-    len: Option<u64>,
-}
-
-impl OpenCollection {
-    pub(super) const fn new(info: CollectionInfo, contents: Contents) -> Self {
-        Self { info, contents, len: None }
-    }
-
-    pub(super) fn len(&mut self) -> u64 {
-        *self.len.get_or_insert_with(|| self.contents.len())
-    }
-
-    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StateError> {
-        if let Some(len) = &mut self.len
-            && self.contents.get(&key)?.is_none()
-        {
-            *len += 1;
-        }
-        self.contents.put(key, value);
-        Ok(())
-    }
-
-    pub(super) fn remove(&mut self, key: &[u8]) -> Result<(), StateError> {
-        if let Some(len) = &mut self.len
-            && self.contents.get(key)?.is_some()
-        {
-            *len = len.saturating_sub(1);
-        }
-        self.contents.remove(key);
-        Ok(())
-    }
-
-    pub(super) fn clear(&mut self) -> Result<(), StateError> {
-        self.contents.clear()?;
-        self.len = Some(0);
-        Ok(())
-    }
 }
 
 impl Default for DescribedState {

@@ -56,7 +56,14 @@ impl TreeCollection {
         self.len = (self.len + u64::from(exists)).saturating_sub(u64::from(existed));
     }
 
-    fn entries(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, GritError> {
+    /// The entries in a range. `read` returns the bytes for a value of the tree.
+    fn entries(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+        read: impl Fn(Value) -> Result<Vec<u8>, GritError>,
+    ) -> Result<Entries, GritError> {
         if to.is_some_and(|to| to <= from) {
             return Ok(Vec::new());
         }
@@ -73,7 +80,7 @@ impl TreeCollection {
             match changes.next_if(|(changed, _)| **changed == key) {
                 Some((_, Some(value))) => found.push((key, value.clone())),
                 Some((_, None)) => {}
-                None if found.len() < limit => found.push((key, self.bytes(value)?)),
+                None if found.len() < limit => found.push((key, read(value)?)),
                 None => {}
             }
             if found.len() >= limit {
@@ -148,7 +155,12 @@ impl Collection for TreeCollection {
     }
 
     fn range(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, Failure> {
-        self.entries(from, to, limit).map_err(|error| self.pool.read_failed(error))
+        self.entries(from, to, limit, |value| self.bytes(value)).map_err(|error| self.pool.read_failed(error))
+    }
+
+    fn keys(&self, from: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Failure> {
+        let entries = self.entries(from, None, limit, |_| Ok(Vec::new()));
+        Ok(entries.map_err(|error| self.pool.read_failed(error))?.into_iter().map(|(key, _)| key).collect())
     }
 
     fn is_changed(&self) -> bool {

@@ -32,8 +32,10 @@ impl GuestAccess {
     /// # Errors
     /// If the address, the method or the key is invalid, or the handler has started too many operations.
     pub fn start(&mut self, operation: GuestOperation) -> Result<u32, Failure> {
+        // A part of a large object takes the writer of its upload, so it must not be refused after that.
+        self.operations.check_room()?;
         let operation = self.operation(operation)?;
-        self.operations.start(operation)
+        Ok(self.operations.start(operation))
     }
 
     /// Stops waiting for an operation. A call that was already sent still runs.

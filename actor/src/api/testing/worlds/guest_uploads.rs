@@ -1,7 +1,9 @@
 //! A handler of a described type writes a large object in parts, and one of them cannot be stored.
 
 use std::future::ready;
+use std::iter::from_fn;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gritmesh_runtime::{BoxFuture, Rng};
 
@@ -30,7 +32,12 @@ impl Writer {
         let Self { parts, next } = self;
         let (is_first, is_last) = (next == 0, next + 1 == parts);
         let part = ObjectPart { upload: 1, name: "picture".into(), content: vec![next], is_first, is_last };
-        access.start(GuestOperation::WritePart(part)).expect("the part follows a written one");
+        let part = GuestOperation::WritePart(part);
+        // A part that is refused for lack of room must leave its upload intact.
+        let sleeps: Vec<u32> = from_fn(|| access.start(GuestOperation::Sleep(Duration::ZERO)).ok()).collect();
+        access.start(part.clone()).expect_err("there is no room");
+        sleeps.into_iter().for_each(|sleep| access.forget(sleep));
+        access.start(part).expect("the part follows a written one");
         Box::pin(ready(GuestProgress::Waiting(Box::new(Self { parts, next: next + 1 }), access)))
     }
 }
