@@ -377,6 +377,11 @@ mod tests {
     }
 
     #[test]
+    fn a_list_arrives_late_in_the_calm() {
+        super::play(8_602_035_762_036_812_889);
+    }
+
+    #[test]
     fn a_second_cluster_is_founded_before_the_first_one_is_known() {
         super::play_single_faults(5_321_111_310_730_660_424);
     }

@@ -3,6 +3,8 @@
 //! Such work is not visible in the effects. But a flag that stays set prevents the same work the next time, and a
 //! record or an alarm that stays is a leak.
 
+use std::time::Duration;
+
 use gritmesh_runtime::{Instant, NodeId};
 
 use super::Membership;
@@ -17,6 +19,11 @@ pub(crate) fn leftover(machine: &mut Membership) -> Option<String> {
     let wrong = wrong_alarms(&alarms, machine.members.is_asking()).then(|| format!("the alarms {alarms:?}"));
     alarms.into_iter().for_each(|(due, alarm)| machine.context.set_alarm_at(due, alarm));
     wrong.or_else(|| unfinished_part(machine).map(str::to_owned))
+}
+
+/// How long the alarm of an answered request for the member list may still be set.
+pub(crate) const fn answered_pull_time(machine: &Membership) -> Duration {
+    machine.lists.answered_pull_time()
 }
 
 /// The current identity of a node.

@@ -51,6 +51,12 @@ impl ListExchange {
         self.has_list && !(self.asking || self.comparing || self.contacting_all)
     }
 
+    /// How long the alarm of a request may outlast the arrival of the list.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) const fn answered_pull_time(&self) -> Duration {
+        if self.has_list && self.asking { PULL_RETRY.1 } else { Duration::ZERO }
+    }
+
     /// Records that this node needs a new list, because it has no other member left.
     pub(super) const fn forget_list(&mut self) {
         self.has_list = false;

@@ -11,7 +11,7 @@ use gritmesh_runtime::{Rng, Seed};
 use gritmesh_testkit::{SimulatedWorld, shrink_limits};
 
 use crate::lies::lie;
-use crate::membership::leftovers::{identity, leftover};
+use crate::membership::leftovers::{answered_pull_time, identity, leftover};
 use crate::message::{self, Message};
 use crate::testing::world::{NAME, Node, World, address, millis};
 use crate::{Broadcast, Effect, Event, Member, MemberState, MembershipLimits};
@@ -248,6 +248,11 @@ impl Chaos {
     fn check_service(&mut self) {
         let (number, other) = self.pair();
         let id = World::id(number);
+        // A request that was lost under the faults is repeated late in the calm, and sets one more alarm.
+        let waits = self.world.nodes.values().map(|node| answered_pull_time(&node.machine));
+        if let Some(wait) = waits.max().filter(|wait| !wait.is_zero()) {
+            self.world.advance(wait);
+        }
         for node in self.world.nodes.values_mut() {
             if let Some(left) = leftover(&mut node.machine) {
                 panic!("node {} has {left} although it is idle", node.number);
