@@ -157,11 +157,7 @@ impl Membership {
             _ if self.cluster.is_leaving() => {}
             Event::Connected(hello) => self.handle_connected(hello),
             Event::Received { from, body } => self.handle_received(from, body),
-            Event::Lost { peer, reason } => {
-                self.cluster.handle_lost(peer, context);
-                self.verifications.handle_lost(peer, context);
-                self.lost_connections.handle_lost(peer, reason, context);
-            }
+            Event::Lost { peer, reason } => self.handle_lost(peer, reason),
             Event::DialFailed { address } => {
                 self.cluster.handle_dial_failed(address);
                 self.lost_connections.handle_dial_failed(address, context);

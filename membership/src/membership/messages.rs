@@ -1,8 +1,8 @@
-//! Handles new connections, the messages of peers, and the reports about members in these messages.
+//! Handles new and lost connections, the messages of peers, and the reports about members in these messages.
 
 use foca::State;
 use gritmesh_runtime::admission::Hello;
-use gritmesh_runtime::{ClusterId, NodeId};
+use gritmesh_runtime::{ClusterId, LossReason, NodeId};
 
 use super::Membership;
 use super::sync;
@@ -25,6 +25,17 @@ impl Membership {
         if context.cluster.is_some() && hello.cluster.is_some() {
             self.lists.pull_soon(context);
         }
+    }
+
+    pub(super) fn handle_lost(&mut self, peer: NodeId, reason: LossReason) {
+        let context = &mut self.context;
+        // The network stores every peer that it admits. A member is removed when it is forgotten, any other peer now.
+        if self.cluster.is_connected(&peer) && !self.members.view().members.contains_key(&peer) {
+            context.out.push(Effect::RemovePeer(peer));
+        }
+        self.cluster.handle_lost(peer, context);
+        self.verifications.handle_lost(peer, context);
+        self.lost_connections.handle_lost(peer, reason, context);
     }
 
     pub(super) fn handle_received(&mut self, from: NodeId, body: &[u8]) {

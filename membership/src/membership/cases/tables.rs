@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::Seed;
+use gritmesh_runtime::{LossReason, Seed};
 
 use super::bench::{Bench, CLUSTER, hello, introduce, observation, packet_receivers, sent};
 use crate::identity::Identity;
@@ -10,7 +10,8 @@ use crate::message::{LISTED_MAX, Member as SwimMember, Message};
 use crate::testing::info;
 use crate::testing::world::millis;
 use crate::{
-    BROADCAST_BYTES_MAX, BROADCAST_KEYS_MAX, Broadcast, Event, MEMBERS_MAX, MembershipLimits, Options, swim,
+    BROADCAST_BYTES_MAX, BROADCAST_KEYS_MAX, Broadcast, Effect, Event, MEMBERS_MAX, MembershipLimits,
+    Options, swim,
 };
 
 cases! {
@@ -22,6 +23,7 @@ cases! {
     a_full_member_table_takes_no_further_member,
     a_full_table_of_broadcasts_takes_a_new_key_once_the_others_have_expired,
     an_oversized_broadcast_is_refused_and_an_old_one_ignored,
+    the_network_forgets_a_lost_peer_unless_it_is_a_member,
 }
 
 fn the_member_list_is_requested_from_one_peer_at_a_time(seed: &Seed) {
@@ -113,4 +115,15 @@ fn an_oversized_broadcast_is_refused_and_an_old_one_ignored(seed: &Seed) {
     bench.handle(Event::Broadcast(Broadcast { key: 1, version: 3, bytes: b"new" }));
     bench.handle(Event::Broadcast(Broadcast { key: 1, version: 2, bytes: b"old" }));
     assert_eq!(bench.machine.counters().overflowed, 2);
+}
+
+fn the_network_forgets_a_lost_peer_unless_it_is_a_member(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 1);
+    bench.handle(Event::Connected(&hello(3, None)));
+    // The last loss is a failed attempt to connect.
+    for (number, is_removed) in [(2, false), (3, true), (3, false)] {
+        let peer = info(number).node_id;
+        let effects = bench.handle(Event::Lost { peer, reason: LossReason::Reset });
+        assert_eq!(effects.contains(&Effect::RemovePeer(peer)), is_removed, "node {number}");
+    }
 }
