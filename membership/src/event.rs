@@ -31,6 +31,11 @@ pub enum Event<'a> {
         /// The address, as in the request.
         address: &'a str,
     },
+    /// A requested dial failed because this node lacks a resource. That says nothing about the node at the address.
+    DialFailedLocally {
+        /// The address, as in the request.
+        address: &'a str,
+    },
     /// The host name of a requested dial was resolved.
     Resolved {
         /// The name, as in the request, with the port.

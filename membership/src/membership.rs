@@ -158,6 +158,7 @@ impl Membership {
             Event::Connected(hello) => self.handle_connected(hello),
             Event::Received { from, body } => self.handle_received(from, body),
             Event::Lost { peer, reason } => self.handle_lost(peer, reason),
+            Event::DialFailedLocally { address } => self.cluster.handle_dial_failed(address),
             Event::DialFailed { address } => {
                 self.cluster.handle_dial_failed(address);
                 self.lost_connections.handle_dial_failed(address, context);

@@ -205,6 +205,14 @@ pub enum DialError {
         /// The error of the last attempt.
         detail: String,
     },
+    /// This node lacks a resource for the connection, such as a file descriptor. A node may well run at the address.
+    #[error("this node cannot open a connection to {address}: {detail}")]
+    Local {
+        /// The IP address and port that were dialled.
+        address: SocketAddr,
+        /// What this node lacks.
+        detail: String,
+    },
     /// The address is this node's own.
     #[error("{address} is this node itself")]
     Own {

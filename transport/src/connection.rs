@@ -51,6 +51,8 @@ pub(crate) enum DialOutcome {
     Itself,
     /// Another process answered with this node's own key.
     OwnIdentity,
+    /// This node lacks a resource for the connection.
+    FailedLocally(String),
     /// The connection could not be established.
     Failed(String),
 }

@@ -62,6 +62,7 @@ async fn dial(shared: &Shared, address: &str) -> Result<(), DialError> {
             }
             DialOutcome::Itself => failure = DialError::Itself { address: target },
             DialOutcome::OwnIdentity => return Err(DialError::DuplicateIdentity { address: target }),
+            DialOutcome::FailedLocally(detail) => failure = DialError::Local { address: target, detail },
             DialOutcome::Failed(detail) => failure = DialError::Connect { address: target, detail },
         }
     }
@@ -143,6 +144,6 @@ async fn attempt(shared: &Shared, peer: &Peer) -> Result<(), String> {
         DialOutcome::OwnAddress | DialOutcome::Itself | DialOutcome::OwnIdentity => {
             Err("this node itself listens on the address".into())
         }
-        DialOutcome::Failed(detail) => Err(detail),
+        DialOutcome::FailedLocally(detail) | DialOutcome::Failed(detail) => Err(detail),
     }
 }

@@ -14,6 +14,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{Config, ConnectionId, DialError, SwarmEvent};
 use libp2p::{PeerId, noise, tcp, yamux};
+use rustix::io::Errno;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -37,6 +38,14 @@ const STREAMS_MAX: usize = 16;
 /// Maximum time until the operating system reports the bound port.
 const BIND_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// The errors by which the operating system says that this machine has no file descriptor, memory or port left.
+const SHORTAGES: [Errno; 5] = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM, Errno::ADDRNOTAVAIL];
+
+/// Keeps an error of the operating system in the chain of causes. libp2p's wrappers skip the error that they contain.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct SocketError(#[source] std::io::Error);
+
 /// Binds the port. Connections wait in the operating system's queue until the driver runs.
 pub(crate) async fn bind(
     identity: &Identity,
@@ -58,6 +67,7 @@ pub(crate) async fn bind(
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(STREAMS_MAX);
     let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+        .map_err(SocketError)
         .upgrade(Version::V1Lazy)
         .authenticate(encryption)
         .multiplex(yamux)
@@ -226,10 +236,13 @@ fn failure(error: &DialError) -> DialOutcome {
         DialError::Transport(causes) if causes.iter().any(|(_, cause)| is_itself(cause)) => {
             DialOutcome::Itself
         }
-        DialError::Transport(causes) => {
-            let cause = causes.first().map_or_else(|| "no cause".into(), |(_, cause)| describe(cause));
-            DialOutcome::Failed(cause)
-        }
+        DialError::Transport(causes) => match causes.first() {
+            Some((_, cause)) if is_shortage(cause) => DialOutcome::FailedLocally(describe(cause)),
+            Some((_, cause)) => DialOutcome::Failed(describe(cause)),
+            None => DialOutcome::Failed("no cause".into()),
+        },
+        // Only this node's own limits deny a connection.
+        DialError::Denied { cause } => DialOutcome::FailedLocally(describe(cause)),
         error => DialOutcome::Failed(error.to_string()),
     }
 }
@@ -238,6 +251,13 @@ fn failure(error: &DialError) -> DialOutcome {
 fn is_itself(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut causes = std::iter::successors(Some(error), |error| error.source());
     causes.any(|cause| matches!(cause.downcast_ref(), Some(EncryptionError::Itself)))
+}
+
+/// Whether a connection failed because this machine lacks a resource.
+fn is_shortage(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    let mut codes = causes.filter_map(|cause| Errno::from_io_error(cause.downcast_ref()?));
+    codes.any(|code| SHORTAGES.contains(&code))
 }
 
 /// Returns the innermost cause, because the outer errors only repeat that the connection failed.

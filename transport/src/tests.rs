@@ -12,6 +12,7 @@ use gritmesh_runtime::{
 };
 use libp2p::core::upgrade::OutboundConnectionUpgrade;
 use libp2p::swarm::{Stream, SwarmEvent};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -24,7 +25,7 @@ use crate::{Identity, Options, Peers, bind};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-fn options() -> Options {
+pub(crate) fn options() -> Options {
     let info = NodeInfo::new(NodeId([0; 32]), ([0, 0, 0, 0], 0));
     Options::new(([127, 0, 0, 1], 0).into(), Secret::none().into(), Hello::new(info))
 }
@@ -427,4 +428,28 @@ async fn a_stranger_that_does_not_read_keeps_no_node_out() {
         }
     };
     timeout(DEADLINE, connecting).await.expect("the stranger keeps the only place");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dial_beyond_the_own_limit_of_connections_fails_locally() {
+    let mut node = Node::start(Options { connections_max: 0, ..options() }).await;
+    let other = Node::start(options()).await;
+    node.peers.dial(&other.address.to_string());
+    node.expect(&["DialFailed", "Local", "limit of connections"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dial_without_a_file_descriptor_fails_locally() {
+    // The limit applies to the whole process, and only nextest gives each test its own.
+    if std::env::var_os("NEXTEST").is_none() {
+        return;
+    }
+    let mut node = Node::start(options()).await;
+    node.peers.dial("127.0.0.1:1");
+    node.expect(&["DialFailed", "Connect {", "refused"]).await;
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..limit }).unwrap();
+    node.peers.dial("127.0.0.1:1");
+    node.expect(&["DialFailed", "Local", "os error 24"]).await;
+    setrlimit(Resource::Nofile, limit).unwrap();
 }

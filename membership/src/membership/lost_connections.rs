@@ -3,7 +3,7 @@
 //! When a process is killed, the kernel resets all of its connections within a millisecond. But a reset may
 //! also be a network fault, so this node immediately dials the member. If two dials in succession find no
 //! process at its address, the member is declared down. If the dial succeeds, the member is still running or
-//! has restarted.
+//! has restarted. A dial that fails for lack of a local resource proves nothing, so probes decide after it.
 
 use std::collections::BTreeMap;
 

@@ -48,7 +48,7 @@ impl State {
     ) -> Result<AttemptId, DialError> {
         let endpoint = self.endpoint(dialler);
         if endpoint.dials_under_way >= DIALS_MAX {
-            return Err(DialError::Connect { address, detail: "too many dials are under way".into() });
+            return Err(DialError::Local { address, detail: "too many dials are under way".into() });
         }
         endpoint.dials_under_way += 1;
         let hello = Box::new(endpoint.hello.clone());

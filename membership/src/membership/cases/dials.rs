@@ -25,6 +25,7 @@ cases! {
     a_seed_that_leads_back_neither_blocks_the_founder_nor_votes,
     a_later_incarnation_is_searched_for_at_most_once_a_second_until_it_is_found,
     refusals_as_a_duplicate_do_not_add_up_across_a_stall_or_a_long_pause,
+    dials_that_fail_locally_prove_no_death,
 }
 
 fn dials(text: &str) -> impl Fn(&[Effect]) -> bool {
@@ -43,9 +44,10 @@ fn with_seeds(seed: &Seed, options: Options, cluster: Option<ClusterId>, seeds: 
 
 /// Lets a dial end without a connection, in any of the possible ways.
 fn fail(bench: &mut Bench, rng: &mut Rng, address: &str) {
-    bench.handle(match rng.below(3) {
+    bench.handle(match rng.below(4) {
         0 => Event::DialFailed { address },
         1 => Event::LedBack { address },
+        2 => Event::DialFailedLocally { address },
         _ => Event::Refused { address: Some(address), by_us: false, refusal: &Refusal::WrongSecret },
     });
 }
@@ -252,4 +254,14 @@ fn a_seed_that_only_resembles_the_own_address_is_still_dialled(seed: &Seed) {
     for other in others {
         assert!(dials(other)(&effects), "{other} is taken for {own}");
     }
+}
+
+fn dials_that_fail_locally_prove_no_death(seed: &Seed) {
+    let mut bench = Bench::without_probes(seed, 4);
+    bench.handle(Event::Lost { peer: info(3).node_id, reason: LossReason::Reset });
+    for _ in 0..4 {
+        bench.handle(Event::DialFailedLocally { address: &address(3) });
+        bench.advance(millis(160));
+    }
+    assert_eq!(bench.state(3), Some(MemberState::Alive));
 }

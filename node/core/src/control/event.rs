@@ -18,6 +18,8 @@ use crate::machine;
 pub(crate) enum Destination {
     /// No known node.
     Unknown,
+    /// Nothing, because this node lacks a resource for the connection.
+    Untried,
     /// This node: the address is its own.
     ThisNode,
     /// This node, and possibly others, because the address belongs to a load balancer.

@@ -32,6 +32,7 @@ pub(super) const fn failed_dial(address: &str, destination: Destination) -> memb
         Destination::ThisNode => membership::Event::OwnAddress { address },
         Destination::Copy => membership::Event::OwnIdentity { address },
         Destination::Unknown => membership::Event::DialFailed { address },
+        Destination::Untried => membership::Event::DialFailedLocally { address },
     }
 }
 

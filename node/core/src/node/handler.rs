@@ -58,9 +58,10 @@ fn dial_failed(node: &Node, address: String, error: &DialError) {
         DialError::Own { .. } => control::Destination::ThisNode,
         DialError::Itself { .. } => control::Destination::LoadBalancer,
         DialError::DuplicateIdentity { .. } => control::Destination::Copy,
+        DialError::Local { .. } => control::Destination::Untried,
         _ => control::Destination::Unknown,
     };
-    if let DialError::Connect { detail, .. } = error {
+    if let DialError::Connect { detail, .. } | DialError::Local { detail, .. } = error {
         node.log.silent(&address, detail);
     }
     match error {
