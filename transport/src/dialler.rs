@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use gritmesh_runtime::{DialError, LossReason, NetworkEvent, NodeId};
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::connection::{DialOrigin, DialOutcome, DialRequest, DriverCommand};
 use crate::options::{ADDRESSES_PER_HOST_MAX, DIALS_MAX, LIVENESS_TIME_MAX, LOOKUP_TIME_MAX};
@@ -107,17 +107,19 @@ pub(crate) fn start_connecting(shared: &Arc<Shared>, peer: &Arc<Peer>) {
 }
 
 /// Waits for the backoff, then tries once to connect to a known peer. If that fails, all queued envelopes for
-/// the peer are reported as unsent.
+/// the peer are reported as unsent. But if the peer has a new address by then, they wait for an attempt at that one.
 async fn connect_on_demand(shared: Arc<Shared>, peer: Arc<Peer>) {
     shared.state.until_running().await;
-    sleep(peer.backoff()).await;
+    peer.until_backoff_ends().await;
     let is_wanted = || peer.known.load(SeqCst) && !peer.connected.load(SeqCst) && !shared.state.is_closed();
     if is_wanted() {
-        let attempt = attempt(&shared, &peer).await;
+        let target = peer.address();
+        let attempt = attempt(&shared, &peer, target).await;
         let slot = peer.slot.lock().await;
         if let Err(detail) = attempt
             && slot.session().is_none()
             && is_wanted()
+            && peer.address() == target
         {
             shared.metrics.dials_failed.fetch_add(1, Relaxed);
             tracing::debug!(peer = %peer.id.short(), detail, "a peer could not be reached");
@@ -131,8 +133,8 @@ async fn connect_on_demand(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn attempt(shared: &Shared, peer: &Peer) -> Result<(), String> {
-    let Some(target) = peer.address() else { return Err("no address is known".into()) };
+async fn attempt(shared: &Shared, peer: &Peer, target: Option<SocketAddr>) -> Result<(), String> {
+    let Some(target) = target else { return Err("no address is known".into()) };
     match connect(shared, target, Some(peer.id), target.to_string()).await {
         DialOutcome::Admitted => Ok(()),
         // Both nodes dialled each other, and the peer's connection stays. Its handshake may not be complete
@@ -145,5 +147,64 @@ async fn attempt(shared: &Shared, peer: &Peer) -> Result<(), String> {
             Err("this node itself listens on the address".into())
         }
         DialOutcome::FailedLocally(detail) | DialOutcome::Failed(detail) => Err(detail),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures::FutureExt;
+    use gritmesh_runtime::{NetworkHandler, Seed, Tag, TrafficClass};
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::shared::Parts;
+
+    struct Ignore;
+
+    impl NetworkHandler for Ignore {
+        fn handle(&self, _: NetworkEvent<'_>) {}
+    }
+
+    fn address(port: u16) -> SocketAddr {
+        ([127, 0, 0, 1], port).into()
+    }
+
+    /// A network without a driver, its commands for the driver, and a peer at port 1 with a queued envelope.
+    fn network() -> (Arc<Shared>, mpsc::Receiver<DriverCommand>, Arc<Peer>) {
+        let (commands, queue) = mpsc::channel(1);
+        let (options, rng) = (crate::tests::options(), Seed::from_number(1).rng());
+        let parts = Parts { node: NodeId([1; 32]), process: 1, options, bound: address(9), commands, rng };
+        let shared = Arc::new(Shared::new(parts));
+        shared.state.start(Arc::new(Ignore));
+        let peer = shared.peers.enter(NodeId([2; 32]), Some(address(1))).unwrap();
+        peer.outbox(TrafficClass::Calls).push(Tag(1), b"x", shared.limits).unwrap();
+        (shared, queue, peer)
+    }
+
+    #[tokio::test]
+    async fn a_new_address_interrupts_the_backoff() {
+        let (shared, mut commands, peer) = network();
+        (0..10).for_each(|_| peer.increase_backoff(0.0));
+        let mut connecting = pin!(connect_on_demand(shared, peer.clone()));
+        assert!(connecting.as_mut().now_or_never().is_none() && commands.is_empty());
+        peer.set_address(address(2));
+        assert!(connecting.now_or_never().is_none());
+        let Ok(DriverCommand::Dial(request)) = commands.try_recv() else { panic!("the peer is not dialled") };
+        assert_eq!(request.target, address(2));
+    }
+
+    #[tokio::test]
+    async fn a_failure_at_the_former_address_does_not_count() {
+        let (shared, mut commands, peer) = network();
+        start_connecting(&shared, &peer);
+        let Some(DriverCommand::Dial(first)) = commands.recv().await else { panic!() };
+        peer.set_address(address(2));
+        drop(first);
+        let second = timeout(std::time::Duration::from_secs(30), commands.recv()).await;
+        let Ok(Some(DriverCommand::Dial(second))) = second else { panic!("the peer is not dialled again") };
+        assert_eq!(second.target, address(2));
+        assert!(peer.has_queued() && peer.backoff().is_zero());
     }
 }

@@ -26,6 +26,7 @@ pub(crate) struct Peer {
     /// Whether a task is connecting on demand.
     pub(crate) connecting: AtomicBool,
     route: Mutex<Route>,
+    backoff_reset: Notify,
     /// Contains the active connection. Locked while the connection changes and the change is reported, so
     /// that the network handler gets a peer's events in order.
     pub(crate) slot: tokio::sync::Mutex<Slot>,
@@ -103,6 +104,7 @@ impl Peer {
             connected_changed: Notify::new(),
             connecting: AtomicBool::new(false),
             route: Mutex::default(),
+            backoff_reset: Notify::new(),
             slot: tokio::sync::Mutex::default(),
         }
     }
@@ -129,6 +131,7 @@ impl Peer {
         let mut route = self.route.lock();
         if route.address != Some(address) {
             *route = Route { address: Some(address), ..Route::default() };
+            self.backoff_reset.notify_waiters();
         }
         drop(route);
         self.known.store(true, SeqCst);
@@ -159,6 +162,14 @@ impl Peer {
         let mut route = self.route.lock();
         route.failures = 0;
         route.not_before = None;
+        self.backoff_reset.notify_waiters();
+    }
+
+    /// Waits until the backoff has passed or is reset.
+    pub(crate) async fn until_backoff_ends(&self) {
+        // The future exists before the backoff is read, so it misses no reset.
+        let reset = self.backoff_reset.notified();
+        let _ = tokio::time::timeout(self.backoff(), reset).await;
     }
 
     /// Waits until the peer is connected.
