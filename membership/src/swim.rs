@@ -6,7 +6,7 @@ mod evidence;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use foca::{Config, Foca, Notification, PeriodicParams, State, Timer};
+use foca::{Config, Foca, Notification, PeriodicParams, State, Timer, TimerToken};
 use gritmesh_runtime::{NodeId, NodeInfo, Rng};
 
 use crate::identity::Identity;
@@ -38,6 +38,8 @@ pub(crate) struct Requests {
     pub(crate) touched: Vec<NodeId>,
     /// Whether foca has renewed this node's identity because the node was declared down.
     pub(crate) rejoined: bool,
+    /// The token of foca's current timers. Foca ignores timers with another one.
+    token: TimerToken,
 }
 
 impl foca::Runtime<Identity> for Requests {
@@ -56,8 +58,10 @@ impl foca::Runtime<Identity> for Requests {
     }
 
     fn submit_after(&mut self, event: SwimTimer, after: Duration) {
-        if let Timer::ChangeSuspectToDown { member_id, .. } = &event {
-            self.touched.push(member_id.node_id());
+        match &event {
+            Timer::ChangeSuspectToDown { member_id, .. } => self.touched.push(member_id.node_id()),
+            Timer::ProbeRandomMember(token) => self.token = *token,
+            _ => {}
         }
         self.timers.push((after, event));
     }
@@ -111,6 +115,12 @@ impl Swim {
     pub(crate) fn fire(&mut self, timer: SwimTimer) {
         let result = self.foca.handle_timer(timer, &mut self.requests);
         self.after(result);
+    }
+
+    /// Declares a suspected member down, and tells it so. Foca's own timer for that may be void by now, because each
+    /// new identity of this node changes the token.
+    pub(crate) fn end_suspicion(&mut self, member_id: Identity, incarnation: foca::Incarnation) {
+        self.fire(Timer::ChangeSuspectToDown { member_id, incarnation, token: self.requests.token });
     }
 
     /// Replaces an identity that this node knows only from reports of others with `met`, the identity that the

@@ -167,7 +167,7 @@ impl Suspicions {
             context.set_alarm_at(due, Alarm::Suspicion { timer, began });
             return None;
         }
-        context.swim.fire(timer);
+        context.swim.end_suspicion(member_id.clone(), *incarnation);
         Some(node)
     }
 }

@@ -32,6 +32,7 @@ cases! {
     news_is_sent_immediately_and_more_news_after_a_pause,
     all_down_members_are_contacted_when_one_of_them_returns,
     dead_members_are_forgotten_after_a_while,
+    a_new_identity_of_this_node_does_not_prolong_a_suspicion,
 }
 
 fn a_reset_and_two_failed_dials_prove_a_death(seed: &Seed) {
@@ -253,4 +254,22 @@ fn dead_members_are_forgotten_after_a_while(seed: &Seed) {
     let effects = bench.advance(Duration::from_secs(8));
     assert!(effects.contains(&Effect::RemovePeer(info(3).node_id)));
     assert_eq!(bench.state(3), None);
+}
+
+fn a_new_identity_of_this_node_does_not_prolong_a_suspicion(seed: &Seed) {
+    let types = ["c".to_owned()];
+    let changes =
+        [None, Some(Event::SetWeight(5)), Some(Event::SetTypes { types: &types, build: "", decision: 1 })];
+    let deaths = changes.map(|change| {
+        let mut bench = Bench::member(seed, 1);
+        let sees =
+            |event: ClusterEvent| move |effects: &[Effect]| effects.contains(&Effect::Notify(event.clone()));
+        bench.time_until(millis(1_000), sees(ClusterEvent::NodeUnreachable(info(2)))).expect("a probe fails");
+        bench.advance(millis(1_300));
+        if let Some(change) = change {
+            bench.handle(change);
+        }
+        bench.time_until(millis(10_000), sees(ClusterEvent::NodeDown(info(2)))).expect("the member is silent")
+    });
+    assert_eq!(deaths, [deaths[0]; 3]);
 }
