@@ -58,6 +58,15 @@ impl Membership {
             context.counters.unexpected += 1;
             return;
         }
+        // Foca would tell an outdated process that it is down. The process would renew its identity and send the next
+        // packet, without end. Its packets are no sign of life of the later incarnation either.
+        let successor = context.swim.shared().lock().successor_of(from);
+        if let (Message::Swim(_), Some(successor)) = (&message, successor) {
+            if self.suspicions.may_notify(from, context.now) {
+                context.notify_member(successor);
+            }
+            return;
+        }
         self.suspicions.handle_message(from, self.members.is_suspected(&from), context);
         match message {
             Message::Swim(packet) => {

@@ -62,11 +62,9 @@ impl Evidence {
     /// false identity.
     pub(crate) fn handle_record(&mut self, node: NodeId, believed: Incarnation, before: Option<Incarnation>) {
         let is_new = before != Some(believed);
-        let is_unverified = match self.contacts.get(&node) {
-            Some(connected) => *connected != believed,
-            None => is_new || self.is_unverified(node, believed),
-        };
-        if is_unverified {
+        // A verified incarnation stays verified, even if another process with the member's key connects.
+        let was_unverified = is_new || self.is_unverified(node, believed);
+        if was_unverified && self.contacts.get(&node) != Some(&believed) {
             self.unverified.insert(node, believed);
             self.newly_unverified.extend(is_new.then_some(node));
         } else {
@@ -122,6 +120,13 @@ impl SharedState {
             return None;
         }
         if is_claim { self.claim(member) } else { Some(member) }
+    }
+
+    /// The record of a connected peer, if it has a verified incarnation that is later than the connected one.
+    pub(crate) fn successor_of(&self, peer: NodeId) -> Option<Member> {
+        let (known, connected) = (self.known.get(&peer)?, self.evidence.contacts.get(&peer)?);
+        let start = known.id().info().incarnation;
+        (start > *connected && !self.evidence.is_unverified(peer, start)).then(|| known.clone())
     }
 
     /// Whether a peer's report about itself is plausible. It must contain the incarnation that the connection

@@ -19,6 +19,19 @@ cases! {
     a_copy_at_another_address_or_long_after_the_search_proves_no_later_incarnation,
     a_process_on_an_old_data_directory_stops_if_most_peers_know_a_later_incarnation,
     an_outdated_process_that_introduces_itself_learns_of_the_later_incarnation,
+    gossip_does_not_help_an_outdated_process_to_displace_the_later_incarnation,
+    a_packet_of_an_outdated_process_is_answered_only_with_the_later_incarnation,
+}
+
+/// Node 3 connects as a later incarnation, which is returned, and then as its first one.
+fn with_outdated_peer(seed: &Seed) -> (Bench, NodeInfo) {
+    let mut bench = Bench::without_probes(seed, 2);
+    let mut later = info(3);
+    later.incarnation.0 = 5;
+    bench.handle(Event::Connected(&Hello { info: later.clone(), ..hello(3, Some(CLUSTER)) }));
+    bench.receive(3, &introduce(later.clone()));
+    bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
+    (bench, later)
 }
 
 fn a_second_process_with_the_same_identity_stops_after_a_while(seed: &Seed) {
@@ -100,13 +113,23 @@ fn a_process_on_an_old_data_directory_stops_if_most_peers_know_a_later_incarnati
 }
 
 fn an_outdated_process_that_introduces_itself_learns_of_the_later_incarnation(seed: &Seed) {
-    let mut bench = Bench::member(seed, 2);
-    let mut later = info(3);
-    later.incarnation.0 = 5;
-    bench.handle(Event::Connected(&Hello { info: later.clone(), ..hello(3, Some(CLUSTER)) }));
-    bench.receive(3, &introduce(later.clone()));
-    bench.handle(Event::Connected(&hello(3, Some(CLUSTER))));
+    let (mut bench, later) = with_outdated_peer(seed);
     let effects = bench.receive(3, &introduce(info(3)));
     let members = vec![SwimMember::alive(Identity::new(later))];
     assert_eq!(sent(&effects), [(info(3).node_id, Message::Observation { members })]);
+}
+
+fn gossip_does_not_help_an_outdated_process_to_displace_the_later_incarnation(seed: &Seed) {
+    let (mut bench, later) = with_outdated_peer(seed);
+    bench.receive(2, &observation(SwimMember::new(Identity::new(later.clone()), 1, foca::State::Alive)));
+    bench.receive(3, &introduce(info(3)));
+    assert_eq!(bench.seen(3).info, later);
+}
+
+fn a_packet_of_an_outdated_process_is_answered_only_with_the_later_incarnation(seed: &Seed) {
+    let (mut bench, later) = with_outdated_peer(seed);
+    bench.advance(millis(100));
+    let effects = bench.receive_packet(3, bench.identity(), foca::Message::Ping(1));
+    assert_eq!(bench.seen(3).info, later);
+    assert_eq!(sent(&effects), [(info(3).node_id, observation(SwimMember::alive(Identity::new(later))))]);
 }
