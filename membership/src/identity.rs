@@ -38,8 +38,9 @@ pub(crate) struct Identity {
 
 struct Body {
     info: NodeInfo,
-    /// The number of identities that this process had before.
-    renewals: u32,
+    /// The number of identities that this process had before. Each false report can raise it by thousands, so a faulty
+    /// peer could use up 32 bits.
+    renewals: u64,
     leaving: bool,
     encoded: Vec<u8>,
 }
@@ -49,7 +50,7 @@ impl Identity {
         Self::from_parts(info, 0, false)
     }
 
-    fn from_parts(info: NodeInfo, renewals: u32, leaving: bool) -> Self {
+    fn from_parts(info: NodeInfo, renewals: u64, leaving: bool) -> Self {
         let encoded = encode_body(&info, renewals, leaving);
         let fingerprint = fingerprint(info.node_id, &encoded);
         Self { node_id: info.node_id, fingerprint, body: Arc::new(Body { info, renewals, leaving, encoded }) }
@@ -89,18 +90,18 @@ impl Identity {
         self.body.leaving
     }
 
-    pub(crate) fn renewals(&self) -> u32 {
+    pub(crate) fn renewals(&self) -> u64 {
         self.body.renewals
     }
 
     /// Returns an identity for this process that is newer than the one that a peer has reported. `claimed` is the
     /// `renewals` counter of the reported identity. `None` if the counter would overflow.
-    pub(crate) fn exceeding(&self, claimed: u32) -> Option<Self> {
+    pub(crate) fn exceeding(&self, claimed: u64) -> Option<Self> {
         let renewals = self.body.renewals.max(claimed).checked_add(1)?;
         Some(Self::from_parts(self.body.info.clone(), renewals, false))
     }
 
-    fn rank(&self) -> (Incarnation, u32, bool, u64) {
+    fn rank(&self) -> (Incarnation, u64, bool, u64) {
         (self.body.info.incarnation, self.body.renewals, self.body.leaving, self.fingerprint)
     }
 
@@ -136,7 +137,7 @@ fn fingerprint(node_id: NodeId, encoded: &[u8]) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-fn encode_body(info: &NodeInfo, renewals: u32, leaving: bool) -> Vec<u8> {
+fn encode_body(info: &NodeInfo, renewals: u64, leaving: bool) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(48);
     let same_ip = info.http_address.is_some_and(|http| http.ip() == info.peer_address.ip());
     let mut flags = 0;
@@ -151,7 +152,7 @@ fn encode_body(info: &NodeInfo, renewals: u32, leaving: bool) -> Vec<u8> {
     }
     buffer.push(flags);
     put_number(&mut buffer, info.incarnation.0);
-    put_number(&mut buffer, u64::from(renewals));
+    put_number(&mut buffer, renewals);
     put_ip(&mut buffer, info.peer_address.ip());
     put_port(&mut buffer, info.peer_address);
     if let Some(http) = info.http_address {
@@ -176,7 +177,7 @@ fn decode_body(node_id: NodeId, encoded: &[u8]) -> Result<Identity, WireError> {
         return Err(WireError::Tag { what: "identity flags", tag: flags });
     }
     let incarnation = Incarnation(reader.number()?);
-    let renewals = reader.small()?;
+    let renewals = reader.number()?;
     let peer_address = SocketAddr::new(reader.ip(flags & PEER_V6 != 0)?, reader.fixed_u16()?);
     let http_address = match (flags & HTTP != 0, flags & HTTP_SAME_IP != 0) {
         (false, _) => None,
@@ -283,7 +284,7 @@ mod tests {
         (info.name, info.zone) = ("n".repeat(LABEL_BYTES_MAX), "z".repeat(LABEL_BYTES_MAX));
         info.peer_address = "[fe80::1]:65535".parse().unwrap();
         info.http_address = Some("[fe80::2]:65535".parse().unwrap());
-        let identity = Identity::from_parts(info, u32::MAX, true);
+        let identity = Identity::from_parts(info, u64::MAX, true);
         assert_eq!(round_trip(&identity), Ok(identity));
     }
 

@@ -28,7 +28,7 @@ pub fn lie(rng: &mut Rng, about: &[NodeInfo]) -> Vec<u8> {
             .into_iter()
             .collect(),
         _ => Identity::new(NodeInfo { weight: 0, ..victim.clone() })
-            .exceeding(u32::MAX - 1 - rng.below(u64::from(u32::MAX)) as u32)
+            .exceeding(u64::MAX - 1 - rng.below(u64::MAX))
             .map(Member::alive)
             .into_iter()
             .collect(),

@@ -30,7 +30,7 @@ use crate::message::{Member, is_active};
 
 /// Maximum amount by which one report of a peer can raise a member's number of renewals (new identities of one
 /// process). The first report about an unknown member may exceed it. The member's own report corrects that later.
-pub(crate) const RENEWALS_JUMP_MAX: u32 = 1 << 12;
+pub(crate) const RENEWALS_JUMP_MAX: u64 = 1 << 12;
 
 /// Maximum number of reports that wait here until the membership machine handles them. One packet contains far fewer.
 const NOTED_MAX: usize = 2048;
@@ -53,7 +53,7 @@ pub(crate) struct Evidence {
     /// Reports of later incarnations of this node, with the reporting peer.
     pub(crate) later_incarnations: Vec<(NodeId, Identity)>,
     /// The greatest number of renewals that a peer reported for this process.
-    pub(crate) claimed_renewals: Option<u32>,
+    pub(crate) claimed_renewals: Option<u64>,
 }
 
 impl Evidence {

@@ -85,7 +85,7 @@ fn a_packet_to_a_former_identity_still_brings_the_new_identity_of_its_sender(see
     let (mut rng, mut bench) = (seed.rng(), Bench::without_probes(seed, 2));
     let (former, weight) = (bench.identity(), draw(&mut rng, 2, 100));
     bench.handle(Event::SetWeight(7));
-    let renewed = Identity::new(NodeInfo { weight, ..info(2) }).exceeding(rng.below(5) as u32);
+    let renewed = Identity::new(NodeInfo { weight, ..info(2) }).exceeding(rng.below(5));
     let renewed = renewed.expect("the renewals do not overflow");
     let to = if rng.chance(0.7) { former.clone() } else { bench.identity() };
     let message = if rng.chance(0.5) { foca::Message::Ping(1) } else { foca::Message::Gossip };

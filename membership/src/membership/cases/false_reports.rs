@@ -35,6 +35,7 @@ cases! {
     a_peer_can_correct_false_reports_about_itself,
     a_verified_identity_is_not_replaced_by_an_earlier_suspicion,
     a_member_with_forwarded_answers_is_not_down,
+    false_reports_do_not_use_up_the_renewals_of_a_node,
 }
 
 fn alive(info: NodeInfo) -> SwimMember {
@@ -256,7 +257,7 @@ fn a_report_with_very_many_renewals_is_rejected(seed: &Seed) {
     let mut bench = Bench::member(seed, 3);
     let mut far = info(3);
     far.weight = 0;
-    let far = Identity::new(far).exceeding(u32::MAX - 1).expect("the renewals do not overflow");
+    let far = Identity::new(far).exceeding(u64::MAX - 1).expect("the renewals do not overflow");
     for message in in_both_messages(&SwimMember::alive(far)) {
         bench.receive(2, &message);
     }
@@ -277,7 +278,7 @@ fn a_member_may_raise_its_renewals_only_up_to_the_limit(seed: &Seed) {
 fn a_member_overrides_a_report_with_very_many_renewals(seed: &Seed) {
     let mut far = info(5);
     far.weight = 0;
-    let far = Identity::new(far).exceeding(u32::MAX / 2).expect("the renewals do not overflow");
+    let far = Identity::new(far).exceeding(u64::MAX / 2).expect("the renewals do not overflow");
     for message in in_both_messages(&SwimMember::alive(far)) {
         let mut bench = Bench::member(seed, 3);
         bench.receive(2, &message);
@@ -379,4 +380,15 @@ fn a_member_with_forwarded_answers_is_not_down(seed: &Seed) {
         }
         assert_eq!(bench.state(3) != Some(MemberState::Down), forwarded);
     }
+}
+
+fn false_reports_do_not_use_up_the_renewals_of_a_node(seed: &Seed) {
+    let mut bench = Bench::member(seed, 1);
+    // Half a million false reports drive the node this far, to just below 2^32.
+    let driven = bench.identity().exceeding(4_294_967_293).expect("the renewals do not overflow");
+    let claimed = driven.exceeding(0).expect("the renewals do not overflow");
+    bench.machine.context.swim.change(driven);
+    bench.handle_tick();
+    bench.receive(2, &observation(SwimMember::down(claimed.clone())));
+    assert!(bench.identity().renewals() > claimed.renewals());
 }
