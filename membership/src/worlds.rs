@@ -377,6 +377,11 @@ mod tests {
     }
 
     #[test]
+    fn an_invented_member_is_forgotten_late() {
+        super::play(1533);
+    }
+
+    #[test]
     fn a_list_arrives_late_in_the_calm() {
         super::play(8_602_035_762_036_812_889);
     }

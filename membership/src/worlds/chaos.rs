@@ -14,7 +14,7 @@ use crate::lies::lie;
 use crate::membership::leftovers::{answered_pull_time, identity, leftover};
 use crate::message::{self, Message};
 use crate::testing::world::{NAME, Node, World, address, millis};
-use crate::{Broadcast, Effect, Event, Member, MemberState, MembershipLimits};
+use crate::{Broadcast, Effect, Event, Member, MemberState, MembershipLimits, Options};
 
 /// Number of faults in one run.
 const FAULTS: usize = 40;
@@ -225,7 +225,12 @@ impl Chaos {
         };
         let sent = |world: &World| world.nodes.values().map(|node| node.messages_sent).sum::<u64>();
         // The longest timers that a change starts end within this time.
-        let calm = Duration::from_secs(6);
+        let mut calm = Duration::from_secs(6);
+        // If invented members are forgotten soon, that changes the views once more, at the next contact with the dead.
+        let Options { limits, announce_to_down_period, .. } = &self.world.options;
+        if limits.unmet_remembered < calm {
+            calm = calm.max(limits.unmet_remembered + *announce_to_down_period * 3 / 2);
+        }
         let is_calm = (0..5).any(|_| {
             let before = state(&self.world);
             self.world.advance(calm);
