@@ -146,8 +146,16 @@ fn save<A: Actor>(
     let encoded = codec.save(state, stored.filter(|_| !is_migrated))?;
     let is_known = match stored {
         Some(stored) => !is_migrated && stored == &encoded[..],
-        // The node need not store a state that equals the initial state.
-        None => codec.initial()?.is_some_and(|initial| initial == encoded),
+        // The node need not store the initial state until a collection changes. From then on, a later build must find
+        // the fields: it may have other defaults, and its `migrate` would take missing fields for the old values.
+        None => {
+            let mut has_changes = false;
+            codec.visit(state, &mut |_, contents| {
+                has_changes |= contents.is_changed;
+                Ok(())
+            })?;
+            !has_changes && codec.initial()?.is_some_and(|initial| initial == encoded)
+        }
     };
     Ok((!is_known).then_some(encoded))
 }

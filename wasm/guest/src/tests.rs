@@ -360,7 +360,6 @@ fn a_waiting_handler_continues_with_the_answers() {
     assert_eq!(resume(0, &4), None, "the handler sleeps");
     let end = resume(1, &()).unwrap();
     assert_eq!(answer::<u32>(&end), 4);
-    assert_eq!(end.state, None, "only a collection has changed");
     assert_eq!(entries("stock"), 1);
     let counts = node::recorded(|node| (node.started.len(), node.sent.len(), node.reminders.len()));
     assert_eq!(counts, (2, 1, 1));
@@ -375,6 +374,18 @@ fn a_collection_moves_to_another_field() {
     call("shop.clear", &(), None).unwrap();
     assert_eq!((entries("stock"), entries("former")), (0, 1));
     assert_eq!(node::get("former", &codec::key::encode("tea").unwrap()), Ok(Some(vec![3])));
+}
+
+#[test]
+fn the_first_change_of_a_collection_stores_the_plain_fields() {
+    node::reset();
+    put("stock", "tea", 3);
+    let initial = serde_json::json!({ "sold": 0, "stock": null, "former": null });
+    for first in [call("shop.sell", &("tea", 0), None), call("shop.clear", &(), None)] {
+        let state = first.unwrap().state.expect("a later build must find the fields");
+        assert_eq!(codec::to_json(&state).unwrap(), initial);
+        assert_eq!(call("shop.clear", &(), Some(&state)).unwrap().state, None);
+    }
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub struct Contents {
     /// True while the actor's state is encoded, if this collection is one of the actor's own fields. A collection that
     /// a handler has moved anywhere else is not saved, so it must not be encoded.
     pub(super) is_saved: bool,
+    /// Whether this invocation has written to the collection.
+    pub(crate) is_changed: bool,
     /// Makes collections the only types in a state that are not `Unpin`. `#[actor]` uses this property to
     /// detect a collection inside another value.
     _pinned: PhantomPinned,
@@ -89,6 +91,7 @@ impl Contents {
     }
 
     pub(crate) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.is_changed = true;
         match &mut self.backing {
             Backing::Memory(entries) => drop(entries.insert(key, value)),
             Backing::Stored(name) => node::put(name, &key, &value),
@@ -123,6 +126,7 @@ impl Contents {
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
+        self.is_changed = true;
         match &mut self.backing {
             Backing::Memory(entries) => drop(entries.remove(key)),
             Backing::Stored(name) => node::remove(name, key),
@@ -146,6 +150,7 @@ impl Contents {
 
     /// Removes every entry.
     pub(crate) fn clear(&mut self) -> Result<(), StateError> {
+        self.is_changed = true;
         match &mut self.backing {
             Backing::Memory(entries) => entries.clear(),
             Backing::Stored(name) => node::clear(name)?,
@@ -228,7 +233,7 @@ impl Contents {
         let name = stored_name(names)?;
         node::clear(name)?;
         entries.iter().for_each(|(key, value)| node::put(name, key, value));
-        (self.backing, self.values) = (Backing::Stored(name), values());
+        (self.backing, self.values, self.is_changed) = (Backing::Stored(name), values(), true);
         Ok(())
     }
 }

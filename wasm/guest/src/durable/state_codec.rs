@@ -312,7 +312,7 @@ impl<A> StateCodec<A> {
     }
 
     /// Visits the collections of a state, up to the first failure.
-    fn visit(
+    pub(crate) fn visit(
         &self,
         state: &mut A,
         visit: &mut dyn FnMut(CollectionInfo, &mut Contents) -> Result<(), Failure>,
@@ -343,7 +343,7 @@ impl<A> fmt::Debug for StateCodec<A> {
 
 /// A collection field of an actor type.
 #[derive(Clone, Copy)]
-struct CollectionInfo {
+pub(crate) struct CollectionInfo {
     /// The names under which the entries may be stored.
     names: &'static [&'static str],
     /// The shape of the collection, and the shapes of the fields of its values.
