@@ -98,10 +98,8 @@ impl BuildTable {
         check(&new.build)?;
         let (name, version) = (new.build.name.clone(), new.build.version.clone());
         let is_same = |old: &DeployedBuild| old.build.name == name && old.build.version == version;
-        // A pruned build with this name and version counts as the same build only if it has the same content.
-        let is_known =
-            |old: &DeployedBuild| is_same(old) && (!old.pruned || old.build.object == new.build.object);
-        let known = self.builds.iter().position(is_known);
+        // A pruned build keeps its version, too. Other content would displace a build to which a rollback can return.
+        let known = self.builds.iter().position(is_same);
         if let Some(at) = known {
             let Build { build_id, object, state, .. } = &self.builds[at].build;
             if *object != new.build.object {
@@ -121,13 +119,10 @@ impl BuildTable {
             self.activate_again(at, new);
             return Ok(at);
         }
-        // A pruned build is only kept for rollbacks, so a different bundle may reuse its name and version.
-        let stays = |old: &DeployedBuild| !(old.pruned && is_same(old));
         let builds = self.builds().count();
         if builds >= BUILDS_MAX {
             return Err(DeploymentError::TooMany { builds });
         }
-        self.builds.retain(stays);
         self.forget_pruned(BUILDS_MAX - 1);
         new.build.types.sort_unstable();
         new.build.types.dedup();

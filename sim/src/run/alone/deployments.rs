@@ -36,6 +36,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     play_moves(seed)?;
     fill_with_types(seed)?;
     take_over_at_limit()?;
+    reuse_pruned_version()?;
     decisions::play(seed)
 }
 
@@ -90,6 +91,42 @@ fn take_over_at_limit() -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Other content under the version of a pruned build does not take that build away from a rollback.
+fn reuse_pruned_version() -> Result<(), String> {
+    let requested = |request| DeploymentEvent::Requested(request, DeploymentSurvey::default());
+    let push = |version: &str, object: &str| {
+        requested(DeploymentRequest::Activate {
+            types: vec![NAME.to_owned()],
+            name: NAME.to_owned(),
+            version: version.to_owned(),
+            object: object.to_owned(),
+            schema: String::new(),
+            ramp: None,
+            if_current: None,
+            take_over: false,
+        })
+    };
+    let loaded = |build: &str| DeploymentEvent::Loaded { build_id: build.to_owned(), loaded: 1, nodes: 1 };
+    let events = [
+        push("1", "first"),
+        loaded("first"),
+        push("2", "second"),
+        loaded("second"),
+        requested(DeploymentRequest::Prune { build: Some("first".to_owned()), dry_run: false }),
+        push("1", "other"),
+        DeploymentEvent::Unloadable { build_id: "other".to_owned(), reason: "corrupt".to_owned() },
+        requested(DeploymentRequest::Rollback { name: NAME.to_owned(), force: false }),
+    ];
+    let mut table = BuildTable::default();
+    let mut answers: Vec<_> = (0..).zip(events).map(|(now_ms, event)| table.handle(now_ms, event)).collect();
+    match answers.pop() {
+        Some(Ok(build)) if build.object == "first" => Ok(()),
+        other => {
+            Err(format!("after a pruned version was sent with other content, a rollback gets {other:?}"))
+        }
+    }
 }
 
 /// Follows some actors of one bundle from build to build.

@@ -193,7 +193,7 @@ impl Model {
                 return refuse(reasons).map(|()| at);
             }
         } else {
-            let other = same.map(|at| &self.records[at]).filter(|it| !it.is_pruned);
+            let other = same.map(|at| &self.records[at]);
             reasons.extend(
                 other.map(|it| DeploymentError::OtherContent { build_id: it.build.build_id.clone() }),
             );
@@ -205,7 +205,7 @@ impl Model {
         reasons.extend(self.without_consent(&new, new.build.ramp_percent));
         refuse(reasons)?;
         new.take_over |= self.running(&new.build.name).any(|it| it.take_over);
-        let Some(at) = known else { return Ok(self.add(new, same)) };
+        let Some(at) = known else { return Ok(self.add(new)) };
         let old = &mut self.records[at];
         old.request(new.requested_ms, new.build.ramp_percent);
         (old.if_current, old.take_over, old.may_take) = (new.if_current, new.take_over, new.may_take);
@@ -215,12 +215,12 @@ impl Model {
         Ok(at)
     }
 
-    /// Adds a build. It replaces the pruned build with the same version, or the oldest pruned one if there is no room.
-    fn add(&mut self, mut new: Record, same: Option<usize>) -> usize {
+    /// Adds a build. It replaces the oldest pruned one if there is no room.
+    fn add(&mut self, mut new: Record) -> usize {
         let pruned = (0..self.records.len()).filter(|at| self.records[*at].is_pruned);
         let oldest = pruned.min_by_key(|at| self.records[*at].promoted_ms);
         let is_full = self.records.len() >= BUILDS_MAX;
-        if let Some(at) = same.or_else(|| oldest.filter(|_| is_full)) {
+        if let Some(at) = oldest.filter(|_| is_full) {
             let forgotten = self.records.remove(at).build.build_id;
             for ids in self.returns.values_mut() {
                 ids.retain(|id| *id != forgotten);
