@@ -176,7 +176,12 @@ impl Handle {
             return Err(DiskError::Closed);
         }
         let now = state.read_disk(self.process.node)?;
-        read(fixed.unwrap_or(now)).map_err(corrupt)
+        read(fixed.unwrap_or(now)).map_err(|damaged| {
+            match state.host(self.process.node).disk.has_bad_sectors {
+                true => io_error("reading"),
+                false => corrupt(damaged),
+            }
+        })
     }
 }
 

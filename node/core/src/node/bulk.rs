@@ -139,7 +139,7 @@ fn read_chunk(
                 None if error.is_damage() => {
                     node.machines.tell_shard(shard, ShardEvent::RecordsDamaged(error.to_string()));
                 }
-                None => {}
+                None => node.machines.tell_shard(shard, ShardEvent::ChunkUnreadable { to }),
             }
             (Bulk::Gone { shard: shard.0, index }, None)
         }

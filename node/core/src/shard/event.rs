@@ -36,6 +36,8 @@ pub(crate) enum ShardEvent {
     ChunksRequested { from: NodeId, stream_id: StreamId, up_to: u32 },
     /// A chunk was read and sent. `next` is the start of the following one. `sender` identifies the stream.
     ChunkSent { to: NodeId, sender: u64, next: Option<Cursor> },
+    /// The disk has failed to read a chunk for a follower, and has reported no damage.
+    ChunkUnreadable { to: NodeId },
     /// An object is missing or damaged on the disk.
     ObjectDamaged(Damage),
     /// Records other than objects are damaged on the disk.
@@ -90,10 +92,7 @@ impl ShardEvent {
             Self::Evicted => shard.handle_evicted(context),
             Self::CheckLeadership => shard.wake(context),
             Self::SnapshotRequested { from, stream_id, up_to, request } => {
-                let (number, room) =
-                    (context.shared.next_number(), context.shared.options.limits.pulls.views);
-                shard.snapshots.make_room_to_send(from, room, || followers_in_need(&shard.replica));
-                shard.snapshots.request(from, stream_id, (request, up_to), number, context);
+                begin_stream(shard, from, stream_id, (request, up_to), context);
             }
             Self::ChunksRequested { from, stream_id, up_to } => {
                 shard.snapshots.request_more(from, stream_id, up_to, context)
@@ -101,6 +100,7 @@ impl ShardEvent {
             Self::ChunkSent { to, sender, next } => {
                 shard.snapshots.handle_sent(to, sender, next, context.out)
             }
+            Self::ChunkUnreadable { to } => handle_unreadable_chunk(shard, to, context),
             Self::ObjectDamaged(damage) => shard.handle_object_damaged(&damage, context),
             Self::RecordsDamaged(why) => return shard.handle_records_damaged(why, context.out),
             Self::ObjectRepaired(rows) => {
@@ -161,7 +161,38 @@ impl ShardEvent {
     }
 }
 
-/// Transfers the leadership to a node with another build, as soon as that node answers and has caught up.
+/// Begins to send a snapshot to the follower that has requested it.
+fn begin_stream(
+    shard: &mut Shard,
+    from: NodeId,
+    stream_id: StreamId,
+    (request, up_to): (TransferRequest, u32),
+    context: &mut Context<'_>,
+) {
+    let (number, room) = (context.shared.next_number(), context.shared.options.limits.pulls.views);
+    shard.snapshots.make_room_to_send(from, room, || followers_in_need(&shard.replica));
+    shard.snapshots.request(from, stream_id, (request, up_to), number, context);
+}
+
+/// Lets another voter fill a new replica if this node's disk keeps failing to read the snapshot.
+///
+/// The error proves no damage, and may have the same passing cause on all nodes, so this replica stays. A follower that
+/// already votes gains nothing: only a learner keeps the next leader from handing the shard straight back.
+fn handle_unreadable_chunk(shard: &mut Shard, to: NodeId, context: &mut Context<'_>) {
+    let (me, patience) = (context.shared.options.me, context.shared.options.limits.engine.hand_over);
+    let votes = |node| shard.config.voters().any(|voter| voter.node == node);
+    if votes(to) || shard.snapshots.handle_failed_read(context.now) < patience {
+        return;
+    }
+    let followers = shard.replica.status().followers.into_iter();
+    let able = followers.filter(|it| it.active && it.caught_up && votes(it.node)).map(|it| it.node);
+    // The voters take turns in the order of their ids, because the next one may have a bad disk, too.
+    let Some(successor) = able.min_by_key(|node| (*node < me, *node)) else { return };
+    tracing::warn!(shard = %shard.id, "the disk keeps failing to read a snapshot: the shard is handed over");
+    hand_over_when_able(shard, successor, context);
+}
+
+/// Transfers the leadership to a node, as soon as that node answers and has caught up.
 ///
 /// A transfer to a node whose disk stalls would only stop the shard. The request is kept for a while, because a leader
 /// that has just woken or been elected has no answers yet, and the next request comes only after seconds.

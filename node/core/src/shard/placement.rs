@@ -26,7 +26,7 @@ pub(super) struct Rebalancer {
     learner_since: Option<Instant>,
     /// What the move last waited for, and since when. The time is `None` once the wait is logged.
     wait: Option<(&'static str, Option<Instant>)>,
-    /// The node that should lead because of its build, and when this request expires.
+    /// The node that should lead because of its build or this node's disk, and when this request expires.
     successor: Option<(NodeId, Instant)>,
     /// Until when a voter with free disk space should take over, because this node has refused a change.
     seeks_room_until: Instant,
@@ -49,12 +49,12 @@ impl Rebalancer {
         (self.target, self.repeated_at, self.learner_since) = (Some(target), now, None);
     }
 
-    /// Records that a node should lead because of its build, if it becomes able to do so before `until`.
+    /// Records that a node should lead, if it becomes able to do so before `until`.
     pub(super) fn set_successor(&mut self, node: NodeId, until: Instant) {
         self.successor = Some((node, until));
     }
 
-    /// Takes the node that should lead because of its build, once `is_able` returns true for it.
+    /// Takes the node that should lead, once `is_able` returns true for it.
     pub(super) fn take_successor(
         &mut self,
         now: Instant,

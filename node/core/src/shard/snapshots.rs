@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use gritmesh_runtime::{Disk, Instant, NodeId, ShardId, Snapshot, Table, Token};
 use gritmesh_shard::{Cursor, ShardStateError, TransferRequest};
@@ -28,6 +29,8 @@ pub(crate) struct Snapshots {
     objects_damaged: bool,
     /// The last term in which a follower needed a snapshot before this leader had committed an entry, and since when.
     needed_early: Option<(u64, Instant)>,
+    /// When the disk first failed to read a chunk for this leader.
+    first_failed_read: Option<Instant>,
 }
 
 /// A snapshot of the disk for a follower.
@@ -99,6 +102,7 @@ impl Snapshots {
             unsent: BTreeMap::new(),
             objects_damaged: false,
             needed_early: None,
+            first_failed_read: None,
         }
     }
 
@@ -254,8 +258,14 @@ impl Snapshots {
         std::mem::take(&mut self.views).into_keys()
     }
 
+    /// Records that the disk has failed to read a chunk. Returns the time since the first such failure.
+    pub(super) fn handle_failed_read(&mut self, now: Instant) -> Duration {
+        now.saturating_since(*self.first_failed_read.get_or_insert(now))
+    }
+
     /// Drops all snapshots, because this node begins or ceases to lead.
     pub(super) fn clear(&mut self) {
+        self.first_failed_read = None;
         self.views.clear();
         self.senders.clear();
         self.unsent.clear();

@@ -10,6 +10,7 @@
 
 mod absent_types;
 mod actor_queries;
+mod bad_sectors;
 mod bounds;
 mod build_actors;
 mod build_cluster;
@@ -78,6 +79,7 @@ const RUNS_PER_HUNDRED: u32 = 10;
 pub(super) const DRILLS: &[SmallWorld] = &[
     drill("absent-types", absent_types::play),
     drill("actor-queries", actor_queries::play),
+    drill("bad-sectors", bad_sectors::play),
     drill("build-following", build_following::play),
     drill("build-gaps", build_gaps::play),
     drill("build-loading", build_loading::play),

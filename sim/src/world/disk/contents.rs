@@ -32,6 +32,11 @@ impl World {
         self.shared.lock().host_mut(node).disk.tables.damage(table, key);
     }
 
+    /// From now on, reads of a node's damaged records fail with an error of the device, which does not prove damage.
+    pub(crate) fn give_bad_sectors(&mut self, node: NodeIndex) {
+        self.shared.lock().host_mut(node).disk.has_bad_sectors = true;
+    }
+
     /// Deletes a record from a node's disk, as if the disk had lost it.
     pub fn lose_record(&mut self, node: NodeIndex, table: Table, key: &[u8]) {
         self.shared.lock().host_mut(node).disk.tables.write(vec![Change::delete(table, key)], &[]);

@@ -62,6 +62,8 @@ pub(crate) struct HostDisk {
     pub(super) last_due: Instant,
     pub(crate) faults: DiskFaults,
     pub(super) space: Option<DiskSpace>,
+    /// Whether a damaged record gives an error of the device, and not a wrong checksum.
+    pub(super) has_bad_sectors: bool,
 }
 
 impl HostDisk {
