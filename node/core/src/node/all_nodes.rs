@@ -56,8 +56,9 @@ pub(super) async fn forget(
     for (name, forgot) in join_all(answers).await {
         match forgot {
             Ok(()) => {}
-            Err(error @ NodeRequestError::Refused { refusal: NodeRefusal::Alive { .. }, .. }) => {
-                return Err(error);
+            // A refusal says that nothing has changed, but at least this node has forgotten the member.
+            Err(NodeRequestError::Refused { refusal: refusal @ NodeRefusal::Alive { .. }, .. }) => {
+                return Err(NodeRequestError::PartlyDone { name, refusal });
             }
             Err(_) => unreached.push(name),
         }

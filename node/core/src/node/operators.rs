@@ -331,7 +331,8 @@ impl Node {
     /// nodes that did not confirm the removal. These nodes still show the member for some time.
     ///
     /// # Errors
-    /// If this node does not know such a member, or if any node considers the member alive.
+    /// If this node does not know such a member, or if any node considers the member alive. If only another node does,
+    /// some nodes have forgotten the member, and the error is [`NodeRequestError::PartlyDone`].
     pub async fn forget_member(
         &self,
         node: NodeId,

@@ -41,12 +41,20 @@ pub enum NodeRequestError {
         /// Why the answer is missing, such as a deadline that has passed.
         detail: String,
     },
-    /// The node refused the request.
+    /// The node refused the request, and nothing has changed.
     #[error("node {name} refused: {refusal}")]
     Refused {
         /// The name of the node that was asked.
         name: String,
         /// Why the node does not do what the request asks for.
+        refusal: NodeRefusal,
+    },
+    /// One node refused a command for all nodes, but others have executed it.
+    #[error("the command has taken effect on some nodes, but node {name} refused: {refusal}")]
+    PartlyDone {
+        /// The name of the node that refused.
+        name: String,
+        /// Why that node does not execute the command.
         refusal: NodeRefusal,
     },
 }

@@ -176,7 +176,9 @@ impl From<NodeRequestError> for Problem {
             NodeRequestError::Unknown { .. } => Self::new(HttpCode::UnknownNode, detail),
             NodeRequestError::Down { .. } => Self::new(HttpCode::NodeDown, detail),
             NodeRequestError::NotDelivered { .. } => Failure::new(FailureCode::NotDelivered, detail).into(),
-            NodeRequestError::NoAnswer { .. } => Failure::new(FailureCode::Unknown, detail).into(),
+            NodeRequestError::NoAnswer { .. } | NodeRequestError::PartlyDone { .. } => {
+                Failure::new(FailureCode::Unknown, detail).into()
+            }
             NodeRequestError::Refused { refusal, .. } => Self::new(refusal_code(&refusal), detail),
         }
     }

@@ -119,7 +119,8 @@ fn ask_older_release(Pair { asked, asker, .. }: &Pair) {
     );
 }
 
-/// The command to forget a member fails if any node sees it alive, even if the operator's node does not.
+/// The command to forget a member fails if any node sees it alive, even if the operator's node does not. That node has
+/// then executed the command, so the error is no refusal.
 fn forget_living_node(cluster: &mut WorkerCluster, Pair { host, asked, through, asker }: &Pair) {
     let mut command = asker.forget_member(*asked, 5 * SECOND).boxed_local();
     let at_once = with_member_down(asker, *asked, || command.as_mut().now_or_never());
@@ -129,7 +130,7 @@ fn forget_living_node(cluster: &mut WorkerCluster, Pair { host, asked, through, 
         (format!("n{}", 3 - *host - *through), NodeRefusal::Alive { name: format!("n{host}") });
     assert_eq!(
         answer,
-        Err(NodeRequestError::Refused { name, refusal }),
+        Err(NodeRequestError::PartlyDone { name, refusal }),
         "a member that another node sees alive"
     );
 }
