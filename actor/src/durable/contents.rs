@@ -9,7 +9,7 @@ use gritmesh_runtime::{Failure, FailureCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::activation::host::collection::{Collection, Entries, Flushed};
+use crate::activation::host::collection::{Collection, Entries, Flushed, up_to_bytes};
 use crate::call::codec::unknown_fields::Structs;
 use crate::call::codec::{self, Shape};
 use crate::durable::first_failure::FirstFailure;
@@ -191,15 +191,26 @@ impl Contents {
 
     /// Entries with `from <= key < to`, in order, at most `limit`.
     pub(crate) fn range(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, StateError> {
+        self.page(from, to, limit, usize::MAX)
+    }
+
+    /// Like [`Self::range`], but without the entries after those that have `bytes` together.
+    pub(crate) fn page(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<Entries, StateError> {
         if to.is_some_and(|to| to <= from) {
             return Ok(Entries::new());
         }
         let in_memory = |entries: &BTreeMap<Vec<u8>, Vec<u8>>| {
             let end = to.map_or(Bound::Unbounded, Bound::Excluded);
             let found = entries.range::<[u8], _>((Bound::Included(from), end)).take(limit);
-            Ok(found.map(|(key, value)| (key.clone(), value.clone())).collect())
+            Ok(up_to_bytes(found.map(|(key, value)| (key.clone(), value.clone())), bytes))
         };
-        self.read(in_memory, |stored| stored.range(from, to, limit))
+        self.read(in_memory, |stored| stored.page(from, to, limit, bytes))
     }
 
     /// Removes every entry.

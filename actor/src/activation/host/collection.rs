@@ -35,6 +35,15 @@ pub trait Collection: Send {
     /// If the entries cannot be read.
     fn range(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, Failure>;
 
+    /// Like [`Self::range`], but without the entries after those whose keys and values have `bytes` together. A store
+    /// should not read further values, because guests pay only for what they get.
+    ///
+    /// # Errors
+    /// If the entries cannot be read.
+    fn page(&self, from: &[u8], to: Option<&[u8]>, limit: usize, bytes: usize) -> Result<Entries, Failure> {
+        Ok(up_to_bytes(self.range(from, to, limit)?, bytes))
+    }
+
     /// The keys from `from` on, in order, at most `limit`. A store should not read the values, which may be large.
     ///
     /// # Errors
@@ -56,6 +65,21 @@ pub trait Collection: Send {
 
 /// Keys and values, ordered by key.
 pub type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Takes entries until their keys and values have `bytes` together.
+pub(crate) fn up_to_bytes(
+    entries: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
+    mut bytes: usize,
+) -> Entries {
+    let (mut entries, mut found) = (entries.into_iter(), Entries::new());
+    while bytes > 0
+        && let Some((key, value)) = entries.next()
+    {
+        bytes = bytes.saturating_sub(key.len() + value.len());
+        found.push((key, value));
+    }
+    found
+}
 
 /// The result of [`Collection::flush`]. A step refers to the collection by its root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

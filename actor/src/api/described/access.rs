@@ -140,7 +140,7 @@ impl GuestAccess {
         Ok(self.collection(collection)?.contents.len())
     }
 
-    /// Entries with `from <= key < to`, in order, at most `limit`.
+    /// Entries with `from <= key < to`, in order, at most `limit`, and none after those that have `bytes` together.
     ///
     /// # Errors
     /// If the type has no such collection, or the store fails.
@@ -150,8 +150,9 @@ impl GuestAccess {
         from: &[u8],
         to: Option<&[u8]>,
         limit: usize,
+        bytes: usize,
     ) -> Result<Entries, Failure> {
-        self.collection(collection)?.contents.range(from, to, limit).map_err(failure_of)
+        self.collection(collection)?.contents.page(from, to, limit, bytes).map_err(failure_of)
     }
 
     fn changed(&mut self, name: &str) -> Result<&mut OpenCollection, Failure> {

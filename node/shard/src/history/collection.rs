@@ -56,12 +56,12 @@ impl TreeCollection {
         self.len = (self.len + u64::from(exists)).saturating_sub(u64::from(existed));
     }
 
-    /// The entries in a range. `read` returns the bytes for a value of the tree.
+    /// Fills a page with the entries in a range. `read` returns the bytes for a value of the tree.
     fn entries(
         &self,
         from: &[u8],
         to: Option<&[u8]>,
-        limit: usize,
+        mut page: Page,
         read: impl Fn(Value) -> Result<Vec<u8>, GritError>,
     ) -> Result<Entries, GritError> {
         if to.is_some_and(|to| to <= from) {
@@ -70,26 +70,25 @@ impl TreeCollection {
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
         let mut changes = self.changes.range::<[u8], _>((Bound::Included(from), end)).peekable();
         let tree = self.tree();
-        let mut found = Vec::new();
         for entry in tree.entries_from(from) {
             let (key, value) = entry?;
             if to.is_some_and(|to| key.as_slice() >= to) {
                 break;
             }
-            take_changes(&mut changes, Some(&key), limit, &mut found);
-            match changes.next_if(|(changed, _)| **changed == key) {
-                Some((_, Some(value))) => found.push((key, value.clone())),
-                Some((_, None)) => {}
-                None if found.len() < limit => found.push((key, read(value)?)),
-                None => {}
+            take_changes(&mut changes, Some(&key), &mut page);
+            if page.has_room() {
+                match changes.next_if(|(changed, _)| **changed == key) {
+                    Some((_, Some(value))) => page.push(key, value.clone()),
+                    Some((_, None)) => {}
+                    None => page.push(key, read(value)?),
+                }
             }
-            if found.len() >= limit {
+            if !page.has_room() {
                 break;
             }
         }
-        take_changes(&mut changes, None, limit, &mut found);
-        found.truncate(limit);
-        Ok(found)
+        take_changes(&mut changes, None, &mut page);
+        Ok(page.found)
     }
 
     /// Applies the changes to the tree. Skips a change that sets a key to the long value that it already has.
@@ -119,18 +118,42 @@ impl TreeCollection {
     }
 }
 
-/// Moves changed entries to `found` until `found` has `limit` entries. Stops at the key `below`, if given.
+/// The entries that a read has found so far.
+struct Page {
+    found: Entries,
+    limit: usize,
+    /// The entry that uses up these bytes is the last one.
+    bytes_left: usize,
+}
+
+impl Page {
+    const fn new(limit: usize, bytes: usize) -> Self {
+        Self { found: Vec::new(), limit, bytes_left: bytes }
+    }
+
+    const fn has_room(&self) -> bool {
+        self.found.len() < self.limit && self.bytes_left > 0
+    }
+
+    fn push(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.bytes_left = self.bytes_left.saturating_sub(key.len() + value.len());
+        self.found.push((key, value));
+    }
+}
+
+/// Moves changed entries to a page until it is full. Stops at the key `below`, if given.
 fn take_changes<'c>(
     changes: &mut Peekable<impl Iterator<Item = (&'c Vec<u8>, &'c Option<Vec<u8>>)>>,
     below: Option<&[u8]>,
-    limit: usize,
-    found: &mut Entries,
+    page: &mut Page,
 ) {
     let is_below = |key: &[u8]| below.is_none_or(|below| key < below);
-    while found.len() < limit
+    while page.has_room()
         && let Some((key, value)) = changes.next_if(|(key, _)| is_below(key))
     {
-        found.extend(value.clone().map(|value| (key.clone(), value)));
+        if let Some(value) = value {
+            page.push(key.clone(), value.clone());
+        }
     }
 }
 
@@ -155,11 +178,16 @@ impl Collection for TreeCollection {
     }
 
     fn range(&self, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Entries, Failure> {
-        self.entries(from, to, limit, |value| self.bytes(value)).map_err(|error| self.pool.read_failed(error))
+        self.page(from, to, limit, usize::MAX)
+    }
+
+    fn page(&self, from: &[u8], to: Option<&[u8]>, limit: usize, bytes: usize) -> Result<Entries, Failure> {
+        let entries = self.entries(from, to, Page::new(limit, bytes), |value| self.bytes(value));
+        entries.map_err(|error| self.pool.read_failed(error))
     }
 
     fn keys(&self, from: &[u8], limit: usize) -> Result<Vec<Vec<u8>>, Failure> {
-        let entries = self.entries(from, None, limit, |_| Ok(Vec::new()));
+        let entries = self.entries(from, None, Page::new(limit, usize::MAX), |_| Ok(Vec::new()));
         Ok(entries.map_err(|error| self.pool.read_failed(error))?.into_iter().map(|(key, _)| key).collect())
     }
 

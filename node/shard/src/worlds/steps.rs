@@ -33,7 +33,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 37] = [
+const EPISODES: [(&str, Episode); 38] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -71,6 +71,7 @@ const EPISODES: [(&str, Episode); 37] = [
     ("copy from an older snapshot", copy_edges::play_older_snapshot),
     ("copy without outdated packs", copy_edges::play_outdated_packs),
     ("size of a cut", cut_sizes::play),
+    ("reads of a page", failed_reads::play_page),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

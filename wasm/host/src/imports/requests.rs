@@ -15,8 +15,6 @@ use crate::frames;
 const ENTRIES_MAX: usize = 10_000;
 /// The node returns no further entries of a range once the result has reached this many bytes.
 const RANGE_BYTES: usize = 1 << 20;
-/// Number of entries that the node reads from the store in one batch. It is small, because an entry may have megabytes.
-const PAGE: usize = 16;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct RangeFrame {
@@ -32,26 +30,8 @@ impl RangeFrame {
     pub(super) fn read(self, access: &mut GuestAccess) -> Result<Vec<(ByteBuf, ByteBuf)>, Failure> {
         let Self { collection, from, to, limit } = self;
         let (to, limit) = (to.as_ref().map(|to| &to[..]), limit.min(ENTRIES_MAX));
-        let (mut from, mut found, mut bytes) = (from.into_vec(), Vec::new(), 0);
-        while found.len() < limit {
-            let page = (limit - found.len()).min(PAGE);
-            let entries = access.range(&collection, &from, to, page)?;
-            let is_last = entries.len() < page;
-            for (key, value) in entries {
-                bytes += key.len() + value.len();
-                // The next page begins after this key.
-                from.clone_from(&key);
-                from.push(0);
-                found.push((ByteBuf::from(key), ByteBuf::from(value)));
-                if bytes >= RANGE_BYTES {
-                    return Ok(found);
-                }
-            }
-            if is_last {
-                break;
-            }
-        }
-        Ok(found)
+        let entries = access.range(&collection, &from, to, limit, RANGE_BYTES)?;
+        Ok(entries.into_iter().map(|(key, value)| (ByteBuf::from(key), ByteBuf::from(value))).collect())
     }
 }
 

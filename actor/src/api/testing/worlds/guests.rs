@@ -84,7 +84,12 @@ fn edit(rng: &mut Rng, guest: &mut ScriptedGuest, before: Model, (plain, stored)
     let seen = before.clone();
     let mut script = Script::new(move |access| {
         assert_eq!((plain_of(access), access.older_version()), (seen.plain, None), "the fields");
-        assert_eq!(access.range("log", &[], None, usize::MAX), Ok(Vec::from_iter(seen.log.clone())));
+        assert_eq!(
+            access.range("log", &[], None, usize::MAX, usize::MAX),
+            Ok(Vec::from_iter(seen.log.clone()))
+        );
+        let first = seen.log.clone().into_iter().take(1).collect();
+        assert_eq!(access.range("log", &[], None, 9, 2), Ok(first), "the entries of two bytes");
         for (edit, key, value, log) in &edits {
             let edited = match edit {
                 0 => access.clear("log"),
@@ -94,7 +99,7 @@ fn edit(rng: &mut Rng, guest: &mut ScriptedGuest, before: Model, (plain, stored)
             assert_eq!(edited.and_then(|()| access.get("log", key)), Ok(log.get(key).cloned()));
             assert!(edit % 2 == 1 || access.len("log") == Ok(log.len() as u64), "the length is wrong");
             let part = log.clone().into_iter().filter(|it| it.0 >= *key && it.0[0] < 3).take(2).collect();
-            assert_eq!(access.range("log", key, Some(&[3]), 2), Ok(part));
+            assert_eq!(access.range("log", key, Some(&[3]), 2, usize::MAX), Ok(part));
         }
         (0..sends).for_each(|_| access.send(message("other", "2", "add")).expect("the message is valid"));
         // The program ignores the failures, but they must end its turn.

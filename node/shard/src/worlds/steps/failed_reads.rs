@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use gritmesh_actor::{DedupResult, Draft, KeptHistory};
 use gritmesh_runtime::{ActorAddress, DiskError, KeyValue, Reads, Rng, Table};
-use gritmesh_store::{CONTENT_BYTES_MAX, ObjectId, ObjectKind};
+use gritmesh_store::{CONTENT_BYTES_MAX, INLINE_VALUE_BYTES_MAX, ObjectId, ObjectKind};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::stock::{ITEMS, filled_shard, keyed, payment};
@@ -139,6 +139,28 @@ pub(super) fn play_long_message(rng: &mut Rng) -> Checked {
         let messages = pending::pending_of_pair(&sender, &receiver, 0, 1, reads, &ReadLimits::PRODUCTION)?;
         Ok(messages.iter().map(|it| ObjectId::of(ObjectKind::Message, &it.arguments)).collect::<Vec<_>>())
     })
+}
+
+/// A page of a collection ends at its limit of bytes, and no read of the disk is for a value after it.
+pub(super) fn play_page(rng: &mut Rng) -> Checked {
+    const VALUE_BYTES: usize = INLINE_VALUE_BYTES_MAX + 1;
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    let mut history = shard.open(&actor)?;
+    let mut items = history.read(ITEMS)?;
+    (0..6_u8).for_each(|number| items.put(&[2 * number], vec![number; VALUE_BYTES]));
+    shard.step(&mut *history, Draft { collections: vec![(ITEMS, items.flush()?)], ..call() })?;
+    let (count, added, removed) = (1 + rng.below(3) as usize, rng.below(8) as u8, rng.below(8) as u8);
+    let read = |limit, bytes| -> Checked<_> {
+        let disk = FaultyDisk::new(&shard.replica.tables, Fault::Unavailable, u64::MAX);
+        let histories = Histories::new(disk.clone(), Arc::<Node>::default(), HistoryLimits::PRODUCTION);
+        let mut items = histories.open(&actor)?.read(ITEMS)?;
+        items.put(&[added], vec![9; VALUE_BYTES]);
+        items.remove(&[removed]);
+        let entries = items.page(&[], None, limit, bytes)?;
+        Ok((disk.reads.load(Ordering::Relaxed), entries))
+    };
+    let bytes = count * (1 + VALUE_BYTES) - pick(rng, &[0, VALUE_BYTES]);
+    same("the reads and the entries of a page", read(16, bytes)?, read(count, usize::MAX)?)
 }
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
