@@ -54,7 +54,7 @@ pub use headers::{HEADERS_BYTES_MAX, Headers};
 pub use id::{ObjectId, ObjectKind, ParseObjectIdError};
 pub use map::{
     Changes, Compared, Difference, Edited, INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, MapIter, MapKind,
-    NODE_BYTES_LIMIT, SortedMap, Value, compare, diff,
+    NODE_BYTES_LIMIT, RecentNodes, SortedMap, Value, compare, diff,
 };
 pub use message::{CONTENT_BYTES_MAX, Content, Message, MessageView};
 pub use object::{OBJECT_BYTES_MAX, Object};

@@ -23,6 +23,6 @@ pub use boundary::NODE_BYTES_LIMIT;
 pub use compare::{Compared, Difference, compare, diff};
 pub use edit::{Changes, Edited};
 pub(crate) use node::check as check_node;
-pub use read::{MapIter, SortedMap};
+pub use read::{MapIter, RecentNodes, SortedMap};
 pub(crate) use replaced::{references, replaced};
 pub use value::{INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, MapKind, Value};

@@ -26,6 +26,9 @@ use crate::step::{Step, StepView};
 /// into one frame.
 pub const PACK_BYTES_MAX: usize = 1024 * 1024;
 
+/// A smaller pack has only a few objects, so a binary search would not hash less.
+const SEARCH_BYTES_MIN: usize = 16 * 1024;
+
 const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 4;
 
@@ -154,10 +157,19 @@ impl Pack {
         })
     }
 
-    /// Finds an object by hashing the objects one after the other. The caller need not check the hash of the
-    /// result again.
+    /// Finds an object by hashing the candidates. The caller need not check the hash of the result again.
     pub fn find(&self, id: &ObjectId) -> Option<PackEntry<'_>> {
-        self.iter().find(|entry| entry.id() == *id)
+        // A damaged object has a wrong id, which can lead the binary search past an intact one.
+        self.search(id).or_else(|| self.iter().find(|entry| entry.id() == *id))
+    }
+
+    /// Binary search among the objects of a large pack, without its step.
+    fn search(&self, id: &ObjectId) -> Option<PackEntry<'_>> {
+        if self.bytes.len() < SEARCH_BYTES_MIN {
+            return None;
+        }
+        let sorted: Vec<PackEntry<'_>> = self.iter().skip(1).collect();
+        sorted.binary_search_by_key(id, PackEntry::id).ok().map(|at| sorted[at])
     }
 
     /// Checks all objects and their order. Returns their ids.

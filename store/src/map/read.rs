@@ -1,5 +1,6 @@
 //! Reads a map.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -20,12 +21,21 @@ pub struct SortedMap<'a> {
 impl<'a> SortedMap<'a> {
     /// The map with this root; `None` is the empty map. Reads nothing yet.
     pub const fn new(objects: &'a dyn Objects, kind: MapKind, root: Option<ObjectId>) -> Self {
-        Self { nodes: Nodes { objects, kind, recent: RefCell::new(Vec::new()) }, root }
+        Self { nodes: Nodes { objects, kind, recent: Cow::Owned(RecentNodes::new()) }, root }
     }
 
     /// Like [`Self::new`], for a tree.
     pub const fn tree(objects: &'a dyn Objects, root: Option<ObjectId>) -> Self {
         Self::new(objects, MapKind::Tree, root)
+    }
+
+    /// Like [`Self::tree`], but starts with the nodes that earlier trees have left in `recent`, and leaves its own there.
+    pub const fn cached_tree(
+        objects: &'a dyn Objects,
+        root: Option<ObjectId>,
+        recent: &'a RecentNodes,
+    ) -> Self {
+        Self { nodes: Nodes { objects, kind: MapKind::Tree, recent: Cow::Borrowed(recent) }, root }
     }
 
     /// Like [`Self::new`], for a mailbox.
@@ -169,24 +179,38 @@ impl std::fmt::Debug for SortedMap<'_> {
     }
 }
 
+/// The most recently read node of each level of a map.
+///
+/// Hashing and checking a node takes far longer than searching it. With this cache, an iteration checks each node once, and
+/// a lookup checks only the nodes in which its path differs from the last one. A node is found by its hash, so the cache
+/// stays valid when the map changes.
+#[derive(Clone, Debug, Default)]
+pub struct RecentNodes(RefCell<Vec<Arc<Node>>>);
+
+impl RecentNodes {
+    /// An empty cache.
+    pub const fn new() -> Self {
+        Self(RefCell::new(Vec::new()))
+    }
+}
+
 /// The nodes of a map.
 pub(super) struct Nodes<'a> {
     pub(super) objects: &'a dyn Objects,
     pub(super) kind: MapKind,
-    /// The most recently read node of each level, so that an iteration in order reads each node once.
-    recent: RefCell<Vec<Arc<Node>>>,
+    recent: Cow<'a, RecentNodes>,
 }
 
 impl Nodes<'_> {
     /// Opens a node. Does not check that the node matches its entry in the parent.
     pub(super) fn open(&self, id: &ObjectId) -> Result<Arc<Node>, GritError> {
-        if let Some(node) = self.recent.borrow().iter().find(|node| node.id() == *id) {
+        if let Some(node) = self.recent.0.borrow().iter().find(|node| node.id() == *id) {
             return Ok(node.clone());
         }
         let bytes = read_checked(self.objects, self.kind.object_kind(), id)?;
         let node = Node::open(self.kind, *id, bytes);
         let node = Arc::new(node.map_err(|error| GritError::Object { id: *id, error })?);
-        let mut recent = self.recent.borrow_mut();
+        let mut recent = self.recent.0.borrow_mut();
         recent.retain(|other| other.level() != node.level());
         recent.push(node.clone());
         Ok(node)

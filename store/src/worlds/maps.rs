@@ -13,9 +13,11 @@ use super::stock::{Stock, below, key, one_of};
 use crate::chunks::blob_of;
 use crate::id::ObjectId;
 use crate::map::{
-    Changes, Difference, INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, MapKind, SortedMap, Value, compare,
+    Changes, Difference, INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, MapKind, RecentNodes, SortedMap, Value,
+    compare,
 };
 use crate::object::Object;
+use crate::objects::MemoryObjects;
 
 const EDITS: usize = 5;
 
@@ -40,10 +42,12 @@ pub fn play(seed: u64) {
     let keys = one_of(&mut rng, &[(12, KEY_BYTES_MAX), (60, KEY_BYTES_MAX), (80, 500), (150, 2)]);
     let (nodes, model) = (BTreeSet::new(), BTreeMap::new());
     let mut world = World { rng, stock: Stock::default(), kind, keys, root: None, nodes, model };
+    let recent = RecentNodes::new();
     for _ in 0..EDITS {
         let changes = world.draw_changes();
         world.edit(changes);
         world.check_reads();
+        world.check_cache(&recent);
     }
     world.check_refusals();
     world.check_damage();
@@ -143,6 +147,17 @@ impl World {
         );
         assert!(BTreeSet::from_iter(compared.new_nodes) == *added, "a comparison finds the new nodes");
         assert!(BTreeSet::from_iter(compared.old_nodes) == *removed, "a comparison finds the old nodes");
+    }
+
+    /// The nodes of earlier versions of a tree change no answer, and a repeated lookup reads nothing.
+    fn check_cache(&self, recent: &RecentNodes) {
+        let Some((key, value)) = self.model.last_key_value().filter(|_| self.kind == MapKind::Tree) else {
+            return;
+        };
+        for (objects, what) in [(&self.stock.objects, "first"), (&MemoryObjects::new(), "repeated")] {
+            let found = SortedMap::cached_tree(objects, self.root, recent).get(key);
+            assert!(found == Ok(Some(value.clone())), "the {what} lookup with a cache is wrong");
+        }
     }
 
     fn check_reads(&mut self) {

@@ -46,6 +46,7 @@ pub fn play(seed: u64) {
     assert!(opened.find(&ObjectId::from_bytes([0; 32])).is_none(), "a foreign object is found");
     assert_eq!(opened.step_id(), sorted[0].id(), "the step of a pack");
     assert!(Pack::peek(pack.bytes()).is_ok(), "the step of an unopened pack cannot be read");
+    check_damage(&sorted);
     check_forgeries(&mut rng, &sorted);
     check_sizes(&mut rng, &sorted[0]);
     check_records(&mut rng);
@@ -83,6 +84,18 @@ fn framed<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Vec<u8> {
 /// An object of any size whose content is invalid.
 fn filler(kind: ObjectKind, byte: u8, bytes: usize) -> Object {
     Object::new(kind, vec![byte; bytes].into())
+}
+
+/// A damaged object is not found, and hides no other one.
+fn check_damage(sorted: &[Object]) {
+    for damaged in &sorted[1..] {
+        let wrong = filler(damaged.kind(), 9, damaged.bytes().len());
+        let stored = sorted.iter().map(|object| if object == damaged { &wrong } else { object });
+        let pack = Pack::open(framed(stored), false).expect("the frames are intact");
+        for object in sorted {
+            assert_eq!(pack.find(&object.id()).is_some(), object != damaged, "an object of a damaged pack");
+        }
+    }
 }
 
 fn check_forgeries(rng: &mut Rng, sorted: &[Object]) {

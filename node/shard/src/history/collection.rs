@@ -8,8 +8,8 @@ use std::sync::Arc;
 use gritmesh_actor::{Collection, Entries, Flushed, FlushedObject};
 use gritmesh_runtime::Failure;
 use gritmesh_store::{
-    BlobReader, Changes, Edited, GritError, INLINE_VALUE_BYTES_MAX, Object, ObjectError, ObjectId, SortedMap,
-    Value, blob_of,
+    BlobReader, Changes, Edited, GritError, INLINE_VALUE_BYTES_MAX, Object, ObjectError, ObjectId,
+    RecentNodes, SortedMap, Value, blob_of,
 };
 
 use super::pool::ObjectPool;
@@ -22,6 +22,7 @@ const _: () = assert!(gritmesh_actor::MAP_KEY_BYTES_MAX == gritmesh_store::KEY_B
 pub(super) struct TreeCollection {
     pool: Arc<ObjectPool>,
     root: Option<ObjectId>,
+    recent: RecentNodes,
     /// The number of entries, including the unflushed changes. It is cached, because a list needs it for each push.
     len: u64,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -33,12 +34,14 @@ pub(super) struct TreeCollection {
 
 impl TreeCollection {
     pub(super) fn open(pool: Arc<ObjectPool>, root: Option<ObjectId>) -> Result<Self, Failure> {
-        let len = SortedMap::tree(&*pool, root).len().map_err(|error| pool.read_failed(error))?;
-        Ok(Self { pool, root, len, changes: BTreeMap::new(), failure: None, number: None })
+        let recent = RecentNodes::new();
+        let len =
+            SortedMap::cached_tree(&*pool, root, &recent).len().map_err(|error| pool.read_failed(error))?;
+        Ok(Self { pool, root, recent, len, changes: BTreeMap::new(), failure: None, number: None })
     }
 
     fn tree(&self) -> SortedMap<'_> {
-        SortedMap::tree(&*self.pool, self.root)
+        SortedMap::cached_tree(&*self.pool, self.root, &self.recent)
     }
 
     fn change(&mut self, key: &[u8], value: Option<Vec<u8>>) {
