@@ -174,7 +174,7 @@ pub enum Fatal {
         /// The address of the later incarnation.
         address: std::net::SocketAddr,
     },
-    /// The cluster knows a later incarnation of this node, at the address of this process.
+    /// The cluster knows a later incarnation of this node, and no such process runs at another address.
     #[error(
         "the cluster has seen start {seen:?} of this node, but this is only start {ours:?}; the \
          data directory is an old copy, so start the node with an empty one"

@@ -254,6 +254,7 @@ impl Membership {
             Alarm::Types => self.members.ask_for_types(context),
             Alarm::Redial(peer) => self.lost_connections.redial(peer, context),
             Alarm::LostConnectionExpired(peer) => self.lost_connections.expire(peer, context),
+            Alarm::RemoveStranger(peer) => self.remove_stranger(peer),
             Alarm::RefutationDue { identity, incarnation, .. } => {
                 if declare_down(&identity, incarnation, context) {
                     self.broadcast_if_down(identity.node_id());

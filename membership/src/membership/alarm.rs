@@ -41,6 +41,8 @@ pub(super) enum Alarm {
     Redial(NodeId),
     /// The reset of a peer's connection is too old to prove that the peer's process has ended.
     LostConnectionExpired(NodeId),
+    /// Remove a lost peer from the network, unless it has connected again or is a member.
+    RemoveStranger(NodeId),
     /// A member that was reported down has had enough time to refute the report.
     RefutationDue { identity: Identity, incarnation: foca::Incarnation, began: Instant },
     /// At least half of a suspected member's time to refute has passed. Ask peers whether they know a refutation.

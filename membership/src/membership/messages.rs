@@ -1,14 +1,20 @@
 //! Handles new and lost connections, the messages of peers, and the reports about members in these messages.
 
+use std::time::Duration;
+
 use foca::State;
 use gritmesh_runtime::admission::Hello;
 use gritmesh_runtime::{ClusterId, LossReason, NodeId};
 
 use super::Membership;
+use super::alarm::Alarm;
 use super::sync;
 use super::verification::{handle_self_report, resolve_self_report};
 use crate::event::Effect;
 use crate::message::{Member as SwimMember, Message, is_active};
+
+/// How long the network keeps a lost peer that is no member. A connection may be lost because a new one replaces it.
+pub(super) const STRANGER_KEPT: Duration = Duration::from_secs(2);
 
 impl Membership {
     pub(super) fn handle_connected(&mut self, hello: &Hello) {
@@ -29,13 +35,19 @@ impl Membership {
 
     pub(super) fn handle_lost(&mut self, peer: NodeId, reason: LossReason) {
         let context = &mut self.context;
-        // The network stores every peer that it admits. A member is removed when it is forgotten, any other peer now.
+        // The network stores every peer that it admits. A member is removed when it is forgotten, any other peer soon.
         if self.cluster.is_connected(&peer) && !self.members.view().members.contains_key(&peer) {
-            context.out.push(Effect::RemovePeer(peer));
+            context.set_alarm(STRANGER_KEPT, Alarm::RemoveStranger(peer));
         }
         self.cluster.handle_lost(peer, context);
         self.verifications.handle_lost(peer, context);
         self.lost_connections.handle_lost(peer, reason, context);
+    }
+
+    pub(super) fn remove_stranger(&mut self, peer: NodeId) {
+        if !self.cluster.is_connected(&peer) && !self.members.view().members.contains_key(&peer) {
+            self.context.out.push(Effect::RemovePeer(peer));
+        }
     }
 
     pub(super) fn handle_received(&mut self, from: NodeId, body: &[u8]) {
@@ -45,7 +57,11 @@ impl Membership {
             return;
         };
         context.swim.shared().lock().sender = from;
-        self.verifications.handle_message(from);
+        // No message of an outdated process is a sign of life of the later incarnation.
+        let successor = context.swim.shared().lock().successor_of(from);
+        if successor.is_none() {
+            self.verifications.handle_message(from);
+        }
         if let Message::Introduce { cluster, asks, member } = message {
             self.handle_introduce(from, cluster, member);
             if asks && self.cluster.is_connected(&from) {
@@ -59,10 +75,9 @@ impl Membership {
             return;
         }
         // Foca would tell an outdated process that it is down. The process would renew its identity and send the next
-        // packet, without end. Its packets are no sign of life of the later incarnation either.
-        let successor = context.swim.shared().lock().successor_of(from);
-        if let (Message::Swim(_), Some(successor)) = (&message, successor) {
-            if self.suspicions.may_notify(from, context.now) {
+        // packet, without end.
+        if let Some(successor) = successor {
+            if matches!(message, Message::Swim(_)) && self.suspicions.may_notify(from, context.now) {
                 context.notify_member(successor);
             }
             return;

@@ -67,8 +67,12 @@ impl Suspicions {
     }
 
     /// Handles any message of a member. If this node suspects the member, it notifies the member, so that the
-    /// member can refute the suspicion: it may have missed foca's news while it was unreachable.
+    /// member can refute the suspicion: it may have missed foca's news while it was unreachable. An outdated
+    /// process does not speak for the member.
     pub(super) fn handle_message(&mut self, node: NodeId, is_suspected: bool, context: &mut Context) {
+        if context.swim.shared().lock().successor_of(node).is_some() {
+            return;
+        }
         let Some(heard) = self.heard.get_mut(&node) else { return };
         heard.at = context.now;
         if is_suspected && self.may_notify(node, context.now) {

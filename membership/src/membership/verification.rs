@@ -50,7 +50,9 @@ pub(super) struct Verifications {
     claims: BTreeMap<NodeId, (SwimMember, Instant)>,
     /// The reported address of another process with this node's identity, and when this node searched for it.
     copy: Option<(SocketAddr, Instant)>,
-    /// The later incarnations of this node, at the same address, that peers have reported, with the time of
+    /// When this node first searched for such a process.
+    first_search: Option<Instant>,
+    /// The later incarnations of this node that peers have reported, with the time of
     /// each peer's last report.
     stale: BTreeMap<NodeId, (Incarnation, Instant)>,
 }
@@ -120,9 +122,9 @@ impl Verifications {
     }
 
     /// Handles a report that a later incarnation of this node exists. If that incarnation has another address, this
-    /// node dials the address, and stops only if the other process really exists. If the address is the same, this
-    /// process may run on an old copy of the data directory. Then this process stops if it has just started and most
-    /// peers report a later incarnation. `peers` counts the connected peers of this node's cluster.
+    /// node dials the address, and stops if the other process really exists. If the address is the same or no such process
+    /// answers, this process may run on an old copy of the data directory. Then this process stops if it has just started
+    /// and most peers report a later incarnation. `peers` counts the connected peers of this node's cluster.
     pub(super) fn handle_later_incarnation(
         &mut self,
         from: NodeId,
@@ -138,7 +140,9 @@ impl Verifications {
                 self.copy = Some((theirs.peer_address, now));
                 context.out.push(Effect::Dial { address: theirs.peer_address.to_string() });
             }
-            return;
+            if now - *self.first_search.get_or_insert(now) < CONNECT_TIME {
+                return;
+            }
         }
         if now - context.started > context.options.limits.young || !is_connected(&from) {
             return;

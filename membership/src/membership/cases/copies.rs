@@ -10,7 +10,7 @@ use crate::identity::Identity;
 use crate::message::{Member as SwimMember, Message};
 use crate::testing::info;
 use crate::testing::world::{address, millis};
-use crate::{Effect, Event, Fatal};
+use crate::{Effect, Event, Fatal, MemberState};
 
 cases! {
     a_second_process_with_the_same_identity_stops_after_a_while,
@@ -21,6 +21,8 @@ cases! {
     an_outdated_process_that_introduces_itself_learns_of_the_later_incarnation,
     gossip_does_not_help_an_outdated_process_to_displace_the_later_incarnation,
     a_packet_of_an_outdated_process_is_answered_only_with_the_later_incarnation,
+    an_outdated_process_does_not_keep_the_later_incarnation_alive,
+    an_outdated_process_stops_if_the_later_incarnation_at_another_address_is_gone,
 }
 
 /// Node 3 connects as a later incarnation, which is returned, and then as its first one.
@@ -132,4 +134,26 @@ fn a_packet_of_an_outdated_process_is_answered_only_with_the_later_incarnation(s
     let effects = bench.receive_packet(3, bench.identity(), foca::Message::Ping(1));
     assert_eq!(bench.seen(3).info, later);
     assert_eq!(sent(&effects), [(info(3).node_id, observation(SwimMember::alive(Identity::new(later))))]);
+}
+
+fn an_outdated_process_does_not_keep_the_later_incarnation_alive(seed: &Seed) {
+    let (mut bench, later) = with_outdated_peer(seed);
+    bench.receive(2, &observation(SwimMember::down(Identity::new(later))));
+    for _ in 0..10 {
+        bench.receive(3, &introduce(info(3)));
+        bench.advance(millis(100));
+    }
+    assert_eq!(bench.state(3), Some(MemberState::Down));
+}
+
+fn an_outdated_process_stops_if_the_later_incarnation_at_another_address_is_gone(seed: &Seed) {
+    let mut later = NodeInfo { peer_address: info(9).peer_address, ..info(1) };
+    later.incarnation.0 = 2;
+    let fatal = Effect::Fatal(Fatal::StaleIncarnation { ours: info(1).incarnation, seen: later.incarnation });
+    let report = observation(SwimMember::down(Identity::new(later)));
+    let mut bench = Bench::without_probes(seed, 2);
+    for (number, wait_ms, stops) in [(2, 0, false), (3, 2_900, false), (2, 200, false), (3, 0, true)] {
+        bench.advance(millis(wait_ms));
+        assert_eq!(bench.receive(number, &report).contains(&fatal), stops, "the report of node {number}");
+    }
 }

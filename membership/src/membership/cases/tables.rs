@@ -6,6 +6,7 @@ use gritmesh_runtime::{LossReason, Seed};
 
 use super::bench::{Bench, CLUSTER, hello, introduce, observation, packet_receivers, sent};
 use crate::identity::Identity;
+use crate::membership::messages::STRANGER_KEPT;
 use crate::message::{LISTED_MAX, Member as SwimMember, Message};
 use crate::testing::info;
 use crate::testing::world::millis;
@@ -120,10 +121,16 @@ fn an_oversized_broadcast_is_refused_and_an_old_one_ignored(seed: &Seed) {
 fn the_network_forgets_a_lost_peer_unless_it_is_a_member(seed: &Seed) {
     let mut bench = Bench::without_probes(seed, 1);
     bench.handle(Event::Connected(&hello(3, None)));
-    // The last loss is a failed attempt to connect.
-    for (number, is_removed) in [(2, false), (3, true), (3, false)] {
+    // A new connection replaces the first one of node 3. Its last loss is a failed attempt to connect.
+    for (number, is_replaced, is_removed) in
+        [(2, false, false), (3, true, false), (3, false, true), (3, false, false)]
+    {
         let peer = info(number).node_id;
-        let effects = bench.handle(Event::Lost { peer, reason: LossReason::Reset });
+        let mut effects = bench.handle(Event::Lost { peer, reason: LossReason::Reset });
+        if is_replaced {
+            bench.handle(Event::Connected(&hello(number, None)));
+        }
+        effects.extend(bench.advance(STRANGER_KEPT));
         assert_eq!(effects.contains(&Effect::RemovePeer(peer)), is_removed, "node {number}");
     }
 }
