@@ -17,6 +17,9 @@ use crate::engine::effect::{BulkTask, Effect, Effects, Outbound, Run, StreamId};
 use crate::watcher::Mark;
 use crate::wire::Bulk;
 
+/// A pause of this length ends a series of failed reads. A failed transfer is repeated after about a minute.
+const FAILED_READS_GAP: Duration = Duration::from_mins(10);
+
 /// Snapshots of a shard that followers can fetch.
 pub(crate) struct Snapshots {
     shard: ShardId,
@@ -29,8 +32,8 @@ pub(crate) struct Snapshots {
     objects_damaged: bool,
     /// The last term in which a follower needed a snapshot before this leader had committed an entry, and since when.
     needed_early: Option<(u64, Instant)>,
-    /// When the disk first failed to read a chunk for this leader.
-    first_failed_read: Option<Instant>,
+    /// The first and the last time in a series of failures of the disk to read a chunk for this leader.
+    failed_reads: Option<(Instant, Instant)>,
 }
 
 /// A snapshot of the disk for a follower.
@@ -102,7 +105,7 @@ impl Snapshots {
             unsent: BTreeMap::new(),
             objects_damaged: false,
             needed_early: None,
-            first_failed_read: None,
+            failed_reads: None,
         }
     }
 
@@ -258,14 +261,17 @@ impl Snapshots {
         std::mem::take(&mut self.views).into_keys()
     }
 
-    /// Records that the disk has failed to read a chunk. Returns the time since the first such failure.
+    /// Records that the disk has failed to read a chunk. Returns how long the series of such failures has lasted.
     pub(super) fn handle_failed_read(&mut self, now: Instant) -> Duration {
-        now.saturating_since(*self.first_failed_read.get_or_insert(now))
+        let series = self.failed_reads.filter(|(_, last)| now.saturating_since(*last) < FAILED_READS_GAP);
+        let first = series.map_or(now, |(first, _)| first);
+        self.failed_reads = Some((first, now));
+        now.saturating_since(first)
     }
 
     /// Drops all snapshots, because this node begins or ceases to lead.
     pub(super) fn clear(&mut self) {
-        self.first_failed_read = None;
+        self.failed_reads = None;
         self.views.clear();
         self.senders.clear();
         self.unsent.clear();
@@ -340,6 +346,13 @@ mod tests {
     use super::*;
     use crate::engine::context::world::shared_with;
     use crate::limits::NodeLimits;
+
+    #[test]
+    fn a_long_pause_ends_a_series_of_failed_reads() {
+        let mut snapshots = Snapshots::new(ShardId(0));
+        let fail = |minute| snapshots.handle_failed_read(Instant::ZERO + Duration::from_mins(minute));
+        assert_eq!([1, 2, 11, 21, 22].map(fail), [0, 1, 10, 0, 1].map(Duration::from_mins));
+    }
 
     #[test]
     fn a_stream_gives_way_only_if_its_follower_no_longer_needs_a_snapshot() {
