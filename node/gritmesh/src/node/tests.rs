@@ -131,6 +131,17 @@ async fn a_disk_that_hangs_does_not_block_the_shutdown() {
     node.inner.close_disk(tokio::time::Instant::now() + Duration::from_millis(50)).await;
     drop(node);
     release.send(()).expect("the node has ended while its disk still hung");
+    // The database aborts the process if it still closes while the test ends.
+    let mut check = interval(Duration::from_millis(10));
+    let next = async {
+        loop {
+            check.tick().await;
+            if let Ok(node) = builder(&data).start().await {
+                return node;
+            }
+        }
+    };
+    timeout(PATIENCE, next).await.expect("the disk is closed when it no longer hangs").shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
