@@ -253,6 +253,9 @@ limits! {
         /// The maximum number of times that a follower repeats an unanswered request. Then it cancels the
         /// transfer, and the leader must offer a new snapshot.
         asks: u32 = 5, small ["1"];
+        /// A pause of this length ends a series of failed reads of a leader's disk. A failed transfer is repeated after
+        /// about a minute.
+        failures_apart: Duration = Duration::from_mins(10), small ["5s"];
         /// Received objects and rows of a snapshot are collected until they have this many bytes, and then written to
         /// the disk together. The size is large enough that the cost of file syncs is negligible.
         load_bytes: usize = 8 << 20, small ["1000"];

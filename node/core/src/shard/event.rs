@@ -179,9 +179,10 @@ fn begin_stream(
 /// The error proves no damage, and may have the same passing cause on all nodes, so this replica stays. A follower that
 /// already votes gains nothing: only a learner keeps the next leader from handing the shard straight back.
 fn handle_unreadable_chunk(shard: &mut Shard, to: NodeId, context: &mut Context<'_>) {
-    let (me, patience) = (context.shared.options.me, context.shared.options.limits.engine.hand_over);
+    let (me, limits) = (context.shared.options.me, &context.shared.options.limits);
+    let (patience, gap) = (limits.engine.hand_over, limits.pulls.failures_apart);
     let votes = |node| shard.config.voters().any(|voter| voter.node == node);
-    if votes(to) || shard.snapshots.handle_failed_read(context.now) < patience {
+    if votes(to) || shard.snapshots.handle_failed_read(context.now, gap) < patience {
         return;
     }
     let followers = shard.replica.status().followers.into_iter();

@@ -17,9 +17,6 @@ use crate::engine::effect::{BulkTask, Effect, Effects, Outbound, Run, StreamId};
 use crate::watcher::Mark;
 use crate::wire::Bulk;
 
-/// A pause of this length ends a series of failed reads. A failed transfer is repeated after about a minute.
-const FAILED_READS_GAP: Duration = Duration::from_mins(10);
-
 /// Snapshots of a shard that followers can fetch.
 pub(crate) struct Snapshots {
     shard: ShardId,
@@ -262,8 +259,9 @@ impl Snapshots {
     }
 
     /// Records that the disk has failed to read a chunk. Returns how long the series of such failures has lasted.
-    pub(super) fn handle_failed_read(&mut self, now: Instant) -> Duration {
-        let series = self.failed_reads.filter(|(_, last)| now.saturating_since(*last) < FAILED_READS_GAP);
+    /// A pause of `gap` ends a series.
+    pub(super) fn handle_failed_read(&mut self, now: Instant, gap: Duration) -> Duration {
+        let series = self.failed_reads.filter(|(_, last)| now.saturating_since(*last) < gap);
         let first = series.map_or(now, |(first, _)| first);
         self.failed_reads = Some((first, now));
         now.saturating_since(first)
@@ -350,7 +348,8 @@ mod tests {
     #[test]
     fn a_long_pause_ends_a_series_of_failed_reads() {
         let mut snapshots = Snapshots::new(ShardId(0));
-        let fail = |minute| snapshots.handle_failed_read(Instant::ZERO + Duration::from_mins(minute));
+        let gap = Duration::from_mins(10);
+        let fail = |minute| snapshots.handle_failed_read(Instant::ZERO + Duration::from_mins(minute), gap);
         assert_eq!([1, 2, 11, 21, 22].map(fail), [0, 1, 10, 0, 1].map(Duration::from_mins));
     }
 

@@ -81,8 +81,8 @@ pub(super) const CONSTANTS: &[Constants] = &[
         ],
     },
     Constants {
-        reason: "it follows from the processor, and chooses between two ways to compute the same hash",
-        names: &[("store/src/id.rs", "PARALLEL_BYTES_MIN")],
+        reason: "it follows from the processor, and chooses between two ways to compute the same result",
+        names: &[("store/src/id.rs", "PARALLEL_BYTES_MIN"), ("store/src/pack.rs", "SEARCH_BYTES_MIN")],
     },
     Constants {
         reason: "it limits how much one report of a peer changes a node's view: with different values, nodes would not agree",
@@ -257,6 +257,7 @@ pub(super) const CONSTANTS: &[Constants] = &[
             ("membership/src/membership/suspicion.rs", "NOTIFY_PAUSE"),
             ("membership/src/membership/news.rs", "PAUSE"),
             ("membership/src/membership/members.rs", "LEAVER_STAYS"),
+            ("membership/src/membership/messages.rs", "STRANGER_KEPT"),
             ("membership/src/membership/sync.rs", "PULL_RETRY"),
             ("membership/src/membership/sync.rs", "SETTLING"),
             ("membership/src/membership/members/type_lists.rs", "RETRY"),
