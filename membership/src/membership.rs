@@ -126,7 +126,7 @@ impl Membership {
     /// Active members that do not answer this node directly. Each has a list of members through which this
     /// node can reach it.
     pub fn detours(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
-        self.detours.all()
+        self.detours.all(|relay| self.members.has_weight(relay))
     }
 
     /// The cluster that this node belongs to, once its id is on disk.

@@ -106,10 +106,11 @@ impl Detours {
     }
 
     /// Removes members and relays that are no longer active, if the view has changed. Returns whether a
-    /// detour has changed.
+    /// detour may have changed.
     pub(super) fn handle_view(&mut self, version: u64, is_active: impl Fn(&NodeId) -> bool) -> bool {
         let is_new = std::mem::replace(&mut self.version, version) != version;
-        is_new && self.retain(is_active)
+        // A relay may also have begun to stop.
+        is_new && (self.retain(is_active) || self.members.values().any(|reach| reach.is_detour))
     }
 
     fn retain(&mut self, is_active: impl Fn(&NodeId) -> bool) -> bool {
@@ -124,10 +125,15 @@ impl Detours {
         changed
     }
 
-    /// The members to which there is a detour, with their relays.
-    pub(super) fn all(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
+    /// The members to which there is a detour, with their relays. A relay that `stays` rejects counts only if there is
+    /// no other: it may end before this node learns of its departure, and the outcome of its last calls is then unknown.
+    pub(super) fn all(&self, stays: impl Fn(&NodeId) -> bool) -> BTreeMap<NodeId, Vec<NodeId>> {
+        let best = |relays: &[NodeId]| match relays.iter().any(&stays) {
+            true => relays.iter().copied().filter(&stays).collect(),
+            false => relays.to_vec(),
+        };
         let detours = self.members.iter().filter(|(_, reach)| reach.is_detour && !reach.relays.is_empty());
-        detours.map(|(member, reach)| (*member, reach.relays.clone())).collect()
+        detours.map(|(member, reach)| (*member, best(&reach.relays))).collect()
     }
 }
 
@@ -155,13 +161,13 @@ mod tests {
         assert_eq!(detours.handle_forwarded_answer(at(1_800), A, B), (false, true));
         assert_eq!(detours.handle_forwarded_answer(at(1_801), A, C), (false, false), "the same probe");
         assert!(!detours.is_missing(at(2_399), A));
-        assert!(detours.all().is_empty());
+        assert!(detours.all(|_| true).is_empty());
         assert!(detours.is_missing(at(2_400), A));
-        assert_eq!(detours.all(), [(A, vec![C, B])].into());
+        assert_eq!(detours.all(|_| true), [(A, vec![C, B])].into());
         assert!(!detours.is_missing(at(2_401), A), "nothing new");
         assert_eq!(detours.handle_forwarded_answer(at(2_500), A, B), (false, false), "nothing new");
         assert!(detours.handle_direct_answer(at(2_600), A));
-        assert!(detours.all().is_empty());
+        assert!(detours.all(|_| true).is_empty());
         assert_eq!(detours.handle_forwarded_answer(at(2_700), A, B), (false, false), "the same probe");
         assert_eq!(detours.handle_forwarded_answer(at(2_800), A, B), (false, true));
     }
@@ -183,7 +189,7 @@ mod tests {
         // The check for an earlier probe does not apply to the latest probe.
         detours.handle_forwarded_answer(at(30_000), A, B);
         assert!(!detours.is_missing(at(30_500), A));
-        assert!(detours.all().is_empty());
+        assert!(detours.all(|_| true).is_empty());
     }
 
     #[test]
@@ -192,11 +198,11 @@ mod tests {
         detours.handle_forwarded_answer(at(3_000), A, B);
         detours.handle_forwarded_answer(at(3_200), A, C);
         assert!(detours.is_missing(at(3_600), A));
-        assert_eq!(detours.all(), [(A, vec![C, B])].into());
+        assert_eq!(detours.all(|_| true), [(A, vec![C, B])].into());
         assert!(detours.retain(|member| *member != C));
-        assert_eq!(detours.all(), [(A, vec![B])].into());
+        assert_eq!(detours.all(|_| true), [(A, vec![B])].into());
         assert!(detours.retain(|member| *member == A), "the last relay is gone");
-        assert!(detours.all().is_empty());
+        assert!(detours.all(|_| true).is_empty());
         assert!(detours.retain(|_| false));
         assert!(detours.members.is_empty() && !detours.is_missing(at(9_000), A));
     }

@@ -69,6 +69,11 @@ impl Members {
         self.view.members.get(node).is_some_and(|member| member.state.is_active())
     }
 
+    /// Whether a member takes shards. One that stops or drains does not.
+    pub(super) fn has_weight(&self, node: &NodeId) -> bool {
+        self.view.members.get(node).is_some_and(|member| member.info.weight > 0)
+    }
+
     pub(super) fn is_suspected(&self, node: &NodeId) -> bool {
         self.view.members.get(node).is_some_and(|member| member.state == MemberState::Unreachable)
     }

@@ -1,9 +1,9 @@
 //! Cases of which members become the relays of a detour.
 
 use foca::State;
-use gritmesh_runtime::{LossReason, Seed};
+use gritmesh_runtime::{LossReason, NodeInfo, Seed};
 
-use super::bench::{Bench, CLUSTER, hello};
+use super::bench::{Bench, CLUSTER, hello, observation};
 use crate::identity::Identity;
 use crate::message::{Member as SwimMember, Message};
 use crate::testing::info;
@@ -12,6 +12,7 @@ use crate::{Event, MemberState};
 
 cases! {
     a_member_that_is_down_does_not_become_a_relay,
+    a_member_that_stops_is_a_relay_only_if_there_is_no_other,
 }
 
 /// A member that was declared down may still run, and forward an answer before it learns of its death.
@@ -27,4 +28,19 @@ fn a_member_that_is_down_does_not_become_a_relay(seed: &Seed) {
     bench.receive_packet(2, bench.identity(), forwarded());
     assert_eq!(bench.state(2), Some(MemberState::Down));
     assert_eq!(bench.machine.detours(), [(info(3).node_id, vec![info(4).node_id])].into());
+}
+
+fn a_member_that_stops_is_a_relay_only_if_there_is_no_other(seed: &Seed) {
+    let mut bench = Bench::member(seed, 3);
+    for relay in [2, 4] {
+        let forwarded = foca::Message::ForwardedAck { origin: Identity::new(info(3)), probe_number: 1 };
+        bench.receive_packet(relay, bench.identity(), forwarded);
+    }
+    bench.advance(millis(600));
+    for (stopping, relays) in [(4, &[2][..]), (2, &[4, 2])] {
+        let stops = Identity::new(info(stopping)).changed(NodeInfo { weight: 0, ..info(stopping) });
+        bench.receive(stopping, &observation(SwimMember::alive(stops.expect("it has renewals left"))));
+        let relays = relays.iter().map(|relay| info(*relay).node_id).collect();
+        assert_eq!(bench.machine.detours(), [(info(3).node_id, relays)].into());
+    }
 }
