@@ -33,7 +33,6 @@ mod deployed_types;
 mod disk_usage;
 mod failing_actors;
 mod full_disks;
-#[cfg(test)]
 mod kept_builds;
 mod kept_letters;
 mod large_catalog;
@@ -98,6 +97,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("disk-usage", disk_usage::play),
     drill("failing-actors", failing_actors::play),
     drill("full-disks", full_disks::play),
+    drill("kept-builds", kept_builds::play),
     drill("kept-letters", kept_letters::play),
     drill("large-catalog", large_catalog::play),
     drill("letter-times", letter_times::play),

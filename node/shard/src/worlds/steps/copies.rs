@@ -87,7 +87,7 @@ fn check_damaged_leader(rng: &mut Rng, intact: &MemoryDisk) -> Checked {
     let (leader, mut replica) = (intact.copy(), Replica::new());
     let is_lost = is_object && is_pack(&key) && rng.chance(0.5);
     leader.apply(&[if is_lost { Change::delete(table, key) } else { Change::put(table, key, row) }]);
-    if is_object && !is_lost {
+    if is_object {
         check_verification(&leader, 99 * (at as u64 % 2))?;
     }
     let is_refused = transfer(rng, &leader, ALL, &mut replica).is_err();
