@@ -382,6 +382,11 @@ mod tests {
     }
 
     #[test]
+    fn all_seed_nodes_crash_silently_while_a_node_joins() {
+        super::play(8_032_276_224_041_553_140);
+    }
+
+    #[test]
     fn a_list_arrives_late_in_the_calm() {
         super::play(8_602_035_762_036_812_889);
     }

@@ -70,6 +70,8 @@ pub(crate) struct Node {
     hello: Option<Hello>,
     addresses: BTreeMap<NodeId, String>,
     links: BTreeSet<NodeId>,
+    /// Peers whose machines have crashed without a reset, so that this node still takes the connection for open.
+    half_open: BTreeSet<NodeId>,
     asleep_until: Option<Instant>,
     ticking: Option<Instant>,
     /// When the node's last disk write completes.
@@ -164,6 +166,7 @@ impl World {
             hello: None,
             addresses: BTreeMap::new(),
             links: BTreeSet::new(),
+            half_open: BTreeSet::new(),
             asleep_until: None,
             ticking: None,
             written: Instant::ZERO,
@@ -201,8 +204,11 @@ impl World {
             return self.deliver(to, from, WorldEvent::DialFailed { address });
         }
         assert_eq!(admitted, Ok(()), "{} dials {}", theirs.info.name, ours.info.name);
-        self.nodes.get_mut(&from).expect("the node exists").links.insert(to);
-        self.nodes.get_mut(&to).expect("the node exists").links.insert(from);
+        for (id, peer) in [(from, to), (to, from)] {
+            let node = self.nodes.get_mut(&id).expect("the node exists");
+            node.links.insert(peer);
+            node.half_open.remove(&peer);
+        }
         self.deliver(to, from, WorldEvent::Connected(Box::new(ours)));
         self.handle(to, Event::Connected(&theirs));
     }
@@ -278,8 +284,11 @@ impl World {
         let linked = node.links.contains(&to);
         let known = node.running && (linked || node.addresses.contains_key(&to));
         let opens = linked || !self.is_cut(to, id) && self.nodes.contains_key(&to);
-        if !known || !opens || self.is_cut(id, to) {
+        if !opens || self.is_cut(id, to) {
             return;
+        }
+        if !known {
+            return self.reset_half_open(id, to);
         }
         if !linked {
             let address = self.nodes[&id].addresses[&to].clone();

@@ -15,10 +15,21 @@ impl World {
         node.running = false;
         let links = std::mem::take(&mut node.links);
         for peer in links {
-            self.nodes.get_mut(&peer).expect("the node exists").links.remove(&id);
-            if !silently {
+            let survivor = self.nodes.get_mut(&peer).expect("the node exists");
+            survivor.links.remove(&id);
+            if silently {
+                survivor.half_open.insert(id);
+            } else {
                 self.deliver(id, peer, WorldEvent::Lost { peer: id, reason: LossReason::Reset });
             }
+        }
+    }
+
+    /// A machine that has started again answers data of an old connection with a reset.
+    pub(super) fn reset_half_open(&mut self, id: NodeId, peer: NodeId) {
+        let has_restarted = self.nodes[&peer].running;
+        if has_restarted && self.nodes.get_mut(&id).expect("the node exists").half_open.remove(&peer) {
+            self.deliver(peer, id, WorldEvent::Lost { peer, reason: LossReason::Reset });
         }
     }
 
