@@ -64,6 +64,26 @@ pub(crate) fn root() -> PathBuf {
     root.canonicalize().expect("the repository exists")
 }
 
+/// The names of the bugs of a blind trial.
+///
+/// # Errors
+/// If the trial has no readable file.
+pub(crate) fn names_of_trial(trial: u64) -> Result<BTreeSet<String>> {
+    let file = BugFile::read(&folder().join(format!("blind_{trial}.toml")))?;
+    Ok(file.bug.into_iter().map(|bug| bug.name).collect())
+}
+
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("bugs")
+}
+
+impl BugFile {
+    fn read(path: &Path) -> Result<Self> {
+        let text = fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?;
+        toml::from_str(&text).with_context(|| path.display().to_string())
+    }
+}
+
 impl Bug {
     /// Whether [`rules`](crate::rules) generated the bug.
     pub(crate) fn is_by_rule(&self) -> bool {
@@ -80,13 +100,10 @@ impl Bug {
     /// # Errors
     /// If any bugs do not match the current code. The error lists all of them.
     pub(crate) fn all() -> Result<Vec<Self>> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("bugs");
+        let folder = folder();
         let mut written = Vec::new();
         for entry in fs::read_dir(&folder).with_context(|| format!("{} cannot be read", folder.display()))? {
-            let path = entry?.path();
-            let text = fs::read_to_string(&path)?;
-            let file: BugFile = toml::from_str(&text).with_context(|| path.display().to_string())?;
-            written.extend(file.bug);
+            written.extend(BugFile::read(&entry?.path())?.bug);
         }
         written.sort_by(|a, b| a.name.cmp(&b.name));
         let names: BTreeSet<&str> = written.iter().map(|bug| bug.name.as_str()).collect();

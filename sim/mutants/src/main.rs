@@ -19,6 +19,7 @@ mod check;
 mod copy;
 mod edit;
 mod journal;
+mod lot;
 mod part;
 mod process;
 mod programs;
@@ -52,7 +53,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(20);
 /// Plants bugs in a copy of the code and reports which tests find them
 #[derive(Debug, Parser)]
 #[command(
-    after_help = "Examples:\n  mutants                        all bugs; this takes long\n  mutants --bug lease_counts_learners --keep\n  mutants --report docs/mutants.md\n  mutants --quick-build --only-simulator --minutes 30 --keep\n  mutants --changes 50 --minutes 60 --seeds 30"
+    after_help = "Examples:\n  mutants                        all bugs; this takes long\n  mutants --bug lease_counts_learners --keep\n  mutants --report docs/mutants.md\n  mutants --quick-build --only-simulator --minutes 30 --keep\n  mutants --changes 50 --minutes 60 --seeds 30\n  mutants --draw 300 --trial 21  the functions for a blind trial\n  mutants --trial 20             only the bugs of that trial"
 )]
 struct Arguments {
     /// Only this bug; can be repeated
@@ -61,6 +62,12 @@ struct Arguments {
     /// Only bugs of this kind; can be repeated
     #[arg(long = "kind", value_name = "KIND")]
     kinds: Vec<String>,
+    /// Only the bugs of this blind trial
+    #[arg(long, value_name = "NUMBER", conflicts_with = "changes")]
+    trial: Option<u64>,
+    /// Print this many functions, drawn by lot, in which the author of a new trial plants bugs
+    #[arg(long, value_name = "COUNT", requires = "trial")]
+    draw: Option<usize>,
     /// Instead of the bugs of the folder, try this many generated changes in each package of the machines
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     changes: Option<u64>,
@@ -92,6 +99,10 @@ struct Arguments {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    if let (Some(trial), Some(count)) = (arguments.trial, arguments.draw) {
+        let drawn = lot::draw(trial, count)?;
+        return Ok(drawn.iter().try_for_each(|function| writeln!(io::stdout(), "{function}"))?);
+    }
     let ends = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
     let mut all = match arguments.changes {
         Some(count) => sample::sample(usize::try_from(count)?)?,
@@ -201,9 +212,11 @@ impl Arguments {
         if let Some(name) = self.bugs.iter().find(|name| all.iter().all(|bug| bug.name != **name)) {
             bail!("there is no bug with the name {name}; --list shows all names");
         }
+        let of_trial = self.trial.map(bug::names_of_trial).transpose()?;
         let is_asked_for = |bug: &&Bug| {
             (self.bugs.is_empty() || self.bugs.contains(&bug.name))
                 && (self.kinds.is_empty() || self.kinds.contains(&bug.kind))
+                && of_trial.as_ref().is_none_or(|names| names.contains(&bug.name))
         };
         Ok(all.iter().filter(is_asked_for).collect())
     }

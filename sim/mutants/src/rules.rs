@@ -201,7 +201,7 @@ fn has_let(expression: &Expr) -> bool {
     }
 }
 
-fn is_for_tests(attributes: &[Attribute]) -> bool {
+pub(crate) fn is_for_tests(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let of = attribute.path();
         of.is_ident("test")

@@ -16,7 +16,20 @@ use crate::rules;
 pub(crate) const FOLDERS: [&str; 4] = ["membership/", "sharding/", "store/", "node/shard/"];
 
 /// Path fragments that identify test code, including the test environments that only tests and the simulator use.
-const FOR_TESTS: [&str; 6] = ["tests.rs", "/tests/", "/testing/", "world", "scenario", "measure.rs"];
+const FOR_TESTS: [&str; 12] = [
+    "tests.rs",
+    "/tests/",
+    "/testing",
+    "/cases",
+    "world",
+    "scenario",
+    "measure.rs",
+    "interleavings",
+    "golden.rs",
+    "leftovers.rs",
+    "/lies.rs",
+    "sabotage.rs",
+];
 
 /// Generated changes that are known to be harmless, so no test needs to find them.
 #[derive(Debug, Deserialize)]
@@ -34,13 +47,18 @@ struct HarmlessChange {
     why: String,
 }
 
+/// Whether a file is Rust code of one of these packages, and no test code.
+pub(crate) fn is_source_in(file: &str, folders: &[&str]) -> bool {
+    let is_inside = folders.iter().any(|folder| file.starts_with(&format!("{folder}src/")));
+    is_inside && file.ends_with(".rs") && !FOR_TESTS.iter().any(|part| file.contains(part))
+}
+
 /// Returns all generated changes, in a random order that stays the same when other changes are added or
 /// removed.
 fn all() -> Result<Vec<Bug>> {
     let mut changes = Vec::new();
     for file in tracked()? {
-        let is_machine = FOLDERS.iter().any(|folder| file.starts_with(&format!("{folder}src/")));
-        if is_machine && file.ends_with(".rs") && !FOR_TESTS.iter().any(|part| file.contains(part)) {
+        if is_source_in(&file, &FOLDERS) {
             changes.extend(rules::changes(&file, &fs::read_to_string(root().join(&file))?)?);
         }
     }
