@@ -218,6 +218,11 @@ impl Placement {
         is_newcomer || staying < planned.to.len()
     }
 
+    /// Whether this node starts copies of shards only at intervals, because it [is busy](Event::Busy).
+    pub const fn paces_copies(&self) -> bool {
+        self.moves.paces_copies()
+    }
+
     /// The shards that have not reached their targets, in the order of their ranges. Empty while this node is
     /// not a member.
     pub fn moves(&self) -> impl Iterator<Item = Move> + '_ {

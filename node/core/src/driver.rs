@@ -174,6 +174,12 @@ impl<M: Machine> Driver<M> {
         look(&self.machine.lock().machine)
     }
 
+    /// The due time of the earliest timer that the driver counts on.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.inbox.lock().armed.last().copied()
+    }
+
     /// The number of events in the inbox.
     pub(crate) fn waiting(&self) -> usize {
         self.inbox.lock().events.len()

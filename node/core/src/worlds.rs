@@ -15,7 +15,9 @@ pub use crate::engine::write_behind::world::play as play_write_behind;
 pub use crate::node::builds::world::play as play_other_builds;
 pub use crate::node::copies::world::play as play_copies;
 pub use crate::node::deployments::world::play as play_deployed_builds;
-pub use crate::node::operator_world::{play as play_operator_parts, with_member_down, with_older_member};
+pub use crate::node::operator_world::{
+    paces_copies, play as play_operator_parts, timer_overdue_by, with_member_down, with_older_member,
+};
 pub use crate::node::paused_types::world::play as play_type_pauses;
 pub use crate::node::scrubber::world::play as play_scrub_progress;
 pub use crate::objects::catalog::world::play as play_catalog;

@@ -228,6 +228,10 @@ impl Moves {
         self.next_copy = is_busy.then(|| self.next_copy.unwrap_or(now));
     }
 
+    pub(super) const fn paces_copies(&self) -> bool {
+        self.next_copy.is_some()
+    }
+
     /// Records that a shard has a learner for which this node has requested no move.
     pub(super) fn handle_learner(&mut self, shard: ShardId) {
         self.begun.insert(shard);

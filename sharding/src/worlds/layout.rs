@@ -33,6 +33,8 @@ pub fn play(seed: u64) {
     tables(rng);
     ranges(rng);
     unmet_quotas(rng);
+    (0..3).for_each(|_| loads_in_zones(rng));
+    points(rng);
 }
 
 fn some_node(rng: &mut Rng) -> NodeId {
@@ -118,6 +120,34 @@ fn loads(rng: &mut Rng) {
         let moved = proposal.iter().map(|(shard, now)| now.iter().filter(|it| is_moved(shard, it)).count());
         let moved: usize = moved.sum();
         assert!(2 * moved <= 32 * replication, "{moved} replicas move between {} old members", equal.len());
+    }
+}
+
+/// With one replica in each zone, the loads within a zone follow the weights, however heavy the other zones are.
+fn loads_in_zones(rng: &mut Rng) {
+    // Many of the shares are whole numbers, which leave no room for rounding.
+    let (members, shards) = (some_members(rng, &[1, 2, 3, 6], &["a", "b", "c"]), pick(rng, &[12, 20, 30]));
+    let zones: BTreeSet<&str> = members.iter().map(|it| it.zone.as_str()).collect();
+    let proposal = propose(shards, &members, zones.len());
+    for member in &members {
+        let neighbours = members.iter().filter(|it| it.zone == member.zone);
+        let total: usize = neighbours.map(|it| usize::from(it.weight)).sum();
+        let share = shards as usize * usize::from(member.weight);
+        let load = proposal.values().filter(|voters| voters.contains(&member.node)).count();
+        let is_fair = (share / total..=share.div_ceil(total)).contains(&load);
+        assert!(is_fair, "{load} of {shards} shards on {member:?} of {members:?}");
+    }
+}
+
+/// The points of the members follow their weights up to rounding, also if heavy members make the ring scale down.
+fn points(rng: &mut Rng) {
+    let ring = Ring::coarse(some_members(rng, &[1, 2, 3, 5, 7, 9, 100], &[""]));
+    let mut counts = vec![0_usize; ring.members().len()];
+    ring.walk(Token(0)).for_each(|(_, member)| counts[member] += 1);
+    let weights: Vec<usize> = ring.members().iter().map(|it| usize::from(it.weight)).collect();
+    for (count, weight) in counts.iter().zip(&weights) {
+        let error = (count * weights[0]).abs_diff(counts[0] * weight);
+        assert!(error <= weights[0] + weight, "{counts:?} points for the weights {weights:?}");
     }
 }
 

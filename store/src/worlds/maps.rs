@@ -178,6 +178,11 @@ impl World {
                 found.iter().map(|(key, value)| (key, value)).eq(expected.take(count)),
                 "a range is wrong"
             );
+            for (key, value) in &found {
+                if let Value::Bytes(bytes) = value {
+                    assert!(map.get_bytes(key) == Ok(Some(bytes.clone())), "the bytes of a short value");
+                }
+            }
             if let Some(Value::Blob(id)) = self.model.get(&from) {
                 let bytes = map.get_bytes(&from).expect("a long value can be read");
                 assert_eq!(bytes.map(|bytes| blob_of(&bytes).0), Some(*id), "the bytes of a long value");

@@ -3,7 +3,7 @@
 //! **Problem.** Whole nodes seldom show the order in which a driver works, but crashes are safe only in that order.
 //!
 //! **Design.** Each event causes a write, an effect and a handler. The machines and their performer share one record,
-//! against which each of their calls is checked.
+//! against which each of their calls is checked. In some runs effects take time, so that turns end with events left.
 //!
 //! **Deliberately absent.** Threads. The tests named `interleavings` have them.
 
@@ -42,6 +42,10 @@ struct Record {
     is_performing: bool,
     /// How many more events may be posted before the drivers have to come to an end.
     budget: usize,
+    /// The time that an effect takes.
+    effect_takes: Duration,
+    /// The probability that an event sets a deadline. The timers of frequent deadlines would hide a missing one.
+    deadline_chance: f64,
 }
 
 struct Numbered {
@@ -68,7 +72,7 @@ impl Machine for Numbered {
         own.handled += 1;
         assert!(own.handled - own.flushed <= record.limits.batch_events, "a batch is too long");
         assert!(own.deferred < record.limits.deferred, "a batch begins while too many handlers wait");
-        if record.rng.chance(0.3) {
+        if record.rng.chance(record.deadline_chance) {
             own.deadline = Some(now + Duration::from_millis(pick(&mut record.rng, &[0, 1, 5, 5, 100])));
         }
         out.push((self.id, number));
@@ -171,6 +175,8 @@ impl Perform<Numbered> for Stage {
         own.performed += 1;
         own.deferred += 1;
         record.is_performing = true;
+        let takes = record.effect_takes;
+        record.now += takes;
         drop(record);
         deferred.push(id);
         self.post();
@@ -187,7 +193,19 @@ pub fn play(seed: u64) {
     let limits =
         DriverLimits { batch_events: pick(&mut rng, &[1, 3, 100]), deferred: pick(&mut rng, &[1, 4, 100]) };
     let (now, machines) = (Instant::ZERO, [Progress::default(); 2]);
-    let record = Record { rng, now, limits, machines, timers: Vec::new(), is_performing: false, budget: 0 };
+    let effect_takes = Duration::from_millis(pick(&mut rng, &[0, 0, 3, 11]));
+    let deadline_chance = pick(&mut rng, &[0.02, 0.3]);
+    let record = Record {
+        rng,
+        now,
+        limits,
+        machines,
+        timers: Vec::new(),
+        is_performing: false,
+        budget: 0,
+        effect_takes,
+        deadline_chance,
+    };
     let record = Arc::new(Mutex::new(record));
     let driver = |id: usize| Driver::new(Numbered { id, record: Arc::clone(&record) }, id, limits);
     let stage = Arc::new_cyclic(|me| Stage {
@@ -200,6 +218,9 @@ pub fn play(seed: u64) {
         match timer {
             Some((due, id)) => stage.drivers[id].tick(&stage, due),
             None => stage.post(),
+        }
+        while let Some((due, id)) = timer_for_work_left(&record) {
+            stage.drivers[id].tick(&stage, due);
         }
         let record = record.lock();
         for (id, machine) in record.machines.iter().enumerate() {
@@ -217,4 +238,12 @@ fn next_timer(record: &mut Record) -> Option<(Instant, usize)> {
     let timer = (!record.timers.is_empty() && record.rng.chance(0.4)).then(|| record.timers.remove(0))?;
     record.now = record.now.max(timer.0);
     Some(timer)
+}
+
+/// Takes a timer that is due for a machine with work left. Such work must wait neither for an event nor for the time.
+fn timer_for_work_left(record: &Mutex<Record>) -> Option<(Instant, usize)> {
+    let mut record = record.lock();
+    let has_work = |id: usize| record.machines[id].run < record.machines[id].posted;
+    let at = record.timers.iter().position(|(due, id)| *due <= record.now && has_work(*id))?;
+    Some(record.timers.remove(at))
 }

@@ -206,6 +206,13 @@ impl Machines {
         self.engines[engine_of_shard(shard, self.engines.len())].peek(look)
     }
 
+    /// The due time of the earliest timer that any machine counts on.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        let engines = self.engines.iter().map(Driver::next_timer);
+        engines.chain([self.control.next_timer(), self.objects.next_timer()]).flatten().min()
+    }
+
     /// Shards whose replica on this node is damaged.
     pub(super) fn damaged_replicas(&self) -> BTreeSet<ShardId> {
         self.peek_engines(|engine| engine.quarantined().collect::<Vec<_>>()).flatten().collect()

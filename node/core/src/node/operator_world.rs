@@ -55,6 +55,17 @@ pub fn with_member_down<T>(node: &Node, down: NodeId, check: impl FnOnce() -> T)
     with_changed_member(node, down, |member| member.state = MemberState::Down, check)
 }
 
+/// Whether the placement of a node starts copies of shards only at intervals.
+pub fn paces_copies(node: &Node) -> bool {
+    node.machines.peek_control(|control| control.placement().paces_copies())
+}
+
+/// For how long a machine has been waiting for a timer that is due. Until it fires, later deadlines get no timer.
+pub fn timer_overdue_by(node: &Node) -> Duration {
+    let now = node.environment.clock.now();
+    node.machines.next_timer().map_or(Duration::ZERO, |due| now.saturating_since(due))
+}
+
 fn with_changed_member<T>(node: &Node, id: NodeId, change: fn(&mut Member), check: impl FnOnce() -> T) -> T {
     let real: Arc<View> = Arc::clone(&node.cluster.members());
     let mut forged = View::clone(&real);

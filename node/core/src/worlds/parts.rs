@@ -22,10 +22,12 @@ use crate::options::{ENGINES_MAX, NodeOptions, engines_for};
 use crate::outages::world::check_outages;
 use crate::records;
 use crate::shard::audit::leader_world::{
-    check_installation, check_kept_snapshots, check_moves, check_sent_chunks,
+    check_abandoned_streams, check_installation, check_kept_snapshots, check_moves, check_sent_chunks,
 };
 use crate::shard::audit::phases_world::{check_accepted_work, check_hand_over, check_overload};
-use crate::shard::outputs::world::check_recovered_reminders;
+use crate::shard::outputs::world::{
+    check_counted_refusals, check_recovered_reminders, check_slices_of_reminders,
+};
 use crate::steady::SteadyClock;
 
 /// Runs the world of one seed.
@@ -57,6 +59,9 @@ pub fn play(seed: u64) -> Result<(), String> {
     check_pause_requests(rng);
     check_outages(rng);
     reports::check(rng);
+    check_abandoned_streams(rng);
+    check_slices_of_reminders(rng);
+    check_counted_refusals(rng);
     check_records(rng)
 }
 

@@ -96,7 +96,7 @@ impl World {
         let now = self.shard.pass_ms(1 + self.rng.below(3));
         let key = pick(&mut self.rng, &["k", "k1", "invoice 17", "\0send\0abc", "z"]);
         let request = Request {
-            client: pick(&mut self.rng, &[None, None, None, None, Some("ann"), Some("bob")]),
+            client: pick(&mut self.rng, &[None, None, None, None, Some("ann"), Some("Ann ")]),
             method: pick(&mut self.rng, &["pay", "pay", "pay", "pay", "refund"]),
             argument: pick(&mut self.rng, &[1, 1, 1, 1, 2]),
         };
@@ -118,11 +118,16 @@ impl World {
 
     /// The rows of the messages that wait.
     fn waiting(&self) -> Checked<Vec<PendingReminder>> {
+        Ok(self.rows()?.into_iter().filter(|row| row.is_from_outside() && !row.is_dead_letter()).collect())
+    }
+
+    /// All rows of the table, as a new leader reads them.
+    fn rows(&self) -> Checked<Vec<PendingReminder>> {
         let (mut from, mut rows): (Option<Vec<u8>>, Vec<PendingReminder>) = (None, Vec::new());
         loop {
             let (page, next) =
                 pending_reminders(self.shard.reads(), ALL, from.as_deref(), 7, &ReadLimits::PRODUCTION)?;
-            rows.extend(page.into_iter().filter(|row| row.is_from_outside() && !row.is_dead_letter()));
+            rows.extend(page);
             from = next;
             if from.is_none() {
                 return Ok(rows);
@@ -277,7 +282,7 @@ impl World {
     }
 
     fn change_reminder(&mut self) -> Checked {
-        let name = pick(&mut self.rng, &["\u{1}", "\u{1}first", "tick"]);
+        let name = pick(&mut self.rng, &["\u{1}", "\u{1}first", " Tick "]);
         let change = if self.reminders.remove(name) {
             ReminderChange::Cancel { name: name.to_owned() }
         } else {
@@ -290,6 +295,10 @@ impl World {
     fn check(&self) -> Checked {
         let own: Vec<String> = self.history.reminders().into_iter().map(|it| it.name).collect();
         same("the actor's reminders", own, self.reminders.iter().map(|name| (*name).to_owned()).collect())?;
+        let rows = self.rows()?;
+        let names: BTreeSet<&str> =
+            rows.iter().filter(|it| !it.is_from_outside()).map(|it| &*it.name).collect();
+        same("the reminders that the leader fires", &names, &self.reminders)?;
         let (letters, waiting): (Vec<_>, Vec<_>) =
             self.stored.iter().partition(|(_, it)| it.letter_unix_ms.is_some());
         let found: Vec<Option<u64>> = self.waiting()?.iter().map(PendingReminder::outside_number).collect();

@@ -23,7 +23,7 @@ use subject::{ME, Subject, VOTERS, candidate, node, report};
 /// If the machine breaks a rule.
 pub fn play(seed: u64) {
     let mut seeds = Seed::from_number(seed).child("scripts").rng();
-    let scripts: [fn(Rng); 12] = [
+    let scripts: [fn(Rng); 14] = [
         grace_periods,
         slow_moves,
         drain,
@@ -36,6 +36,8 @@ pub fn play(seed: u64) {
         positions::safe_targets,
         positions::false_terms,
         overlapping_disputes,
+        priorities::changing_view,
+        priorities::absent_stranger,
     ];
     for script in scripts {
         script(Seed::from_number(seeds.next_u64()).rng());
@@ -139,7 +141,7 @@ fn slow_moves(mut rng: Rng) {
     it.wait(options.settle_moves);
     let (mut requests, mut begun) =
         (Requests { options, is_busy, moves: BTreeMap::new(), last_copy: None }, None);
-    for _ in 0..25 {
+    for term in 6..31 {
         requests.note(std::mem::take(&mut it.effects), begun);
         let (now, limits) = (it.now, requests.options.limits);
         let needed = it.machine.moves().map(|it| it.shard).filter(|shard| led.contains(shard));
@@ -169,6 +171,13 @@ fn slow_moves(mut rng: Rng) {
                 it.handle(Event::HasLearner(shard));
             }
             3 => it.handle(Event::Busy(is_busy)),
+            // The replica leads again before the next review, but has forgotten its target.
+            4 if !moving.is_empty() => {
+                let shard = pick(&mut rng, &moving);
+                requests.moves.remove(&shard);
+                it.machine.record(now, Event::LostLeadership(shard), &mut Vec::new());
+                it.handle(Event::OwnReport(report(shard, term, ME)));
+            }
             _ => it.wait(Duration::from_millis(rng.below(900))),
         }
     }

@@ -17,7 +17,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 31] = [
+const SCRIPTS: [fn(Rng); 33] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -49,6 +49,8 @@ const SCRIPTS: [fn(Rng); 31] = [
     throttling::outrun_learners,
     following::large_entries,
     leading::slow_installation,
+    records::large_numbers,
+    throttling::full_follower,
 ];
 
 /// Plays each script once.

@@ -88,6 +88,10 @@ fn edit(rng: &mut Rng, guest: &mut ScriptedGuest, before: Model, (plain, stored)
             access.range("log", &[], None, usize::MAX, usize::MAX),
             Ok(Vec::from_iter(seen.log.clone()))
         );
+        assert_eq!(access.len("log"), Ok(seen.log.len() as u64), "the length before any change");
+        for key in (0..4_u8).map(|byte| vec![byte]) {
+            assert_eq!(access.get("log", &key), Ok(seen.log.get(&key).cloned()), "a value before any change");
+        }
         let first = seen.log.clone().into_iter().take(1).collect();
         assert_eq!(access.range("log", &[], None, 9, 2), Ok(first), "the entries of two bytes");
         for (edit, key, value, log) in &edits {

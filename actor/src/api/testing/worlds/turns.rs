@@ -49,6 +49,7 @@ pub fn play_turns(seed: u64) {
     world.hang_migrations();
     world.fill_directory();
     world.lose_answers();
+    world.choose_stacks();
 }
 
 impl World {
@@ -58,7 +59,7 @@ impl World {
         self.host.directory().get_or_create(address, create).0
     }
 
-    fn run(&self, activation: &Arc<dyn AnyActivation>, case: &Case) -> Vec<Effect> {
+    fn deliver(&self, activation: &Arc<dyn AnyActivation>, case: &Case) {
         let (host, mut header) = (&self.host, case.header.clone());
         *host.plan.lock() = case.plan.clone();
         header.deadline = host.clock().now() + Duration::from_secs(1);
@@ -66,6 +67,11 @@ impl World {
         let arguments = codec::encode(&(case.script,)).expect("a script can be encoded");
         let payload = Box::new(EncodedPayload::new(arguments, reply_to, Arc::<PlannedHost>::clone(host)));
         payload.deliver(header, Arc::<dyn AnyActivation>::clone(activation));
+    }
+
+    fn run(&self, activation: &Arc<dyn AnyActivation>, case: &Case) -> Vec<Effect> {
+        let host = &self.host;
+        self.deliver(activation, case);
         Arc::clone(activation).start(true);
         host.pass(0);
         if case.script.is_slow {
@@ -137,6 +143,28 @@ impl World {
         let effects = self.run(&activation, &case);
         assert!(matches!(effects[..], [Effect::Answer(Ok(_), ..)]), "{effects:?} of {case:?}");
         activation.close(None);
+    }
+
+    /// An idle actor runs a call on the stack of its caller, unless nobody waits or the chain of calls is long.
+    fn choose_stacks(&mut self) {
+        let (activation, limit) = (self.activation(&address(0)), self.host.limits().inline_links as u64);
+        let case = |header, number| Case {
+            header,
+            script: Script { number, ..Script::default() },
+            plan: Plan::default(),
+        };
+        self.run(&activation, &case(header("mumble"), 1));
+        for number in 2..6 {
+            let (links, one_way) = (pick(&mut self.rng, &[0, limit - 1, limit]), self.rng.chance(0.3));
+            let header = header("mumble").with_chain((1..=links).map(address).collect()).one_way(one_way);
+            self.deliver(&activation, &case(header, number));
+            let has_run = !self.host.effects.lock().is_empty();
+            assert_eq!(has_run, !one_way && links < limit, "a turn after {links} links, one way: {one_way}");
+            self.host.pass(0);
+            assert!(!std::mem::take(&mut *self.host.effects.lock()).is_empty(), "a turn never runs");
+        }
+        activation.close(None);
+        self.host.pass(1);
     }
 
     /// Migrations that hang block one thread for each actor, and two at most.

@@ -117,6 +117,25 @@ impl Fragile {
         ctx.sleep(Duration::from_millis(1)).await;
         resume_unwind(Box::new(FAULT))
     }
+
+    /// Succeeds, but the turn panics afterwards, when it drops the answer.
+    async fn spill(&mut self, ctx: &mut Context<'_>) -> Brittle {
+        self.has_met_cycle = false;
+        ctx.sleep(Duration::from_millis(1)).await;
+        Brittle(FAULT.to_owned())
+    }
+}
+
+/// A value whose drop panics if it holds [`FAULT`].
+#[derive(Serialize, Deserialize)]
+struct Brittle(String);
+
+impl Drop for Brittle {
+    fn drop(&mut self) {
+        if self.0 == FAULT {
+            resume_unwind(Box::new(FAULT));
+        }
+    }
 }
 
 /// Checks registries, and all that the handlers of their types can do.
@@ -210,19 +229,21 @@ fn check_twin(rng: &mut Rng, registry: &Registry) {
     puppet.pass(1_000);
 }
 
-/// An activation finds a cycle to the caller that waits for it, also if it follows a panic.
+/// An activation finds a cycle to the caller that waits for it, also if it follows a panic in or after a handler.
 fn check_reload(rng: &mut Rng) {
     let registry = Registry::new().with::<Fragile>();
     for caller in ["2", "3"] {
         let mut puppet = Puppet::new(false);
         puppet.of = Arc::clone(registry.get("puppet").expect("the type is registered"));
-        if rng.chance(0.8) {
-            puppet.deliver(puppet.header("crash"), vec![0x90]);
+        let panics = rng.chance(0.8);
+        if panics {
+            puppet.deliver(puppet.header(pick(rng, &["crash", "spill"])), vec![0x90]);
         }
         puppet.deliver(puppet.header("report").with_chain(Chain::EMPTY.then(address(caller))), vec![0x90]);
         puppet.pass(1);
         let answer = puppet.answer().map(|it| codec::decode::<bool>(&it).ok());
         assert_eq!(answer, Ok(Some(caller == "2")), "a cycle while the actor {caller} waits");
+        assert_eq!(puppet.record().panics, usize::from(panics), "the reported panics");
         puppet.pass(1_000);
     }
 }
@@ -259,8 +280,13 @@ fn check_registries(rng: &mut Rng, twin: &Registry) {
         for round in 0..rng.below(3) {
             part.provide(Arc::new((number, round)));
             part.on_failed_message(|_| async {});
-            (resource, hook) =
-                (Some((number, round)), Some(Arc::clone(part.failed_message_hook().expect("a hook is set"))));
+            let newest = part.failed_message_hook().expect("a hook is set");
+            let earlier = hook.replace(Arc::clone(newest));
+            assert!(
+                earlier.is_none_or(|it| !Arc::ptr_eq(&it, newest)),
+                "a hook does not replace the last one"
+            );
+            resource = Some((number, round));
         }
     }
     let mut merged = Registry::new();

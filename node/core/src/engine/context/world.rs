@@ -1,5 +1,6 @@
 //! Compares the parts that an engine's shards share with models: the writer, and what is known about peers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,14 +11,16 @@ use gritmesh_shard::{
     ATTEMPTS_BEFORE_PAUSE, DeliveryEffect, FORMAT_LEVEL, PairName, SnapshotAssembly, TransferLimits,
     next_chunk,
 };
-use gritmesh_sharding::{Config, MemberRole, Progress, ReplicaId, ReplicaOptions, ShardMember};
+use gritmesh_sharding::{
+    Config, Hosting, MemberRole, Progress, ReplicaId, ReplicaOptions, Routing, ShardMember, ShardTable,
+};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::{Context, Shared, disk_full};
 use crate::disk_tables::{HEAD, LOG};
 use crate::engine::outputs::perform_delivery_effect;
 use crate::engine::writer::{Completed, Writer};
-use crate::engine::{Effect, Effects, Options, Persist, Run};
+use crate::engine::{Effect, Effects, Options, Persist, Routes, Run};
 use crate::limits::{EngineLimits, NodeLimits};
 use crate::options::Sabotage;
 use crate::shard::Shards;
@@ -39,6 +42,17 @@ pub(crate) fn shared_with(limits: &NodeLimits) -> Shared {
         tables_pause: Duration::from_millis(100),
         sabotage: Sabotage::None,
     })
+}
+
+/// The shared state of an engine with this disk, in a cluster that has one shard.
+pub(crate) fn shared_of_one_shard(limits: &NodeLimits, disk: &MemoryDisk) -> Shared {
+    let (mut shared, table) =
+        (shared_with(limits), ShardTable::initial(1).expect("one shard is a valid table"));
+    let routing = Routing::new(&table, Arc::new(Hosting::new([])));
+    shared.routes =
+        Some(Arc::new(Routes { routing, table, cut_off: BTreeSet::new(), detours: BTreeMap::new() }));
+    shared.options.disk = Arc::new(disk.clone());
+    shared
 }
 
 /// The complete snapshot of an empty shard.

@@ -16,14 +16,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, DiskError, Instant, NodeId, Rng, Seed, ShardId, Token};
-use gritmesh_shard::{Cursor, SnapshotAssembly, TransferRequest};
+use gritmesh_runtime::{Change, DiskError, Incarnation, Instant, NodeId, Rng, Seed, ShardId, Token};
+use gritmesh_shard::{Cursor, SnapshotAssembly, TransferRequest, keys};
 use gritmesh_sharding::{Config, SnapshotMeta};
-use gritmesh_testkit::{Checked, pick, require};
+use gritmesh_store::ObjectId;
+use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
 
 use super::{Offer, SnapshotReceiver, SnapshotReceivers};
 use crate::disk_tables;
-use crate::engine::context::world::{empty_snapshot, shared_with};
+use crate::engine::context::world::{empty_snapshot, shared_of_one_shard, shared_with};
 use crate::engine::context::{Context, Shared};
 use crate::engine::{BulkTask, Effect, Effects, Outbound, Persist, Run, StreamId};
 use crate::limits::NodeLimits;
@@ -38,6 +39,8 @@ const EVENTS: usize = 300;
 /// If a rule is broken.
 pub(crate) fn play(seed: u64) -> Checked {
     check_slow_leader(&mut Seed::from_number(seed).child("slow leader").rng());
+    check_removed_objects(&mut Seed::from_number(seed).child("removed objects").rng());
+    check_late_chunks(&mut Seed::from_number(seed).child("late chunks").rng());
     let mut world = World::new(&Seed::from_number(seed).child("refused parts"));
     world.run().map_err(|wrong| format!("transfers at {}: {wrong}", world.now))
 }
@@ -107,6 +110,70 @@ fn check_slow_leader(rng: &mut Rng) {
         (restarts, if restarts { offered } else { (from, 7) }, false),
         "an offer after {gone:?} is gone"
     );
+}
+
+/// The offer of a snapshot to an empty replica of the only shard.
+fn first_offer() -> Offer {
+    let meta = SnapshotMeta { index: 7, term: 1, config: Config::default() };
+    Offer { shard: ShardId(0), tokens: (Token(0), Token(u64::MAX)), from: NodeId([2; 32]), meta, applied: 0 }
+}
+
+/// A transfer begins only after the objects of a former replica have left the disk. Else it could lose its own.
+fn check_removed_objects(rng: &mut Rng) {
+    let (disk, shard, now) = (MemoryDisk::read_only(), ShardId(0), Instant::ZERO);
+    for _ in 0..rng.below(4) {
+        let key = keys::object(Token(rng.next_u64()), &ObjectId::from_bytes([1; 32]));
+        disk.apply(&[Change::put(disk_tables::OBJECT, key, vec![0_u8])]);
+    }
+    let (mut shared, mut out) = (shared_of_one_shard(&NodeLimits::default(), &disk), Effects::new());
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    let begins = |context: &mut Context<'_>| {
+        let mut receivers = SnapshotReceivers::default();
+        receivers.handle_offer(first_offer(), context);
+        receivers.is_receiving(shard)
+    };
+    context.shared.remove_objects(shard);
+    assert_eq!(begins(context), disk.rows().is_empty(), "whether a transfer begins before a removal");
+    if let Some(Persist::Write { batch, .. }) = context.shared.writer.begin(now) {
+        assert!(!begins(context), "a transfer begins while a removal is being written");
+        disk.apply(&batch.changes);
+        context.shared.writer.handle_completed(now, Ok(()));
+    }
+    assert!(disk.rows().is_empty() && begins(context), "a removal of objects does not end");
+}
+
+/// A chunk counts only for the request that it answers, even if its follower has restarted since.
+fn check_late_chunks(rng: &mut Rng) {
+    let (limits, Offer { shard, tokens, from, meta, .. }) = (NodeLimits::default(), first_offer());
+    let (first, mut requested) = (rng.below(1_000), Vec::new());
+    for incarnation in first..first + 3 {
+        let (mut shared, mut out) = (shared_with(&limits), Effects::new());
+        shared.options.incarnation = Incarnation(incarnation);
+        let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
+        let mut receivers = SnapshotReceivers::default();
+        receivers.handle_offer(first_offer(), context);
+        for _ in 0..=rng.below(3) {
+            let request =
+                TransferRequest { tokens, cursor: Cursor::first(tokens), heads: Vec::new(), end: None };
+            let assembly = SnapshotAssembly::new(tokens, limits.shard.transfer);
+            let checked = super::Checked { assembly, rows: Vec::new(), request: Some(request) };
+            receivers.handle_checked(shard, 1, Ok(checked), context).expect("the chunk is intact");
+            requested.extend(context.out.take_others().filter_map(|effect| match effect {
+                Effect::Send(Outbound::Bulk { bulk: Bulk::Pull { stream, .. }, .. }) => Some(stream),
+                _ => None,
+            }));
+        }
+        for (number, stream) in (1_usize..).zip(requested.iter().copied()) {
+            receivers.handle_chunk(
+                from,
+                StreamId { shard, index: meta.index, stream },
+                (0, Vec::new()),
+                context,
+            );
+            let is_taken = receivers.here(shard).is_some_and(|fetch| fetch.chunks > 0);
+            assert_eq!(is_taken, number == requested.len(), "whether a chunk for request {number} counts");
+        }
+    }
 }
 
 struct World {

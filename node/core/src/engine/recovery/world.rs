@@ -34,11 +34,7 @@ pub fn play(seed: u64) -> Result<(), String> {
     while let Some(due) = turns.next_deadline() {
         now = now.max(due);
         let (mut rows, mut bytes) = (0, 0);
-        while turns.may_read(now) {
-            // A read is never split, so only the last read of a slice may exceed the budget.
-            require(rows < limits.turn && bytes < limits.turn * ROW_BYTES, || {
-                format!("a slice for {} rows goes on after {rows} rows with {bytes} bytes", limits.turn)
-            })?;
+        while slice_goes_on(&mut turns, now, rows, bytes) {
             let read = turns.next_read().filter(|read| read.pair == pair(done));
             let read = read.ok_or_else(|| format!("read {done} is not the next one"))?;
             let messages = draw_messages(rng, &read, &bodies);
@@ -53,6 +49,17 @@ pub fn play(seed: u64) -> Result<(), String> {
     }
     check_turns(rng, &bodies[..1]);
     require(done == READS, || format!("only {done} of {READS} reads are performed"))
+}
+
+/// Whether a slice that has read this much goes on. A read is never split, so the last one may exceed the budget.
+///
+/// # Panics
+/// If it goes on although it has read its share of rows or of bytes.
+pub(crate) fn slice_goes_on(turns: &mut RecoveryTurns, now: Instant, rows: usize, bytes: usize) -> bool {
+    let (goes_on, share) = (turns.may_read(now), turns.limits.turn);
+    let has_room = rows < share && bytes < share * ROW_BYTES;
+    assert!(has_room || !goes_on, "a slice for {share} rows goes on after {rows} rows with {bytes} bytes");
+    goes_on
 }
 
 /// Requested reads wait exactly while too many messages lack an answer. They take turns with the scans of shards.

@@ -16,6 +16,7 @@ use crate::limits::NodeLimits;
 use crate::shard::placement::{Goal, Rebalancer, TARGET_EXPIRES_AFTER, TargetPlacement};
 use crate::shard::snapshots::Snapshots;
 use crate::shard::tables::Tables;
+use crate::shard::{Shard, ShardEvent};
 use crate::wire::Bulk;
 
 const NODES: [NodeId; 3] = [NodeId([0; 32]), NodeId([1; 32]), NodeId([2; 32])];
@@ -208,6 +209,27 @@ pub(crate) fn check_sent_chunks(rng: &mut Rng) {
             (way == 1, Some(place), Some(until)),
             "the state of a transfer"
         );
+    }
+}
+
+/// Streams to nodes that no longer need a snapshot never keep another node from fetching one.
+pub(crate) fn check_abandoned_streams(rng: &mut Rng) {
+    let mut limits = NodeLimits::default();
+    limits.pulls.views = pick(rng, &[1, 2]);
+    let (mut shared, mut out, now) = (shared_with(&limits), Effects::new(), Instant::ZERO);
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    // The replica has no followers, so each earlier stream is abandoned.
+    let (mut shard, tokens) =
+        (Shard::bootstrap(SHARD, now, &context.shared.options), (Token(0), Token(u64::MAX)));
+    shard.snapshots.keep(NODES[0], 7, Arc::new(MemoryDisk::default()), now + limits.pulls.kept);
+    for stream in 1..8 {
+        let (from, stream_id) =
+            (NodeId([2 + rng.below(4) as u8; 32]), StreamId { shard: SHARD, index: 7, stream });
+        let request = TransferRequest { tokens, cursor: Cursor::first(tokens), heads: Vec::new(), end: None };
+        let handled =
+            ShardEvent::SnapshotRequested { from, stream_id, up_to: 1, request }.apply(&mut shard, context);
+        let (chunks, is_gone) = take_answers(context.out);
+        assert!(handled.is_ok() && chunks.len() == 1 && !is_gone, "abandoned streams block a new one");
     }
 }
 

@@ -227,6 +227,11 @@ fn instant(now_ms: u64) -> Instant {
     Instant::from_nanos(now_ms * 1_000_000)
 }
 
+/// The time of a shard's clock on an intact disk.
+pub(crate) fn stored_time(shard: ShardId, disk: &MemoryDisk) -> Option<u64> {
+    super::read(shard, disk).expect("the stored time is intact")
+}
+
 pub(crate) fn step_with_answer(time_unix_ms: u64) -> StepCommand {
     let row = IdempotencyRow { time_unix_ms, request: None, answer: Ok(Vec::new()) };
     StepCommand {

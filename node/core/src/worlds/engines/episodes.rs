@@ -24,6 +24,7 @@ mod reads;
 mod removals;
 mod site;
 mod steps;
+mod successors;
 mod transfers;
 
 use gritmesh_runtime::Seed;
@@ -92,6 +93,10 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("deposed", leaders::deposed_while_committing),
     ("overtaken", transfers::overtaken),
     ("slow batch", disks::slow_batch),
+    ("backlog", successors::with_backlog),
+    ("unwritten tables", successors::with_unwritten_tables),
+    ("successor without type", successors::without_type),
+    ("restarted clock", successors::after_restart),
 ];
 
 /// Runs the episodes of one seed.

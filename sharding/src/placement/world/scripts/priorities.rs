@@ -102,3 +102,37 @@ pub(super) fn needs(mut rng: Rng) {
     it.handle(Event::Needed { shard, node: second });
     assert!(target(&it).contains(&second), "a need that has ended still takes room");
 }
+
+/// Shards move as soon as the view has settled, or has kept changing for five times as long. Changes before an earlier
+/// calm do not count.
+pub(super) fn changing_view(mut rng: Rng) {
+    let mut options = Options::default();
+    options.limits.moves_at_once = 8;
+    let (mut it, settle) = (Subject::new(&mut rng, &options, 8, 3), options.settle_moves);
+    it.wait(settle + Duration::from_millis(rng.below(3_000)));
+    it.view.insert(3, candidate(3));
+    it.show_view();
+    let first = it.now;
+    for change in 0..rng.below(12) {
+        it.wait(settle * pick(&mut rng, &[1, 5, 9]) / 10);
+        it.view.insert(9, Candidate { weight: 0, alive: change % 2 == 0, ..candidate(9) });
+        it.show_view();
+    }
+    let due = (it.now + settle).min(first + settle * 5);
+    it.wait(settle);
+    let adds =
+        |effect: &Effect| matches!(effect, Effect::SetTarget { voters, .. } if voters.contains(&node(3)));
+    let begun = it.effects.iter().find(|(_, effect)| adds(effect)).map(|(at, _)| *at);
+    assert_eq!(begun, Some(due), "the first move to a node that has joined at {first}");
+}
+
+/// A node that holds no shard and is dead or stops changes no target, because other nodes may not know of it.
+pub(super) fn absent_stranger(mut rng: Rng) {
+    let nodes = pick(&mut rng, &[3, 4, 6]);
+    let mut it = Subject::new(&mut rng, &Options::default(), 16, nodes);
+    let before: Vec<_> = it.machine.moves().collect();
+    let (alive, stops) = pick(&mut rng, &[(false, false), (false, true), (true, true)]);
+    it.view.insert(9, Candidate { alive, stops, ..candidate(9) });
+    it.show_view();
+    assert_eq!(it.machine.moves().collect::<Vec<_>>(), before, "the moves with {:?}", it.view[&9]);
+}

@@ -287,11 +287,19 @@ pub(super) fn hibernation(rng: Rng) {
     let mut led = Led::new(rng, |limits| limits.hibernate_after = idle);
     let (peer, term) = (led.it.some_peer(), led.it.replica.status().term);
     let hibernates = |led: &mut Led| led.it.replica.next_deadline().is_none();
+    led.run(idle / 2);
+    assert!(!led.peers[peer].hibernates, "the time before an election counts as idle");
     withdraw_announcement(&mut led, peer);
+    led.peers[peer].stays_awake = true;
+    led.run(3 * idle);
+    assert!(!hibernates(&mut led), "a leader hibernates although a follower stays awake");
+    led.peers[peer].stays_awake = false;
     led.peers[peer].health = pick(&mut led.it.rng, &[Health::Stalled, Health::Down]);
     led.write(1);
     led.run(3 * idle);
     assert!(!hibernates(&mut led), "a leader hibernates although a follower lacks an entry");
+    let is_hidden = led.peers.iter().any(|it| it.min_matched > led.peers[peer].has);
+    assert!(!is_hidden, "a follower may truncate an entry that another one lacks: {:?}", led.peers);
     led.peers[peer].health = Health::Well;
     for _ in 0..3 {
         led.until("an idle leader does not hibernate", hibernates);

@@ -32,6 +32,10 @@ pub(super) struct Peer {
     pub(super) answered: Instant,
     /// Whether the last heartbeat that it has answered told it to hibernate.
     pub(super) hibernates: bool,
+    /// Whether it answers that it is awake all the same, as if it had not applied its whole log.
+    pub(super) stays_awake: bool,
+    /// The greatest index up to which a heartbeat has said that all members have the log.
+    pub(super) min_matched: u64,
     /// The index of each snapshot that it was offered.
     pub(super) offers: Vec<u64>,
 }
@@ -54,6 +58,8 @@ impl Led {
             has: if at < it.voters { BASE } else { 0 },
             answered: Instant::ZERO,
             hibernates: false,
+            stays_awake: false,
+            min_matched: 0,
             offers: Vec::new(),
         };
         let peers = (0..NODES).map(peer).collect();
@@ -154,11 +160,13 @@ impl Led {
             |index, reject, hint| Body::AppendAnswer { index, commit: 0, reject, hint, log_term: 0 };
         let body = match (&sent.message.body, peer.health) {
             (_, Health::Down) => return,
-            (Body::Heartbeat { commit, round, hibernate, .. }, _) => {
+            (Body::Heartbeat { commit, round, hibernate, min_matched }, _) => {
                 assert!(*commit <= peer.has, "a heartbeat commits an entry that the follower lacks");
                 peer.answered = peer.answered.max(sent.at);
                 peer.hibernates = *hibernate;
-                Body::HeartbeatAnswer { commit: 0, round: *round, hibernating: *hibernate }
+                peer.min_matched = peer.min_matched.max(*min_matched);
+                let hibernating = *hibernate && !peer.stays_awake;
+                Body::HeartbeatAnswer { commit: 0, round: *round, hibernating }
             }
             (_, Health::Stalled) => return,
             (Body::Vote { pre, .. }, _) => {

@@ -2,11 +2,14 @@
 
 use gritmesh_runtime::{Change, Epoch, Rng};
 use gritmesh_testkit::pick;
+use raft::prelude::HardState;
 
 use super::subject::{BASE, EPOCH, LEADER, ME, Subject, TERM, heartbeat, id, vote};
 use crate::disk_tables;
 use crate::replica::member::{Reconfiguration, ReconfigureStep};
 use crate::replica::message::{Body, LogEntry, Message, MessageHeader};
+use crate::replica::options::NUMBER_MAX;
+use crate::replica::outbox::put_hard;
 use crate::replica::record::{Field, put_field};
 use crate::replica::world::{SHARD, node};
 use crate::replica::{
@@ -47,6 +50,23 @@ pub(super) fn restart(rng: Rng) {
     };
     it.disk.apply(&[change]);
     assert!(read().is_err_and(|error| error.is_damage()), "contradiction {kind} is not detected");
+}
+
+/// A restart accepts every index and term up to their limit, and takes a greater one for damage.
+pub(super) fn large_numbers(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    for _ in 0..4 {
+        let numbers = [BASE, 1 + it.rng.below(NUMBER_MAX), NUMBER_MAX, NUMBER_MAX + 1];
+        let (index, term) = (pick(&mut it.rng, &numbers), pick(&mut it.rng, &numbers));
+        it.disk.apply(&[
+            put_field(SHARD, Field::Base, |writer| writer.u64(index).u64(term)),
+            put_field(SHARD, Field::Applied, |writer| writer.u64(index).u64(term)),
+            put_hard(SHARD, &HardState { term, vote: 0, commit: index }),
+        ]);
+        let read = Stored::read(&it.disk, SHARD, &WholeCommands).map_err(|error| error.is_damage());
+        let expected = if index.max(term) <= NUMBER_MAX { Ok(Some((index, term))) } else { Err(true) };
+        assert_eq!(read.map(|stored| stored.map(|it| it.applied)), expected, "index {index} in term {term}");
+    }
 }
 
 /// The header of a leader's or a candidate's message to the replica that was added in the epoch `added`.

@@ -1,4 +1,4 @@
-//! A script for a leader whose load is higher than its learners can follow.
+//! Scripts for a leader whose load is higher than its learners can follow, or than a follower has room for.
 
 use gritmesh_runtime::{NodeId, Rng};
 use gritmesh_testkit::pick;
@@ -101,4 +101,24 @@ fn load(led: &mut Led, pace: u64) -> usize {
     let answer = Message::new(SHARD, status.config.epoch, id(SLOW), id(ME), status.term, body);
     assert_eq!(led.it.deliver(SLOW, &answer), Ok(()), "{answer:?} is refused");
     results.iter().filter(|it| it.is_ok()).count()
+}
+
+/// A follower with a full disk gets no further entries, whatever is under way. It catches up once it has room.
+pub(super) fn full_follower(rng: Rng) {
+    let mut led = Led::new(rng, |_| {});
+    let full = led.it.some_peer();
+    // The acknowledgements of these entries arrive after the disk has become full.
+    for _ in 0..led.it.rng.below(3) {
+        assert_eq!(led.propose(8), Ok(()));
+        led.it.pump();
+    }
+    let sent = led.it.replica.status().last;
+    led.it.replica.set_disk_full(node(full), true);
+    for _ in 0..5 {
+        let count = led.it.rng.below(3);
+        led.write(count);
+        assert!(led.peers[full].has <= sent, "a full follower gets entries after {sent}: {:?}", led.peers);
+    }
+    led.it.replica.set_disk_full(node(full), false);
+    led.until("a follower with room stays behind", |led| led.peers[full].has == led.it.replica.status().last);
 }

@@ -90,6 +90,11 @@ fn read_history(cluster: &mut WorkerCluster) {
 /// Messages to a paused actor stay in the outbox until they have run. The sender's history keeps them longer.
 fn read_outbox(cluster: &mut WorkerCluster) {
     let (node, sent) = (cluster.any_node(), 2 + cluster.rng.below(3));
+    // Calls make steps too, so the numbers of the steps differ from those of the messages.
+    let calls = cluster.rng.below(4);
+    for _ in 0..calls {
+        cluster.add("to");
+    }
     let before = node.unix_time().0;
     cluster.set_paused("to", true);
     let paused: Option<PausedStatus> = ask(cluster, "to", &ActorQuery::Paused);
@@ -110,7 +115,7 @@ fn read_outbox(cluster: &mut WorkerCluster) {
     }
     cluster.set_paused("to", false);
     assert!(ask::<Option<PausedStatus>>(cluster, "to", &ActorQuery::Paused).is_none(), "a pause has no end");
-    cluster.expect_total("messages run after a pause", "to", sent);
+    cluster.expect_total("messages run after a pause", "to", calls + sent);
     cluster.eventually("an outbox becomes empty", |cluster| {
         let left: Vec<MessageStatus> = ask(cluster, "from", &ActorQuery::Outbox);
         if left.is_empty() && !waits(cluster, "to", sent) { Ok(()) } else { Err(left) }
@@ -119,8 +124,11 @@ fn read_outbox(cluster: &mut WorkerCluster) {
         let found: MessageStatus = ask(cluster, "from", &ActorQuery::Sent { id: object_id(&message.id) });
         assert_eq!(&found, message, "a message in the history of its sender");
     }
-    let log: Vec<StepStatus> = ask(cluster, "to", &ActorQuery::Log { from: None, limit: 1 });
-    assert_eq!((log[0].from.as_deref(), log[0].sequence), (Some("worker/from"), Some(sent)), "{log:?}");
+    let log: Vec<StepStatus> = ask(cluster, "to", &ActorQuery::Log { from: None, limit: 100 });
+    let origins = log.iter().rev().map(|step| (step.from.as_deref(), step.sequence));
+    let messages = (1..=sent).map(|sequence| (Some("worker/from"), Some(sequence)));
+    let expected = (0..calls).map(|_| (None, None)).chain(messages);
+    assert!(origins.eq(expected), "the log after {calls} calls and {sent} messages is {log:?}");
     let shown: StateStatus = ask(cluster, "from", &ActorQuery::Show { step: None });
     assert_eq!((shown.senders, shown.receivers), (0, 1), "the peers of a sender");
 }

@@ -169,7 +169,8 @@ mod new {
         }
 
         fn scan_later(&mut self, ctx: &mut Context<'_>) -> Result<(), ReminderError> {
-            ctx.remind("scan", Schedule::after(Duration::from_secs(6)), ctx.this::<Self>().scan())
+            // The name differs from the method, so that code which confuses the two fails.
+            ctx.remind("customs", Schedule::after(Duration::from_secs(6)), ctx.this::<Self>().scan())
         }
 
         #[query]

@@ -44,6 +44,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     drill.check_carts(|_| current);
     drill.ramp(current);
+    drill.prune_without_code();
     finish(&drill.cluster.sim)?;
     fetch_without_holders(seed)
 }
@@ -180,6 +181,21 @@ impl Drill {
         assert_eq!(decided.version, expected.to_string(), "the current build after the ramp");
         self.cluster.agree();
         self.check_carts(|_| expected);
+    }
+
+    /// A node that cannot load a build cannot tell which work needs it. It leaves the pruning to the nodes
+    /// that can, whether or not they run actors of the build.
+    fn prune_without_code(&mut self) {
+        let lacking: Vec<(u16, u64)> = self.cluster.loads.lock().defects.keys().copied().collect();
+        for (node, number) in lacking {
+            let builds = self.cluster.builds(node);
+            let Some(found) = builds.into_iter().find(|it| it.version == number.to_string()) else {
+                continue;
+            };
+            let request = DeploymentRequest::Prune { build: Some(found.build_id), dry_run: true };
+            let pruned = self.cluster.decide(node, request);
+            assert!(pruned.is_err(), "node {node} prunes build {number}, which only other nodes have loaded");
+        }
     }
 
     fn check_carts(&mut self, expected: impl Fn(&str) -> u64) {

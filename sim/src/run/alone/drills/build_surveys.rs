@@ -88,6 +88,9 @@ impl Drill {
         self.check_needs(FIRST.number, &[]);
         let reason = format!("`hold` of {held} will call `expire`, and the current code lacks");
         self.check_needs(EXPIRING.number, &[reason.as_str()]);
+        // A build is needed for any version that only it can read, not just for the one that it writes.
+        self.promote(FIRST.number);
+        self.check_needs(THIRD.number, &[format!("cannot read the state of {held}").as_str()]);
         self.promote(EXPIRING.number);
         self.check_needs(RENAMED.number, &["will call `release`"]);
         others + 1
@@ -96,7 +99,9 @@ impl Drill {
     /// Volatile code reads no state of any version, and runs no reminder even if it has the method.
     fn make_volatile(&mut self, lockers: u64) {
         self.promote(VOLATILE);
-        self.check_needs(FIRST.number, &["cannot read the state", "`release`, and its type is volatile"]);
+        for build in [FIRST, RELEASING, RENAMED, THIRD] {
+            self.check_needs(build.number, &["cannot read the state", "`release`, and its type is volatile"]);
+        }
         self.count_actors();
         self.call_directly();
         self.promote(RELEASING.number);

@@ -54,6 +54,29 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     call_with_other_build(&mut cluster);
     ask_without_majority(&mut cluster);
+    finish(&cluster.sim)?;
+    deliver_to_busy_actor(seed, cluster.rng.chance(0.5))
+}
+
+/// A message and a reminder keep their places in a mailbox for the timeout of deliveries, whatever that of calls is.
+/// After it, a later call overtakes them, and they are delivered again.
+fn deliver_to_busy_actor(seed: u64, is_patient: bool) -> Result<(), String> {
+    let (short, long) = (SECOND, 30 * SECOND);
+    let (delivery, call_timeout) = if is_patient { (long, short) } else { (short, long) };
+    let mut options = NodeOptions { shards: 1, call_timeout, ..NodeOptions::default() };
+    options.limits.calls.delivery = delivery;
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let (worker, napper) = (cluster.worker("busy"), cluster.worker("busy"));
+    let set = cluster.wait("the setting of a reminder", async { worker.add_later("soon".into(), 500).await });
+    assert!(set.is_ok(), "a reminder is not set: {set:?}");
+    drop(cluster.spawn(0, async move { napper.nap(4_000).deadline(long).await }));
+    cluster.sim.advance(SECOND);
+    cluster.forward("sender", "busy");
+    cluster.sim.advance(SECOND / 5);
+    let place = cluster.succeed("a call to a busy actor", async { worker.add(0).deadline(long).await });
+    let expected = if is_patient { 3 } else { 1 };
+    assert_eq!(place, expected, "the place of a call behind two deliveries with a timeout of {delivery:?}");
+    cluster.expect_total("a call, a message and a reminder", "busy", 3);
     finish(&cluster.sim)
 }
 

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::try_join_all;
 use gritmesh_actor::codec;
 use gritmesh_core::NodeOptions;
 use gritmesh_core::admin::ActorCommand;
+use gritmesh_core::worlds::paces_copies;
 use gritmesh_runtime::frame::{self, Frames};
 use gritmesh_runtime::{ActorAddress, NetworkEvent, NetworkHandler, TrafficClass};
 
@@ -13,6 +15,7 @@ use super::bounds::{choices, finish};
 use super::letter_cluster::call_of;
 use super::worker::{Porter, Worker};
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
+use crate::cluster::Sim;
 
 const COPY_LIMIT: &str = "copy_limit_bytes_per_second";
 /// The metrics that are 0 in a quiet cluster without faults.
@@ -25,7 +28,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let used = Arc::clone(&memory);
     let mut options = NodeOptions {
         shards: 4,
-        engines: 1 + rng.below(2) as usize,
+        engines: 1 + rng.below(4) as usize,
         memory_limit_bytes: Some(1_000),
         memory_used: Arc::new(move || used.load(Ordering::Relaxed)),
         ..NodeOptions::default()
@@ -35,7 +38,9 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     count_calls(&mut cluster);
     watch_actor(&mut cluster, &memory);
     compare_with_reports(&mut cluster, QUIET);
+    list_by_type(&mut cluster);
     count_stuck_work(&mut cluster);
+    count_steps_under_load(&mut cluster);
     count_faults(&mut cluster);
     finish(&cluster.sim)
 }
@@ -59,6 +64,9 @@ fn compare_with_reports(cluster: &mut WorkerCluster, zeros: &str) {
         cluster.eventually("the metrics of a node agree with its report", |_| {
             let (text, report, view) = (node.metrics_text(), node.report(), node.view());
             let (led, active) = (u64::from(report.shards_led), view.active().count());
+            if paces_copies(&node) != (value(&text, COPY_LIMIT) > 0) {
+                return Err("a node must pace the moves of shards exactly while it is busy".to_owned());
+            }
             let expected = [
                 ("actors", report.actors),
                 ("activations_total", report.actors + value(&text, "deactivations_total")),
@@ -68,6 +76,8 @@ fn compare_with_reports(cluster: &mut WorkerCluster, zeros: &str) {
                 ("leaderships_won_total", led + value(&text, "leaderships_lost_total")),
                 ("members{state=\"alive\"}", active as u64),
                 ("members{state=\"down\"}", (view.members.len() - active) as u64),
+                ("members{state=\"unreachable\"}", 0),
+                ("members{state=\"left\"}", 0),
             ];
             let mut expected = expected.into_iter().chain(zeros.split_whitespace().map(|name| (name, 0)));
             let wrong = expected.find(|(name, wanted)| value(&text, name) != *wanted);
@@ -88,6 +98,7 @@ fn count_calls(cluster: &mut WorkerCluster) {
         }
         (sums(cluster, &[(host + 2) % 3], [COPY_LIMIT]) != [0]).then_some(()).ok_or("it has no limit")
     });
+    assert!(paces_copies(&cluster.node((host + 2) % 3)), "a busy node does not pace the moves of shards");
     let names = ["routed_calls_total{outcome=\"ok\"}", "remote_call_seconds_count", "step_seconds_count"];
     assert_eq!(sums(cluster, &[0, 1, 2], names), [calls; 3], "{names:?}");
     let names = ["received_calls_total", "committed_commands_total", "sync_seconds_count"];
@@ -132,6 +143,36 @@ fn watch_actor(cluster: &mut WorkerCluster, memory: &AtomicU64) {
     memory.store(0, Ordering::Relaxed);
 }
 
+/// The list of one type has all its actors up to the limit, also if they lie among those of another type.
+fn list_by_type(cluster: &mut WorkerCluster) {
+    // Actors whose tokens begin with the same byte share a partition of the directory.
+    let (through, first_byte) = (cluster.any_node(), cluster.rng.below(256));
+    let neighbours = |actor_type: &'static str| {
+        let is_near = move |id: &String| {
+            ActorAddress::new(actor_type, id).expect("the id is valid").token().0 >> 56 == first_byte
+        };
+        (0..u64::MAX).map(|number| format!("near{number}")).filter(is_near).take(2)
+    };
+    for (porter, worker) in neighbours("porter").zip(neighbours("worker")) {
+        let porter = through.actor::<Porter>(&porter);
+        cluster.succeed("a call", async { porter.fetch(0).await });
+        cluster.add(&worker);
+    }
+    for (_, node) in cluster.sim.running() {
+        let (all, total) = node.actors(None, 1_000);
+        assert_eq!(all.len(), total, "the length of the list of all actors in memory");
+        for (actor_type, limit) in [("porter", 1), ("porter", 1_000), ("worker", 1), ("worker", 1_000)] {
+            let of_type = all.iter().map(|it| &it.address).filter(|it| it.starts_with(actor_type));
+            let (listed, counted) = node.actors(Some(actor_type), limit);
+            assert_eq!(
+                (listed.iter().map(|it| &it.address).collect::<Vec<_>>(), counted),
+                (of_type.take(limit).collect::<Vec<_>>(), total),
+                "up to {limit} actors of the type `{actor_type}`"
+            );
+        }
+    }
+}
+
 /// The sum over all nodes counts each paused actor, waiting message and dead letter once. A paused method is no actor.
 fn count_stuck_work(cluster: &mut WorkerCluster) {
     let (node, paused) = (cluster.any_node(), 2 + cluster.rng.below(4));
@@ -151,7 +192,20 @@ fn count_stuck_work(cluster: &mut WorkerCluster) {
     });
 }
 
-/// Malformed envelopes, a dead member and the lag of its replicas are counted.
+/// Steps that share an entry of the log are counted one by one.
+fn count_steps_under_load(cluster: &mut WorkerCluster) {
+    let (host, mut crowd) = (cluster.host(&address("crowd0")), ids("crowd", 30 + cluster.rng.below(30)));
+    crowd.retain(|id| cluster.host(&address(id)) == host);
+    let workers: Vec<_> = crowd.iter().map(|id| cluster.node(host).actor::<Worker>(id)).collect();
+    let [before] = sums(cluster, &[host], ["committed_commands_total"]);
+    let calls = workers.iter().map(|worker| async move { worker.add(0).await });
+    let steps = cluster.succeed("calls of many actors", try_join_all(calls)).len() as u64;
+    let [after] = sums(cluster, &[host], ["committed_commands_total"]);
+    assert!(after - before >= steps, "{steps} steps count as {} commands", after - before);
+}
+
+/// Malformed envelopes, a dead member and the lag of its replicas are counted. The member counts as alive again after
+/// its restart.
 fn count_faults(cluster: &mut WorkerCluster) {
     let host = cluster.host(&address("counted"));
     let (node, dead, mut bytes) = (cluster.node(host), (host + 1) % 3, Vec::new());
@@ -170,5 +224,8 @@ fn count_faults(cluster: &mut WorkerCluster) {
         "{malformed} of 2 malformed envelopes, and a lag of {lag} after 3 steps"
     );
     cluster.until("a node counts as down", |_| node.view().active().count() == 2);
+    compare_with_reports(cluster, "");
+    cluster.sim.restart(dead);
+    cluster.until("a node is back", Sim::is_ready);
     compare_with_reports(cluster, "");
 }

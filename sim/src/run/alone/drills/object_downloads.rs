@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::FutureExt;
+use gritmesh_core::worlds::timer_overdue_by;
 use gritmesh_core::{Download, LargeObjectError, VerifiedObject};
 use gritmesh_runtime::FailureCode;
 use gritmesh_store::LEAF_BYTES;
@@ -13,6 +14,7 @@ use gritmesh_store::LEAF_BYTES;
 use super::bounds::{choices, finish};
 use super::object_cluster::{Content, FULL_INDEX, ObjectCluster, Outcome, drawn_options, refused};
 use crate::cluster::Sim;
+use crate::options::SchedulingFaults;
 use crate::world::NodeIndex;
 
 const NODES: u16 = 5;
@@ -24,6 +26,9 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     options.limits.objects.cache_bytes = [0, 100_000, 16 << 20][rng.below(3) as usize];
     options.scrub_bytes_per_second = None;
     let mut sim = Sim::new(seed).nodes(NODES).seeds(1).large_objects().node_options(options.clone()).launch();
+    // A real timer never fires exactly at its due time.
+    let late_timers = SchedulingFaults { timers_late_micros_max: 20, ..SchedulingFaults::default() };
+    sim.world_mut().set_scheduling_faults(late_timers);
     (1..NODES).for_each(|node| sim.crash(node));
     let is_founded = |sim: &Sim| sim.node(0).is_some_and(|node| node.is_ready());
     assert!(sim.run_until(Duration::from_secs(60), is_founded), "the first node founds a cluster");
@@ -45,8 +50,17 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     lost_leaves(&mut bench);
     lost_root(&mut bench);
     bystander_is_down(&mut bench, &unread);
+    check_timers(&bench.sim);
     nodes_that_are_down(&mut bench, &early[12..]);
     finish(&bench.sim)
+}
+
+/// No machine still counts on a timer that has fired. Otherwise its operations would never time out.
+fn check_timers(sim: &Sim) {
+    for (number, node) in sim.running() {
+        let overdue = timer_overdue_by(node);
+        assert!(overdue < Duration::from_secs(1), "a timer of {number} has been due for {overdue:?}");
+    }
 }
 
 /// A verification copies pieces from a former holder to their holders, and reads a repeated piece only once.

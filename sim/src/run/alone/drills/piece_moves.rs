@@ -26,6 +26,8 @@ struct Watch {
     seen: Vec<Vec<BTreeSet<Vec<u8>>>>,
     /// No node may delete a claim before this time.
     kept_until: Instant,
+    /// The node that was told to drain.
+    draining: Option<u16>,
 }
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
@@ -45,7 +47,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         sim.advance(Duration::from_millis(2));
         store(&mut sim, through, &pieces);
     }
-    let mut watch = Watch { pieces, seen: Vec::new(), kept_until: sim.now() };
+    let mut watch = Watch { pieces, seen: Vec::new(), kept_until: sim.now(), draining: None };
     watch.settle(&mut sim);
 
     let holders = watch.holders(&sim, 0);
@@ -58,6 +60,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     let node = running(&sim, drained);
     let id = node.info().node_id;
+    watch.draining = Some(drained);
     sim.block_on(node.drain_node(id, false, seconds(5))).expect("a request ends").expect("the drain begins");
     let has_moved =
         watch.until(&mut sim, seconds(60), |watch, sim| watch.holders(sim, 0).contains(&newcomer));
@@ -157,6 +160,11 @@ impl Watch {
                     "a node has deleted a claim that only {left:?} have with an intact piece"
                 );
             }
+        }
+        let has_claims = |node: &u16| seen.iter().any(|disks| !disks[usize::from(*node)].is_empty());
+        if let Some(node) = self.draining.filter(has_claims).and_then(|node| sim.node(node)) {
+            // An operator removes a drained node for good.
+            assert!(!node.report().drained, "a node reports that it is drained, but still has pieces");
         }
         self.seen = seen;
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use gritmesh_core::{Node, NodeOptions, ShardState};
+use gritmesh_runtime::{DialError, LossReason, NetworkEvent, NetworkHandler};
 
 use super::bounds::{choices, finish};
 use super::worker_cluster::{PATIENCE, SECOND};
@@ -23,6 +24,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     split(&mut sim, nodes, 1 + rng.below(3).min(1) as usize);
     drain(&mut sim, [nodes[2], nodes[3]]);
+    lack_resources(&mut sim, nodes[2], nodes[3]);
     finish(&sim)
 }
 
@@ -199,6 +201,26 @@ fn split(sim: &mut Sim, nodes: [u16; 4], first_size: usize) {
     sim.advance(8 * SECOND);
     sim.heal();
     await_balance(sim, "the sides of a long partition find each other");
+}
+
+/// After a reset, dials that fail for lack of a local resource do not prove that the peer is dead.
+fn lack_resources(sim: &mut Sim, one: u16, other: u16) {
+    let node = sim.node(one).cloned().expect("the node runs");
+    let peer = sim.node(other).expect("the node runs").info().clone();
+    // Rumours from the partition must have ended. The cut keeps the real dials from ending.
+    sim.advance(2 * SECOND);
+    sim.world_mut().cut_pair(NodeIndex(one), NodeIndex(other), false);
+    sim.advance(SECOND / 50);
+    node.handle(NetworkEvent::Lost { peer: peer.node_id, reason: LossReason::Reset, unsent: Vec::new() });
+    for _ in 0..3 {
+        let error = DialError::Local { address: peer.peer_address, detail: "too many open files".into() };
+        node.handle(NetworkEvent::DialFailed { address: peer.peer_address.to_string(), error });
+        // The peer would soon refute a wrong verdict, so the view is read at once.
+        sim.advance(Duration::from_micros(50));
+        let is_active = node.view().active().any(|(id, _)| *id == peer.node_id);
+        assert!(is_active, "n{one} cannot open a connection, and concludes that n{other} is down");
+        sim.advance(SECOND / 6);
+    }
 }
 
 /// Nodes that drain are not ready, and the others warn that too few nodes are left.

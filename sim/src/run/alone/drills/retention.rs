@@ -134,6 +134,17 @@ fn repeat_old_states(cluster: &mut WorkerCluster) {
     cluster.sim.advance(3 * SECOND);
     let stored = cluster.succeed("a query after cuts", async { worker.stored().await });
     assert!(stored == (last.clone(), Some(last)), "an actor has another state after cuts");
+    verify_parts(cluster, &actor);
+}
+
+/// A verification is whole exactly if it has checked all steps that were not cut.
+fn verify_parts(cluster: &mut WorkerCluster, actor: &ActorAddress) {
+    for limit in [1, 2 + cluster.rng.below(3), 100] {
+        let (node, query) = (cluster.any_node(), ActorQuery::Verify { limit: Some(limit) });
+        let proof = cluster.succeed("a verification", node.ask_about::<HistoryStatus>(actor, query, None));
+        let kept = proof.number - proof.cut.as_ref().map_or(0, |cut| cut.steps);
+        assert_eq!((proof.steps, proof.whole), (limit.min(kept), limit >= kept), "{limit} steps: {proof:?}");
+    }
 }
 
 /// A history is cut although a step of its actor is proposed at every moment. Commits on `leader` must be slow.
