@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use gritmesh_actor::codec;
+use gritmesh_actor::{Consequence, codec};
 use gritmesh_core::admin::{ActorCommand, read_sender};
 use gritmesh_core::{DynamicCall, LetterStatus, Node, NodeOptions, StuckKind, StuckQuery};
-use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
+use gritmesh_runtime::{ActorAddress, DiskSpace, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{LetterCluster, call_of, encoded, office, same};
+use crate::world::NodeIndex;
 
 /// The number of dead letters from actors that a receiver has room for.
 const ROOM: usize = 2;
@@ -32,6 +33,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         skip_again(&mut offices, &mut rng)?;
     }
     list_new_message(&mut offices)?;
+    skip_on_full_disks(&mut offices, &mut rng)?;
     finish(&offices.sim)
 }
 
@@ -246,6 +248,31 @@ fn wait_for_room(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), Strin
     offices.until("the message that has waited for room becomes a letter", |offices| {
         Ok((numbers(&skip(offices, (&from, &to), &[3], 1)?) == [2, 3]).then_some(()))
     })
+}
+
+fn set_free_space(offices: &mut LetterCluster, free_mib: u64) {
+    let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: 1 << 30 };
+    for node in 0..offices.sim.len() {
+        offices.sim.world_mut().set_disk_space(NodeIndex(node), space);
+    }
+}
+
+/// Full disks refuse the letter of a skipped message. The sender keeps it until the letter is stored.
+fn skip_on_full_disks(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    let from = office("e");
+    let to = if rng.chance(0.25) { office("crammed") } else { unloadable(offices, rng, "crammed")?.0 };
+    offices.forward(&from, &to, method_of(&to), "kept")?;
+    set_free_space(offices, 900);
+    offices.command(&to, &ActorCommand::Skip { sender: Some(from.clone()), sequence: 1 })?;
+    offices.sim.advance(ATTEMPTS);
+    set_free_space(offices, 100_000);
+    same("the letters after full disks", &numbers(&skip(offices, (&from, &to), &[1], 1)?), &vec![1])?;
+    offices.await_reports(&to, 1)?;
+    same(
+        "the reports of a letter that full disks delayed",
+        &offices.reported(&to, Consequence::DeadLetter),
+        &1,
+    )
 }
 
 /// A new leader sends a skipped message again. Its receiver cannot be loaded, but the next message must get its turn.
