@@ -63,7 +63,7 @@ mod peers;
 mod perform;
 mod purges;
 mod readiness;
-mod received;
+pub(crate) mod received;
 mod redundancy;
 mod released;
 mod reminders;

@@ -15,11 +15,15 @@ pub use crate::engine::write_behind::world::play as play_write_behind;
 pub use crate::node::builds::world::play as play_other_builds;
 pub use crate::node::copies::world::play as play_copies;
 pub use crate::node::deployments::world::play as play_deployed_builds;
+pub use crate::node::deployments::world::probes::{
+    begin_search, check_members_ahead, check_offers, check_refusals, with_first_level, with_unknown_leaders,
+};
 pub use crate::node::operator_world::{
-    paces_copies, play as play_operator_parts, timer_overdue_by, with_member_down, with_older_member,
+    check_answers, paces_copies, play as play_operator_parts, timer_overdue_by, with_member_down,
+    with_older_member,
 };
 pub use crate::node::paused_types::world::play as play_type_pauses;
-pub use crate::node::scrubber::world::play as play_scrub_progress;
+pub use crate::node::scrubber::world::{play as play_scrub_progress, scrub_with_errors};
 pub use crate::objects::catalog::world::play as play_catalog;
 pub use crate::objects::client_world::play as play_piece_client;
 pub use crate::objects::request_world::play as play_piece_requests;

@@ -1,8 +1,10 @@
-//! The choice of leaders among replicas that cannot meet the quotas. Random rings seldom have such replicas.
+//! Inputs that random rings seldom have: replicas that cannot meet the quotas, and tight bounds of quotas.
 
 use gritmesh_runtime::{NodeId, Rng};
+use gritmesh_testkit::pick;
 
 use super::leaders::choose;
+use super::quotas::{Claim, apportion};
 use super::voters::Placed;
 use crate::ring::RingMember;
 
@@ -33,4 +35,26 @@ pub(crate) fn unmet_quotas(rng: &mut Rng) {
     let loads: Vec<usize> = (HEAVY..count).map(|at| leaders.iter().filter(|it| **it == at).count()).collect();
     let spread = loads.iter().max().unwrap_or(&0) - loads.iter().min().unwrap_or(&0);
     assert!(spread <= 1, "equal members with the same replicas lead {loads:?} shards");
+}
+
+/// The parts add up and keep their bounds. They follow the weights up to rounding, wherever the bounds allow that.
+pub(crate) fn bounded_parts(rng: &mut Rng) {
+    let count = 2 + rng.below(5);
+    let claim = |_| {
+        let least = rng.below(30);
+        Claim { weight: pick(rng, &[1, 2, 5, 20, 100]), least, most: least + rng.below(40) }
+    };
+    let claims: Vec<Claim> = (0..count).map(claim).collect();
+    let least: u64 = claims.iter().map(|it| it.least).sum();
+    let total = least + rng.below(1 + claims.iter().map(|it| it.most - it.least).sum::<u64>());
+    let parts = apportion(total, &claims);
+    assert_eq!(parts.iter().sum::<u64>(), total, "the sum of {parts:?} for {claims:?}");
+    for (part, claim) in parts.iter().zip(&claims) {
+        assert!((claim.least..=claim.most).contains(part), "{part} for {claim:?}");
+        for (other, rival) in parts.iter().zip(&claims) {
+            let may_give = *part > claim.least && *other < rival.most;
+            let is_unfair = may_give && (part - 1) * rival.weight > (other + 1) * claim.weight;
+            assert!(!is_unfair, "{parts:?} ignore the weights of {claims:?}");
+        }
+    }
 }

@@ -10,7 +10,7 @@ use gritmesh_runtime::{Epoch, NodeId, Rng, Seed, ShardId, Token};
 use gritmesh_testkit::pick;
 
 use crate::proposal::propose_replicas;
-use crate::proposal::world::unmet_quotas;
+use crate::proposal::world::{bounded_parts, unmet_quotas};
 use crate::ring::{Ring, RingMember};
 use crate::routing::{Hosting, Route, Routing, RoutingMember};
 use crate::table::{
@@ -35,6 +35,9 @@ pub fn play(seed: u64) {
     unmet_quotas(rng);
     (0..3).for_each(|_| loads_in_zones(rng));
     points(rng);
+    distances(rng);
+    added_weight(rng);
+    (0..32).for_each(|_| bounded_parts(rng));
 }
 
 fn some_node(rng: &mut Rng) -> NodeId {
@@ -148,6 +151,38 @@ fn points(rng: &mut Rng) {
     for (count, weight) in counts.iter().zip(&weights) {
         let error = (count * weights[0]).abs_diff(counts[0] * weight);
         assert!(error <= weights[0] + weight, "{counts:?} points for the weights {weights:?}");
+    }
+}
+
+/// Shards get the nearest members: a shard passes a member only if all shards of that member are nearer to it.
+fn distances(rng: &mut Rng) {
+    let (members, shards) = (some_members(rng, &[1, 1, 2], &[""]), pick(rng, &[5, 16, 32]));
+    let (table, proposal, ring) = (empty_table(shards), propose(shards, &members, 1), Ring::coarse(members));
+    let walk =
+        |shard: &Shard| ring.walk(shard.start).map(|(distance, at)| (distance, ring.members()[at].node));
+    let mut farthest: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for shard in table.shards() {
+        let own = walk(shard).find(|(_, node)| *node == proposal[&shard.id][0]);
+        let (distance, node) = own.expect("each member has points on the ring");
+        farthest.entry(node).and_modify(|most| *most = distance.max(*most)).or_insert(distance);
+    }
+    for shard in table.shards() {
+        for (distance, node) in walk(shard).take_while(|(_, node)| *node != proposal[&shard.id][0]) {
+            let is_taken = farthest.get(&node).is_none_or(|most| *most <= distance);
+            assert!(is_taken, "{} passes {node:?}, which holds a more distant shard", shard.id);
+        }
+    }
+}
+
+/// A member that gains weight only gains tokens. Nothing else moves, unless the ring must scale down.
+fn added_weight(rng: &mut Rng) {
+    let mut members = some_members(rng, &[1, 2, 3], &[""]);
+    let before = Ring::coarse(members.clone());
+    members[0].weight += 1;
+    let (grown, after) = (members[0].node, Ring::coarse(members));
+    for token in (0..64).map(|_| Token(rng.next_u64())) {
+        let owner = after.first(token);
+        assert!(owner == before.first(token) || owner == Some(grown), "{token:?} moves to {owner:?}");
     }
 }
 

@@ -5,11 +5,12 @@
 //! **Design.** Long keys make the map deep. After each edit, the world checks the content, the shape, the new objects
 //! and the comparison with the previous map. At the end, it damages a node.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use gritmesh_runtime::{Rng, Seed};
 
-use super::stock::{Stock, below, key, one_of};
+use super::stock::{Source, Stock, below, key, one_of};
 use crate::chunks::blob_of;
 use crate::id::ObjectId;
 use crate::map::{
@@ -17,7 +18,7 @@ use crate::map::{
     compare,
 };
 use crate::object::Object;
-use crate::objects::MemoryObjects;
+use crate::objects::{MemoryObjects, Objects};
 
 const EDITS: usize = 5;
 
@@ -52,6 +53,12 @@ pub fn play(seed: u64) {
     world.check_refusals();
     world.check_damage();
     world.check_shrinking();
+    world.check_depth();
+}
+
+/// The lowest key of a map is the empty one.
+fn key_or_empty(number: usize, bytes: usize) -> Vec<u8> {
+    if number == 0 { Vec::new() } else { key(number, bytes) }
 }
 
 impl World {
@@ -60,7 +67,7 @@ impl World {
     }
 
     fn draw_key(&mut self) -> Vec<u8> {
-        key(below(&mut self.rng, self.keys.0 + 1), self.keys.1)
+        key_or_empty(below(&mut self.rng, self.keys.0 + 1), self.keys.1)
     }
 
     fn draw_value(&mut self) -> Value {
@@ -85,7 +92,8 @@ impl World {
             2 | 3 => (range.collect(), 0.9),
             _ => ((0..=self.rng.below(6)).map(|_| below(&mut self.rng, count)).collect(), 0.5),
         };
-        let change = |number| (key(number, bytes), self.rng.chance(put_share).then(|| self.draw_value()));
+        let change =
+            |number| (key_or_empty(number, bytes), self.rng.chance(put_share).then(|| self.draw_value()));
         numbers.into_iter().map(change).collect()
     }
 
@@ -219,6 +227,21 @@ impl World {
             }
             removals.insert(last, None);
         }
+    }
+
+    /// Small entries make a flat map. These fill about 15 leaves, and an inner node has room for about 100 children.
+    fn check_depth(&mut self) {
+        let first = below(&mut self.rng, 60_000);
+        let entries = (first..first + 2_000).map(|number| (key(number, 2), Some(Value::Bytes(vec![0; 24]))));
+        let root = self.stock.edit(MapKind::Tree, None, entries.collect());
+        let path = RefCell::new(BTreeSet::new());
+        let source = Source(|id: &ObjectId| {
+            path.borrow_mut().insert(*id);
+            self.stock.objects.read(id)
+        });
+        SortedMap::new(&source, MapKind::Tree, root).get(&key(first, 2)).expect("the map can be read");
+        let levels = path.take().len();
+        assert!(levels <= 4, "a map of 2,000 small entries has {levels} levels");
     }
 
     /// A damaged node gives an error, and never a map with fewer entries.

@@ -42,6 +42,7 @@ mod successive_builds;
 mod turn_model;
 mod turns;
 mod types;
+mod volatile_turns;
 
 use std::collections::BTreeSet;
 use std::future::ready;

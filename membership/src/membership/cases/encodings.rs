@@ -8,12 +8,13 @@ use crate::identity::Identity;
 use crate::message::{Member as SwimMember, Message, read_member};
 use crate::testing::info;
 use crate::wire::Reader;
-use crate::{MembershipLimits, swim};
+use crate::{MembershipLimits, Options, swim};
 
 cases! {
     a_message_has_exactly_one_encoding,
     a_header_arrives_unchanged_and_only_answers_to_this_node_count,
     a_record_that_is_withheld_from_its_member_accuses_nobody,
+    a_record_is_withheld_only_within_a_packet_to_its_member,
 }
 
 fn some_member(rng: &mut Rng, number: u16) -> SwimMember {
@@ -87,6 +88,18 @@ fn a_header_arrives_unchanged_and_only_answers_to_this_node_count(seed: &Seed) {
         assert_eq!(read.dst == own, is_current, "whether a packet is addressed to the current identity");
         assert_eq!(receiver.0.lock().answers.pop(), answer.filter(|_| is_current));
     }
+}
+
+/// Between packets, foca encodes news for its backlog. They are for all members, whoever has got the last packet.
+fn a_record_is_withheld_only_within_a_packet_to_its_member(seed: &Seed) {
+    let member = some_member(&mut seed.rng(), 2);
+    let mut node = swim::Swim::new(info(1), &Options::default(), seed.child("node").rng());
+    node.shared().lock().evidence.unverified.insert(info(2).node_id, info(2).incarnation);
+    node.announce(Identity::new(info(2)));
+    assert!(!node.requests.sends.is_empty(), "the member is not contacted");
+    let mut record = Vec::new();
+    swim::SwimCodec(node.shared().clone()).encode_member(&member, &mut record).expect("the record is valid");
+    assert_eq!(read_member(&mut Reader::new(&record), |_| None), Ok(member));
 }
 
 /// A node does not tell a member what only others have reported about it.

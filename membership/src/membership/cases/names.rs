@@ -23,6 +23,7 @@ cases! {
     the_first_of_several_names_founds_only_with_a_majority,
     the_first_of_several_names_joins_the_cluster_of_the_others,
     several_names_of_this_node_count_once,
+    a_name_lets_its_node_found_only_as_the_first_seed,
 }
 
 /// Node `number`, whose only seed is a name.
@@ -178,6 +179,18 @@ fn the_first_of_several_names_founds_only_with_a_majority(seed: &Seed) {
     assert!(!founds_with(&mut bench, &THREE, &[]), "the other seeds may have a cluster");
     assert!(!founds_with(&mut bench, &THREE, &[4]), "node 4 is no seed");
     assert!(founds_with(&mut bench, &THREE, &[3]));
+}
+
+fn a_name_lets_its_node_found_only_as_the_first_seed(seed: &Seed) {
+    let (mut rng, addresses) = (seed.rng(), [address(2), address(3)]);
+    for place in 0..3 {
+        let others = THREE[1..].iter().zip(&addresses);
+        let mut seeds: Vec<(&str, u16)> = others
+            .map(|(&(name, number), address)| (if rng.chance(0.5) { name } else { address.as_str() }, number))
+            .collect();
+        seeds.insert(place, THREE[0]);
+        assert_eq!(founds_with(&mut listed(seed, &seeds), &seeds, &[2, 3]), place == 0, "{seeds:?}");
+    }
 }
 
 fn the_first_of_several_names_joins_the_cluster_of_the_others(seed: &Seed) {

@@ -9,14 +9,16 @@ use gritmesh_membership::{Member, MemberState, View};
 use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, NodeId, Rng, Seed};
 use gritmesh_testkit::{ManualClock, pick};
 
-use super::disk_usage::world::check_short_sample;
+use super::disk_usage::world::{check_largest_tenants, check_new_pieces, check_short_sample};
 use super::operator_log::OperatorLog;
 use super::skips::Skips;
 use super::ticker::Ticker;
 use super::unreadable::{Unreadable, UnreadableActors};
 use super::{Node, outside, redundancy, type_conflicts};
+use crate::admin::{read_sender, sender_text};
 use crate::status::{AbsentMember, FoundPage, MissingCopies};
 use crate::steady::SteadyClock;
+use crate::wire::Reply;
 
 /// Runs the world of one seed.
 ///
@@ -42,6 +44,9 @@ pub fn play(seed: u64) {
     let joined = FoundPage::joined(versions.map(page).into(), 1);
     assert_eq!(joined.type_version, versions.into_iter().flatten().max(), "the newest of {versions:?}");
     check_short_sample(rng);
+    check_new_pieces(rng);
+    check_largest_tenants(rng);
+    check_senders(rng);
 }
 
 /// Runs `check` while a node sees a member as one of an older release, which announces no build. No time may pass in
@@ -66,7 +71,34 @@ pub fn timer_overdue_by(node: &Node) -> Duration {
     node.machines.next_timer().map_or(Duration::ZERO, |due| now.saturating_since(due))
 }
 
-fn with_changed_member<T>(node: &Node, id: NodeId, change: fn(&mut Member), check: impl FnOnce() -> T) -> T {
+/// Checks how an idle node answers a peer. It answers only so many requests at once, and each one that ends makes room
+/// for exactly one more. A queued reply cannot be mistaken for a call of the node itself.
+///
+/// # Panics
+/// If the node breaks one of these rules.
+pub fn check_answers(node: &Node, peer: NodeId, rng: &mut Rng) {
+    let peers = &node.peers;
+    let fill = || (0..10_000).take_while(|_| peers.begin_answer(node.info.node_id, 0).is_ok()).count();
+    let room = fill();
+    assert!((1..10_000).contains(&room), "a node answers {room} requests at once");
+    for ended in [0, rng.below(room as u64) as usize, room] {
+        (0..ended).for_each(|_| peers.end_answer());
+        assert_eq!(fill(), ended, "the room after some of {room} answers have ended");
+    }
+    (0..room).for_each(|_| peers.end_answer());
+    // The peer ignores the reply, because it names another incarnation.
+    let slot = rng.next_u64() | 1;
+    peers.reply(peer, Reply::failed(slot, u64::MAX, Failure::new(FailureCode::NotFound, "nothing")));
+    let withdrawn = peers.withdraw_calls(peer, &|tag| tag.0 == slot);
+    assert!(withdrawn.is_empty(), "a reply counts as an unsent call of the node that answers");
+}
+
+pub(super) fn with_changed_member<T>(
+    node: &Node,
+    id: NodeId,
+    change: fn(&mut Member),
+    check: impl FnOnce() -> T,
+) -> T {
     let real: Arc<View> = Arc::clone(&node.cluster.members());
     let mut forged = View::clone(&real);
     forged.members.entry(id).and_modify(change);
@@ -78,6 +110,16 @@ fn with_changed_member<T>(node: &Node, id: NodeId, change: fn(&mut Member), chec
 
 fn actor(number: u64) -> ActorAddress {
     ActorAddress::new("order", &number.to_string()).expect("the id is valid")
+}
+
+/// The text of a sender names exactly that sender, even if it contains the word for messages from outside.
+fn check_senders(rng: &mut Rng) {
+    assert_eq!(read_sender(&sender_text(None)).ok(), Some(None), "the sender of a message from outside");
+    for _ in 0..4 {
+        let [tenant, actor_type, id] = [(); 3].map(|()| pick(rng, &["default", "outside", "outsider"]));
+        let sender = ActorAddress::in_tenant(tenant, actor_type, id).expect("the address is valid");
+        assert_eq!(read_sender(&sender_text(Some(&sender))).ok(), Some(Some(sender)), "a sender as text");
+    }
 }
 
 /// A request names one message, and stays until 10,000 newer ones replace it. A repeated request takes no room.

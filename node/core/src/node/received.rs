@@ -143,7 +143,7 @@ fn route(node: &Node, call: &ArchivedCall, header: Header, (caller, reply_to): (
 }
 
 /// Decodes the chain of callers and the origin of a call. `body` contains the bytes of the call.
-fn read_cause(call: &ArchivedCall, body: &[u8]) -> Result<(Chain, InvocationSource), Failure> {
+pub(crate) fn read_cause(call: &ArchivedCall, body: &[u8]) -> Result<(Chain, InvocationSource), Failure> {
     let bad = |what: &str, error: &dyn std::fmt::Display| {
         Failure::new(FailureCode::BadAddress, format!("{what}: {error}"))
     };

@@ -15,6 +15,7 @@ mod cut_sizes;
 mod encodings;
 mod failed_reads;
 mod firing_order;
+mod index_damage;
 mod inspection;
 mod lists;
 mod outside_room;
@@ -23,6 +24,7 @@ mod purging;
 mod refused;
 mod retries;
 mod room;
+mod similar_names;
 mod stock;
 mod stored_objects;
 mod stray_packs;
@@ -33,7 +35,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 38] = [
+const EPISODES: [(&str, Episode); 41] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -72,6 +74,9 @@ const EPISODES: [(&str, Episode); 38] = [
     ("copy without outdated packs", copy_edges::play_outdated_packs),
     ("size of a cut", cut_sizes::play),
     ("reads of a page", failed_reads::play_page),
+    ("a damaged index", index_damage::play),
+    ("collections with similar names", similar_names::play),
+    ("firings at the limit of reminders", refused::play_full_firing),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

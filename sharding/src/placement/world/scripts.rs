@@ -13,7 +13,7 @@ use std::time::Duration;
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed, ShardId};
 use gritmesh_testkit::pick;
 
-use crate::placement::{Candidate, Effect, Event, Options};
+use crate::placement::{Candidate, Effect, Event, Options, Placement};
 use crate::table::ShardTable;
 use subject::{ME, Subject, VOTERS, candidate, node, report};
 
@@ -23,7 +23,7 @@ use subject::{ME, Subject, VOTERS, candidate, node, report};
 /// If the machine breaks a rule.
 pub fn play(seed: u64) {
     let mut seeds = Seed::from_number(seed).child("scripts").rng();
-    let scripts: [fn(Rng); 14] = [
+    let scripts: [fn(Rng); 15] = [
         grace_periods,
         slow_moves,
         drain,
@@ -38,6 +38,7 @@ pub fn play(seed: u64) {
         overlapping_disputes,
         priorities::changing_view,
         priorities::absent_stranger,
+        start,
     ];
     for script in scripts {
         script(Seed::from_number(seeds.next_u64()).rng());
@@ -80,6 +81,21 @@ fn grace_periods(mut rng: Rng) {
         let replaced = it.machine.moves().filter(|it| !it.to.contains(&node(victim))).count();
         let expected = if it.now < due { 0 } else { 4 };
         assert_eq!(replaced, expected, "shards without a voter that is due at {due}, at {}", it.now);
+    }
+}
+
+/// A starting node is not settled before it has both a table and a view in which it is alive, in whichever order.
+fn start(mut rng: Rng) {
+    let mut it = Subject::new(&mut rng, &Options::default(), 4, 3);
+    let table = Event::Table(it.table().clone());
+    let view = |alive| Event::Candidates(vec![Candidate { alive, ..candidate(0) }, candidate(1)]);
+    let mut events = if rng.chance(0.8) { [table, view(false)] } else { [view(false), view(true)] };
+    rng.shuffle(&mut events);
+    it.machine = Placement::new(ME, Options::default(), Seed::from_number(rng.next_u64()).rng());
+    for event in events {
+        it.handle(event);
+        it.wait(Duration::from_millis(rng.below(2_000)));
+        assert!(!it.machine.is_settled(|_| true), "a node is settled before it knows its targets");
     }
 }
 

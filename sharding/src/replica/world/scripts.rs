@@ -17,7 +17,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 33] = [
+const SCRIPTS: [fn(Rng); 36] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -51,6 +51,9 @@ const SCRIPTS: [fn(Rng); 33] = [
     leading::slow_installation,
     records::large_numbers,
     throttling::full_follower,
+    electing::future_voters,
+    electing::transfer_with_commit,
+    records::encodings,
 ];
 
 /// Plays each script once.

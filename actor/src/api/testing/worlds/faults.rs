@@ -31,6 +31,8 @@ pub(super) struct Probe {
     pub(super) undecided: Option<oneshot::Sender<OnCommit>>,
     /// The failures of the messages that are reported as dead letters.
     pub(super) letters: Vec<Failure>,
+    /// The reason of the newest report that the state cannot be loaded.
+    pub(super) unloadable: Option<FailureCode>,
 }
 
 /// The failure of one operation of the store.
@@ -119,11 +121,13 @@ pub(super) struct Threads {
     inner: Arc<dyn Host>,
     /// The work that hangs. `None` while work runs at once.
     hanging: Mutex<Option<Vec<Work>>>,
+    /// The new tasks, which are never polled. `None` while the executor runs them.
+    pub(super) stalled: Mutex<Option<Vec<BoxFuture<()>>>>,
 }
 
 impl Threads {
     pub(super) fn new(inner: Arc<dyn Host>) -> Self {
-        Self { inner, hanging: Mutex::new(None) }
+        Self { inner, hanging: Mutex::new(None), stalled: Mutex::new(None) }
     }
 
     pub(super) fn hang(&self) {
@@ -143,6 +147,9 @@ impl Threads {
 
 impl Spawn for Threads {
     fn spawn(&self, task: BoxFuture<()>) {
+        if let Some(stalled) = &mut *self.stalled.lock() {
+            return stalled.push(task);
+        }
         Host::spawn(&*self.inner).spawn(task);
     }
 

@@ -27,6 +27,7 @@ use crate::call::invocation_source::{InvocationSource, KEY_BYTES_MAX};
 pub(super) fn check_effects(rng: &mut Rng, puppet: &mut Puppet) {
     (0..8).for_each(|_| check_call(rng, puppet));
     check_receivers(rng, puppet);
+    check_order(rng, puppet);
     check_read_only(puppet);
     if puppet.schema.durable {
         check_reminders(rng, puppet);
@@ -111,6 +112,24 @@ fn check_attempts(submitted: &[(Header, Vec<u8>)], id: &str, is_keyed: bool, key
         assert_eq!(is_new, is_keyed, "a new key in each of {submitted:?}");
     }
     assert!(key.is_none_or(|key| submitted[0].0.origin == InvocationSource::of_key(Some(key.into()))));
+}
+
+/// Calls that a handler starts together reach their receiver in that order.
+fn check_order(rng: &mut Rng, puppet: &mut Puppet) {
+    let methods = &["a", "b", "c", "d", "e"][..2 + rng.below(4) as usize];
+    puppet.begin(puppet.header("edit"));
+    for &method in methods {
+        let message = message(["puppet", "2", method], false);
+        let call = GuestOperation::Call { message, is_query: false, timeout: None, key: None };
+        puppet.access().start(call).expect("the call is valid");
+    }
+    for _ in methods {
+        assert!(puppet.wait().is_some_and(|ended| ended.result.is_ok()), "a call does not end at once");
+    }
+    puppet.succeed(None);
+    let record = puppet.record();
+    let submitted: Vec<&str> = record.submitted.iter().map(|(header, _)| &*header.method).collect();
+    assert_eq!(submitted, methods, "the order of calls that are started together");
 }
 
 /// A guest reaches only the application's methods in its own tenant, and cannot use the keys of nodes.

@@ -53,7 +53,7 @@ struct Till {
 
 #[handlers(crate = crate)]
 impl Till {
-    #[alias("charge")]
+    #[alias("charge", "bill")]
     fn collect(&mut self, price: u64, #[default(2)] times: u64) -> u64 {
         self.total += price * times;
         self.total
@@ -212,7 +212,7 @@ fn check_old_client(rng: &mut Rng) {
     node.deploy(Registry::new().with::<OldTill>());
     assert_eq!(node.request("charge", &[price], key), Ok(price));
     let registry = Registry::new().with::<Till>();
-    for method in ["collect", "charge"] {
+    for method in ["collect", "charge", "bill"] {
         let of = registry.get("album").expect("the type is registered");
         let parameters = of.parameters(method).expect("the method exists");
         let listed: Vec<_> = parameters.iter().map(|it| (it.name.as_str(), it.optional)).collect();
@@ -226,6 +226,7 @@ fn check_old_client(rng: &mut Rng) {
         assert_eq!(answer, Err(FailureCode::KeyReused), "a used key with `{method}` and {arguments:?}");
     }
     assert_eq!(node.request("charge", &[price], None), Ok(3 * price), "a new call of the older client");
+    assert_eq!(node.request("bill", &[price], None), Ok(5 * price), "a call under the second alias");
 }
 
 /// A reminder that could never run is refused, and does not replace the reminder of the same name.

@@ -152,8 +152,12 @@ impl World {
         }
     }
 
+    /// The operator must learn of each state that cannot be loaded, and not only the caller.
     fn look_fails_with(&mut self) -> Option<FailureCode> {
-        self.node.call("look", codec::encode_no_arguments()).err().map(|failure| failure.code)
+        self.node.probe().unloadable = None;
+        let code = self.node.call("look", codec::encode_no_arguments()).err().map(|failure| failure.code);
+        assert_eq!(self.node.probe().unloadable, code, "the report of a state that cannot be loaded");
+        code
     }
 
     /// Calls a built-in method that makes one step. Returns false if the store has failed.

@@ -258,6 +258,10 @@ impl Host for ReleasingHost {
         self.probe.lock().letters.push(letter.failure.clone());
     }
 
+    fn cannot_load(&self, _: &ActorAddress, failure: &Failure) {
+        self.probe.lock().unloadable = Some(failure.code);
+    }
+
     fn panicked(&self, _: &ActorAddress, _: &str) {}
 
     fn open(self: Arc<Self>, _: &ActorAddress) -> Result<Box<dyn Persistence>, Failure> {

@@ -202,6 +202,9 @@ fn change_argument(rng: &mut Rng) {
     let notes = was.is_readable && (was.is_rounded || was.extra.is_some());
     let expected = [(breaks, Impact::Breaks), (waits, Impact::Waits), (notes, Impact::Note)];
     check_part(&old, &new, &expected);
+    let findings = compare(old, new);
+    let name_waits = findings.iter().any(|it| it.place == "order.new" && it.impact == Impact::Waits);
+    assert_eq!(name_waits, is_renamed && !knows_new_name, "messages under a new name wait: {findings:?}");
 }
 
 fn change_older_form(rng: &mut Rng) {

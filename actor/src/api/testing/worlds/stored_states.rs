@@ -98,7 +98,10 @@ fn upgrade(rng: &mut Rng) -> Result<(), StateError> {
     }
     let item = cell.state.items.get(0)?.expect("the list has two items");
     cell.state.items.set(0, &item)?;
-    commit(&mut store, save(&build, &mut cell).expect("the state is valid"));
+    let changes = save(&build, &mut cell).expect("the state is valid");
+    let gone = changes.blobs.iter().find(|blobs| blobs.collection == "gone");
+    assert!(gone.is_some_and(|it| it.is_complete && it.entries.is_empty()), "blobs stay after {case}");
+    commit(&mut store, changes);
     let after = |migrates: bool, from: u32| match migrates && from < own {
         true => json!({"count": 11 + from}),
         false => json!({"count": 1, "extra": 2}),

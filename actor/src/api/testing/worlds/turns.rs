@@ -50,6 +50,7 @@ pub fn play_turns(seed: u64) {
     world.fill_directory();
     world.lose_answers();
     world.choose_stacks();
+    world.drop_tasks();
 }
 
 impl World {
@@ -112,7 +113,8 @@ impl World {
 
     /// A step that is committed after its activation has ended removes the next one, whose state lacks this step.
     fn commit_late(&mut self) {
-        let script = Script { number: self.rng.below(2) as u8, ..Script::default() };
+        let (number, sends) = (self.rng.below(2) as u8, self.rng.below(2) as usize);
+        let script = Script { number, sends, ..Script::default() };
         let plan = Plan { holds_commit: true, ..Plan::default() };
         let first = self.activation(&address(0));
         self.run(&first, &Case { header: header("retry"), script, plan });
@@ -121,7 +123,11 @@ impl World {
         self.run(&second, &Case { header: header("look"), script, plan: Plan::default() });
         let on_commit = self.host.held.lock().take().expect("the first turn has reached the store");
         on_commit(Ok(()));
-        assert_eq!(self.host.directory().is_empty(), script.number > 0, "the eviction after {script:?}");
+        assert_eq!(
+            self.host.directory().is_empty(),
+            number > 0 || sends > 0,
+            "the eviction after {script:?}"
+        );
         second.close(None);
         self.host.pass(1);
     }
@@ -164,6 +170,27 @@ impl World {
             assert!(!std::mem::take(&mut *self.host.effects.lock()).is_empty(), "a turn never runs");
         }
         activation.close(None);
+        self.host.pass(1);
+    }
+
+    /// If the executor drops the task of a waiting turn, the actor leaves memory, and all queued callers are refused.
+    fn drop_tasks(&mut self) {
+        let (activation, queued) = (self.activation(&address(0)), 1 + self.rng.below(3) as usize);
+        let case = |is_slow| Case {
+            header: header("retry"),
+            script: Script { is_slow, ..Script::default() },
+            plan: Plan::default(),
+        };
+        self.run(&activation, &case(false));
+        *self.host.threads.stalled.lock() = Some(Vec::new());
+        self.deliver(&activation, &case(true));
+        (0..queued).for_each(|_| self.deliver(&activation, &case(false)));
+        let tasks = self.host.threads.stalled.lock().take();
+        drop(tasks);
+        let effects = std::mem::take(&mut *self.host.effects.lock());
+        let refused = effects.iter().filter(|effect| matches!(effect, Effect::Answer(Err(_), ..))).count();
+        assert!(refused >= queued, "{effects:?} for {queued} calls behind a dropped task");
+        assert!(self.host.directory().get(&address(0)).is_none(), "an actor stays without its state");
         self.host.pass(1);
     }
 

@@ -16,6 +16,7 @@ use super::guest_effects::check_effects;
 use super::guest_turns::check_turns;
 use super::puppet::{Lender, Puppet, address, code, firing, pick};
 use super::scripted_guest::reply;
+use super::volatile_turns::check_volatile_turns;
 use crate::activation::host::Host;
 use crate::activation::options::ActorOptions;
 use crate::api::attachments::AttachmentError;
@@ -156,6 +157,7 @@ pub fn play_actor_types(seed: u64) {
     check_description(rng);
     check_reload(rng);
     check_message_deadline(rng);
+    check_volatile_turns(rng);
 }
 
 /// An alias is as good as a name. No handler runs for skipped work, or for a call from outside to an internal method.
@@ -278,7 +280,7 @@ fn check_registries(rng: &mut Rng, twin: &Registry) {
         assert_eq!(part.set_version(text).is_ok(), is_valid, "the version {text:?}");
         version = version.or_else(|| is_valid.then_some(text));
         for round in 0..rng.below(3) {
-            part.provide(Arc::new((number, round)));
+            *part = part.clone().with_resource(Arc::new((number, round)));
             part.on_failed_message(|_| async {});
             let newest = part.failed_message_hook().expect("a hook is set");
             let earlier = hook.replace(Arc::clone(newest));

@@ -21,7 +21,8 @@ use crate::node::{announced_builds, type_conflicts};
 use crate::requests::Work;
 
 /// Versions of an application, from the lowest to the highest.
-const VERSIONS: [&str; 5] = ["1.9.0", "1.10.0-beta", "1.10.0", "1.10.0.1", "2"];
+const VERSIONS: [&str; 8] =
+    ["1.9.0", "1.10.0-beta", "1.10.0", "1.10.0.1", "1.10.999", "1.10.1000", "1.10.20261231235959", "2"];
 
 /// Runs the world of one seed.
 ///
@@ -169,7 +170,8 @@ struct Drawn {
 impl Drawn {
     fn draw(rng: &mut Rng, number: u8) -> Self {
         let schema = pick(rng, &[None, Some("a"), Some("a"), Some("b"), Some("b"), Some("c")]);
-        let version = (schema.is_some() && rng.chance(0.8)).then_some(rng.below(5) as usize);
+        let version =
+            (schema.is_some() && rng.chance(0.8)).then_some(rng.below(VERSIONS.len() as u64) as usize);
         Self { node: node(number), schema, version, is_up: rng.chance(0.85), drains: rng.chance(0.15) }
     }
 

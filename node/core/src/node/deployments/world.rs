@@ -8,6 +8,7 @@
 //!
 //! **Deliberately absent.** The tasks that ask other nodes. Drills test them.
 
+pub(crate) mod probes;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -28,7 +28,7 @@ pub(in crate::node) fn measure_tenants(node: &Node) {
 }
 
 /// The largest tenants, with the size of each kind of data.
-fn largest(owners: Vec<OwnerUsage>) -> Vec<(String, String, u64)> {
+pub(super) fn largest(owners: Vec<OwnerUsage>) -> Vec<(String, String, u64)> {
     let mut tenants: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
     for OwnerUsage { tenant, kind, bytes, .. } in owners {
         *tenants.entry(tenant).or_default().entry(kind).or_default() += bytes;

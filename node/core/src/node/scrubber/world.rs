@@ -1,17 +1,52 @@
 //! A simulated world that takes the [`Progress`] of a scrubber through some rounds, with a restart after each change.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, Rng, Seed, Table, Token};
+use gritmesh_runtime::{Change, Instant, Rng, Seed, Table, Token};
 use gritmesh_shard::Damage;
 use gritmesh_store::ObjectId;
 use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
 
+use super::Scrubber;
 use super::progress::{Progress, Stage};
 use crate::disk_tables;
+use crate::node::Node;
 
 /// The number of rows in each table.
 const ROWS: u8 = 3;
+
+/// Reads all data of a node with a second scrubber, while no time passes. The first attempt to read each page fails:
+/// `set_failing` switches the errors of the disk on and off. Returns the number of damaged objects that it has found.
+///
+/// # Panics
+/// If a single error makes the scrubber skip data.
+pub fn scrub_with_errors(node: &Node, mut set_failing: impl FnMut(bool)) -> usize {
+    let now_ms = node.unix_time().0;
+    let mut scrubber = Scrubber {
+        bytes_per_second: 1,
+        progress: Progress::waiting(now_ms),
+        store_at: Instant::MAX,
+        has_failed: false,
+        damaged_pieces: BTreeSet::new(),
+        rechecked: Vec::new(),
+        replacement: None,
+    };
+    scrubber.progress.begin(now_ms);
+    let place = |scrubber: &Scrubber| (scrubber.progress.stage, scrubber.progress.next.clone());
+    for _ in 0..100_000 {
+        let before = place(&scrubber);
+        if before.0 == Stage::Repairs {
+            return scrubber.found();
+        }
+        set_failing(true);
+        scrubber.check_next(node);
+        set_failing(false);
+        assert_eq!(place(&scrubber), before, "the place of the scrubber after a single error");
+        scrubber.check_next(node);
+    }
+    panic!("a round of the scrubber does not end");
+}
 
 /// Runs the world of one seed.
 ///

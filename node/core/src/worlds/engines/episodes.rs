@@ -97,6 +97,8 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("unwritten tables", successors::with_unwritten_tables),
     ("successor without type", successors::without_type),
     ("restarted clock", successors::after_restart),
+    ("damage before change", damage::before_change),
+    ("burst of messages", leaders::send_burst),
 ];
 
 /// Runs the episodes of one seed.

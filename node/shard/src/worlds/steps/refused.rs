@@ -86,6 +86,27 @@ pub(super) fn play_limits(rng: &mut Rng) -> Checked {
     same("whether a call with a long key runs", verdict == DedupResult::Run, excess == 0)
 }
 
+/// The limit of reminders also holds for a firing. A reminder that has fired for the last time makes room for one.
+pub(super) fn play_full_firing(rng: &mut Rng) -> Checked {
+    // The limit takes time to reach.
+    if rng.chance(0.7) {
+        return Ok(());
+    }
+    let mut shard = SimpleShard::new(small_limits(rng));
+    let mut history = shard.open(&address("a"))?;
+    let reminders = (0..REMINDERS_MAX).map(|number| remind(&number.to_string(), "ring", None)).collect();
+    shard.step(&mut *history, Draft { reminders, ..call() })?;
+    for (count, expected) in [(1, Ok(())), (2, Err(FailureCode::BadArguments))] {
+        let name = count.to_string().into();
+        let origin =
+            InvocationSource::Reminder { name, due_unix_ms: 5, set_by: [0; 32], skip: false, refusals: 0 };
+        let reminders = (0..count).map(|at| remind(&format!("new {count} {at}"), "ring", None)).collect();
+        let result = shard.step(&mut *history, Draft { reminders, ..Draft::new("ring".into(), origin) });
+        same("the result of a firing of a full actor", result.map_err(|failure| failure.code), expected)?;
+    }
+    Ok(())
+}
+
 fn send(method: &str) -> Outgoing {
     let (from, to) = (address("a"), address("b"));
     Outgoing { from, to, method: method.to_owned().into(), arguments: Vec::new(), durable: true }

@@ -1,20 +1,29 @@
-//! Scripts for a follower that has lost its leader: ties with other candidates, and the end of its hibernation.
+//! Scripts for a follower that has lost its leader: whom it asks and when, and ties with other candidates.
 
 use gritmesh_runtime::Rng;
 use gritmesh_testkit::pick;
 
-use super::subject::{BASE, LEADER, ME, Subject, TERM, id};
+use super::subject::{BASE, EPOCH, LEADER, ME, Subject, TERM, heartbeat, id, message};
+use crate::replica::member::ReconfigureStep;
 use crate::replica::message::Body;
 use crate::replica::world::node;
+use crate::replica::{Config, MemberRole, ReplicaId, ShardMember};
+
+const PRE_VOTE_GRANTED: Body = Body::VoteAnswer { pre: true, reject: false, commit: 0, commit_term: 0 };
 
 /// Of two candidates whose pre-votes cross, only the better one starts a term. A rival that does not win stops the
 /// other candidate only once.
 pub(super) fn tie(rng: Rng) {
     let mut it = Subject::new(rng, |_| {});
-    let (rival, index) = (it.some_peer(), BASE - 1 + it.rng.below(3));
+    let (rival, index) = (it.some_peer(), pick(&mut it.rng, &[BASE - 1, BASE, BASE, BASE, BASE + 1]));
+    // The ids decide between equal logs, so each candidate must sometimes have the greater one.
+    let rival_id = ReplicaId(pick(&mut it.rng, &[id(ME).0 - 1, id(ME).0 + 1]));
+    let mut config = it.replica.status().config;
+    config.members[rival].replica = rival_id;
+    it.restart_with(&config);
     let log_term = pick(&mut it.rng, &[TERM - 1, TERM, TERM]);
     let request = Body::Vote { pre: true, index, log_term, commit: 0, commit_term: 0, transfer: None };
-    let is_better = (TERM, BASE, id(ME)) > (log_term, index, id(rival));
+    let is_better = (TERM, BASE, id(ME)) > (log_term, index, rival_id);
     assert_eq!(starts_term(&mut it, rival, &request), is_better, "a tie with {request:?}");
     assert!(is_better || starts_term(&mut it, rival, &request), "a rival stops a candidate twice");
 }
@@ -22,9 +31,12 @@ pub(super) fn tie(rng: Rng) {
 /// Waits for the subject's next pre-vote. All voters grant it, but the rival's request arrives first.
 fn starts_term(it: &mut Subject, rival: usize, request: &Body) -> bool {
     wait_for_pre_vote(it);
-    it.receive(rival, TERM + 1, request.clone());
-    for voter in 1..it.voters {
-        it.receive(voter, TERM + 1, Body::VoteAnswer { pre: true, reject: false, commit: 0, commit_term: 0 });
+    let members = it.replica.status().config.members;
+    let grants = (1..it.voters).map(|voter| (voter, PRE_VOTE_GRANTED));
+    for (from, body) in std::iter::once((rival, request.clone())).chain(grants) {
+        let mut message = message(from, TERM + 1, body);
+        message.header.from = members[from].replica;
+        assert_eq!(it.deliver(from, &message), Ok(()), "{message:?} is refused");
     }
     it.replica.status().term > TERM
 }
@@ -63,4 +75,43 @@ pub(super) fn death_during_hibernation(rng: Rng) {
     assert_eq!(it.has_campaigned(), is_free && peer == LEADER, "node {peer} is down, free: {is_free}");
     it.wait(it.span());
     assert!(it.has_campaigned(), "the death of a peer does not wake a follower");
+}
+
+/// While a voter is in quarantine, both rounds of an election ask the voters that an unapplied change adds.
+pub(super) fn future_voters(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    let voters: usize = pick(&mut it.rng, &[2, 2, 4]);
+    let all = voters + 1 + it.rng.below(2) as usize;
+    let role = |at| if at < voters { MemberRole::Voter } else { MemberRole::Learner };
+    let members = (0..all).map(|at| ShardMember { node: node(at), replica: id(at), role: role(at) });
+    it.restart_with(&Config { epoch: EPOCH, members: members.collect(), joint: false });
+    let promote = (voters..all).map(id).collect();
+    it.append_change(ReconfigureStep::EnterJoint { promote, remove: Vec::new() });
+    it.receive(LEADER, 0, Body::Quarantined);
+    wait_for_pre_vote(&mut it);
+    let asks_all = |it: &Subject, is_pre: bool| {
+        let asks = |body: &Body| matches!(body, Body::Vote { pre, .. } if *pre == is_pre);
+        (LEADER + 1..all).all(|to| it.sent.iter().any(|sent| sent.to == to && asks(&sent.message.body)))
+    };
+    assert!(asks_all(&it, true), "a pre-vote omits one of {all} present and future voters");
+    (LEADER + 1..all).for_each(|from| it.receive(from, TERM + 1, PRE_VOTE_GRANTED));
+    assert!(asks_all(&it, false), "an election omits one of {all} present and future voters");
+}
+
+/// The target of a transfer campaigns at once, even if the same batch commits entries or a change of the members.
+pub(super) fn transfer_with_commit(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    it.wait(it.span());
+    let count = 1 + it.rng.below(3);
+    let mut last = it.append(count, 8, false);
+    if it.rng.chance(0.7) {
+        last = it.append_change(ReconfigureStep::AddLearner { node: node(6), replica: id(6) });
+    }
+    it.sent.clear();
+    for body in [heartbeat(last, 1), Body::TimeoutNow { round: 1 }] {
+        let bytes = message(LEADER, TERM, body).encode();
+        assert_eq!(it.replica.handle_message(it.now, node(LEADER), &bytes), Ok(()));
+    }
+    it.pump();
+    assert!(it.has_campaigned(), "a transfer that arrives together with a commit is lost");
 }

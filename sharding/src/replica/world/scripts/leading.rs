@@ -293,7 +293,13 @@ pub(super) fn hibernation(rng: Rng) {
     led.peers[peer].stays_awake = true;
     led.run(3 * idle);
     assert!(!hibernates(&mut led), "a leader hibernates although a follower stays awake");
-    led.peers[peer].stays_awake = false;
+    // Another follower wakes just before the last one hibernates.
+    let other = if peer == 1 { 2 } else { 1 };
+    (led.peers[other].stays_awake, led.peers[peer].stays_awake) = (true, false);
+    led.it.receive(other, term, Body::HeartbeatAnswer { commit: 0, round: 0, hibernating: false });
+    led.run(2 * idle);
+    assert!(!hibernates(&mut led), "a leader hibernates although a follower has woken");
+    led.peers[other].stays_awake = false;
     led.peers[peer].health = pick(&mut led.it.rng, &[Health::Stalled, Health::Down]);
     led.write(1);
     led.run(3 * idle);

@@ -1,6 +1,6 @@
 //! Scripts for the records of a replica: what a restart reads, and the quarantine if even the replica's id is lost.
 
-use gritmesh_runtime::{Change, Epoch, Rng};
+use gritmesh_runtime::{Change, Epoch, Rng, ShardId};
 use gritmesh_testkit::pick;
 use raft::prelude::HardState;
 
@@ -15,6 +15,7 @@ use crate::replica::world::{SHARD, node};
 use crate::replica::{
     Config, QuarantineAction, QuarantinedReplica, ReplicaId, Stored, Tombstone, WholeCommands,
 };
+use crate::table::REPLICAS_MAX;
 
 /// The key of one of the replica's fields.
 pub(super) fn key_of(field: Field) -> Vec<u8> {
@@ -66,6 +67,25 @@ pub(super) fn large_numbers(rng: Rng) {
         let read = Stored::read(&it.disk, SHARD, &WholeCommands).map_err(|error| error.is_damage());
         let expected = if index.max(term) <= NUMBER_MAX { Ok(Some((index, term))) } else { Err(true) };
         assert_eq!(read.map(|stored| stored.map(|it| it.applied)), expected, "index {index} in term {term}");
+    }
+}
+
+/// Messages and changes survive their encoding, also in an old shard, and if a change replaces all replicas.
+pub(super) fn encodings(mut rng: Rng) {
+    for _ in 0..8 {
+        let mut number = || {
+            let numbers = [1 + rng.below(1_000), 1 + rng.below(NUMBER_MAX), NUMBER_MAX];
+            pick(&mut rng, &numbers)
+        };
+        let (epoch, term, body) = (Epoch(number()), number(), heartbeat(number(), number()));
+        let message = Message::new(ShardId(rng.next_u64() as u32), epoch, id(LEADER), id(ME), term, body);
+        assert_eq!(Message::decode(&message.encode()).ok(), Some(message));
+        let mut some = || -> Vec<ReplicaId> {
+            (0..=rng.below(REPLICAS_MAX as u64)).map(|_| ReplicaId(rng.next_u64().max(1))).collect()
+        };
+        let step = ReconfigureStep::EnterJoint { promote: some(), remove: some() };
+        let change = Reconfiguration { epoch, step };
+        assert_eq!(Reconfiguration::decode(&change.encode()).ok(), Some(change));
     }
 }
 

@@ -7,6 +7,7 @@ use gritmesh_runtime::{Epoch, Instant, NodeId, Rng, Seed};
 use gritmesh_testkit::MemoryDisk;
 use raft::prelude::HardState;
 
+use crate::replica::member::{Reconfiguration, ReconfigureStep};
 use crate::replica::message::{Body, HeartbeatRound, LogEntry, Message};
 use crate::replica::outbox::put_hard;
 use crate::replica::record::{Field, put_field};
@@ -115,6 +116,21 @@ impl Subject {
 
     pub(super) fn restart(&mut self) {
         (self.replica, self.unconfirmed) = (restore(&self.setup, &self.disk, self.now), None);
+    }
+
+    /// Restarts the replica as if the script had begun with this configuration.
+    pub(super) fn restart_with(&mut self, config: &Config) {
+        self.disk.apply(&[put_field(SHARD, Field::Config, |writer| config.write(writer))]);
+        self.restart();
+    }
+
+    /// The first leader appends the first change of the members, and does not commit it. Returns its index.
+    pub(super) fn append_change(&mut self, step: ReconfigureStep) -> u64 {
+        let index = self.replica.status().last;
+        let bytes = Reconfiguration { epoch: Epoch(EPOCH.0 + 1), step }.encode();
+        let entries = vec![LogEntry { term: TERM, is_change: true, bytes }];
+        self.receive(LEADER, TERM, Body::Append { index, log_term: TERM, commit: BASE, entries });
+        index + 1
     }
 
     /// Replaces the replica by an empty one that has just been added.

@@ -119,6 +119,18 @@ pub(super) fn full_follower(rng: Rng) {
         led.write(count);
         assert!(led.peers[full].has <= sent, "a full follower gets entries after {sent}: {:?}", led.peers);
     }
+    // Each answer arrives only after the next command, so the majority keeps up but never has the whole log.
+    for _ in 0..2 * led.it.setup.options.election_ticks {
+        let under_way = std::mem::take(&mut led.it.sent);
+        assert_eq!(led.propose(8), Ok(()));
+        led.it.pump();
+        for message in &under_way {
+            led.answer(message);
+        }
+        led.it.wait(led.it.setup.options.tick);
+        let is_spared = led.peers[full].has <= sent && !led.it.replica.needs_full_followers();
+        assert!(is_spared, "a steady load uses a full follower: {:?}", led.peers);
+    }
     led.it.replica.set_disk_full(node(full), false);
     led.until("a follower with room stays behind", |led| led.peers[full].has == led.it.replica.status().last);
 }

@@ -239,6 +239,12 @@ fn list_crowd(cluster: &mut WorkerCluster) {
     let page = cluster.succeed("a search", node.find_of(asked, &query, &expression, 1_000, timeout));
     let found = (page.actors.len(), page.evaluated as usize, page.shards, page.type_version, page.scanned_to);
     assert_eq!(found, (expected, count, 1, Some(0), None), "the search for `{text}`");
+    // Only a durable type has states, and so a version of them.
+    for actor_type in [Some("porter"), Some("nobody"), None] {
+        let query = StoredQuery { actor_type: actor_type.map(str::to_owned), ..StoredQuery::default() };
+        let page = cluster.succeed("a search", node.find_of(asked, &query, &expression, 1, timeout));
+        assert_eq!(page.type_version, None, "the version of the states of {actor_type:?}");
+    }
     for it in &page.actors {
         let (steps, version) = if it.actor.ends_with("/w3") { (2, Some(0)) } else { (1, None) };
         assert_eq!(

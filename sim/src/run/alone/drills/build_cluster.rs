@@ -201,10 +201,15 @@ impl BuildCluster {
     ) -> Build {
         let (request, until) = (self.activation(node, build, ramp), self.sim.now() + SOON);
         let deployments = self.sim.node(node).expect("the asked node runs").deployments();
+        let begun_ms = self.sim.node(node).expect("the asked node runs").unix_time().0;
         let mut deciding = pin!(deployments.decide(request));
         loop {
             if let Some(decided) = deciding.as_mut().now_or_never() {
-                return decided.expect("the activation of a valid build is accepted");
+                let decided = decided.expect("the activation of a valid build is accepted");
+                // Another node may have read its own clock.
+                let is_recent = decided.activated_ms.abs_diff(begun_ms) < 3_600_000;
+                assert!(is_recent, "a request at {begun_ms} ms has activated {decided:?}");
+                return decided;
             }
             assert!(self.sim.now() < until, "the request to activate build {build} has no answer");
             self.sim.advance(Duration::from_millis(5));

@@ -1,14 +1,18 @@
 //! During a ramp, two builds with different methods share the actors of a type.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_actor::codec;
+use gritmesh_core::worlds::{check_members_ahead, check_offers, with_unknown_leaders};
 use gritmesh_core::{DEPLOYMENT_TENANT, DynamicCall, NodeOptions};
 use gritmesh_runtime::FailureCode;
 
 use super::bounds::{choices, finish};
-use super::build_cluster::{BuildCluster, Defect, ask, call, call_of, host, share_of};
+use super::build_cluster::{BuildCluster, Defect, SOON, ask, call, call_of, host, share_of};
 use super::build_lockers::{EXPIRING, RELEASING};
+use super::repair_cluster::running;
 
 const PERCENT: u8 = 50;
 
@@ -34,6 +38,22 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
 
     // Only the ramping build has this method. The first leader may be unable to load that build.
     cluster.answer::<()>(asked, &inside, "expire");
+
+    let node = running(&cluster.sim, asked);
+    cluster.expect_soon("the methods of a ramping build have metrics of their own", |_| {
+        node.metrics_text().contains("actor_type=\"locker\",method=\"expire\"")
+    });
+    check_offers(&node, "locker", "expire");
+    cluster.agree();
+    check_members_ahead(&node, running(&cluster.sim, old_leader).info().node_id);
+
+    // A node that knows no leader cannot tell whether its tables are current.
+    let deployments = node.deployments();
+    let refused = with_unknown_leaders(&node, || {
+        deployments.call(&earlier.build_id, call_of(&inside, "releases")).now_or_never()
+    });
+    let code = refused.and_then(Result::err).map(|failure| failure.code);
+    assert_eq!(code, Some(FailureCode::NotDelivered), "a direct query on a node that knows no leader");
 
     // A direct query sees the step that has just been acknowledged.
     let query = call_of(&inside, "releases");
@@ -63,6 +83,8 @@ fn wait_for_ramping_build(seed: u64, first: u64) -> Result<(), String> {
     options.limits.deployments.stragglers = Duration::from_millis(100);
     // The leader does not give the bundle up.
     options.limits.deployments.fetches = 1_000;
+    // A waiting call needs a new permit for each attempt.
+    options.limits.builds.looking = 4;
     let mut cluster = BuildCluster::start(seed, 3, options);
     cluster.deploy(0, 1, None);
     assert_eq!(cluster.run(0, "a"), 1, "the build that runs a cart");
@@ -89,7 +111,14 @@ fn wait_for_ramping_build(seed: u64, first: u64) -> Result<(), String> {
         !awaited.iter().any(|it| it.contains("deploy")),
         "a deployment makes a node unready: {awaited:?}"
     );
+    let node = running(&cluster.sim, leads);
+    let patient = DynamicCall { timeout: Some(SOON), ..call_of(&format!("cart/{cart}"), "run") };
+    let mut waiting = pin!(node.call_dynamic(patient));
+    let mut outcome = waiting.as_mut().now_or_never();
+    cluster.sim.advance(Duration::from_millis(500));
     drop(uploads);
+    outcome = outcome.or_else(|| cluster.sim.block_on(waiting).ok());
+    assert!(matches!(outcome, Some(Ok(_))), "a call that has time to wait for its build gets {outcome:?}");
     assert_eq!(cluster.run(other, &cart), 2, "the build that runs a cart in a ramp");
     finish(&cluster.sim)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use gritmesh_actor::Registry;
 use gritmesh_core::admin::ActorCommand;
+use gritmesh_core::worlds::begin_search;
 use gritmesh_core::{Build, DeploymentError, DeploymentRequest, NodeOptions, disk_tables};
 use gritmesh_runtime::{Failure, FailureCode, Rng};
 use gritmesh_shard::ActorKey;
@@ -13,6 +14,7 @@ use gritmesh_shard::ActorKey;
 use super::bounds::{choices, finish};
 use super::build_cluster::{BuildCluster, Defect, SOON, ask, call_of, host};
 use super::build_lockers::{EXPIRING, LockerBuild, RELEASING, THIRD, lockers};
+use super::repair_cluster::running;
 use crate::cluster::Sim;
 use crate::options::DiskFaults;
 use crate::world::NodeIndex;
@@ -43,6 +45,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.roll_back_to_large_state();
     drill.roll_back_on_slow_disk(&releasing);
     drill.keep_while_leaders_change();
+    drill.search_across_terms();
     drill.roll_back_without_leaders();
     finish(&drill.cluster.sim)?;
     roll_back_take_over(seed)?;
@@ -242,6 +245,24 @@ impl Drill {
             }
             assert!(self.cluster.sim.run_until(SOON, Sim::is_ready), "the cluster is not ready again");
         }
+    }
+
+    /// A search is incomplete if a node has lost its shards meanwhile, even if it leads them again at the end.
+    fn search_across_terms(&mut self) {
+        let sim = &mut self.cluster.sim;
+        sim.advance(Duration::from_secs(2));
+        let Some(leader) = (0..3).find(|node| running(sim, *node).report().shards_led > 0) else { return };
+        let asked = running(sim, (leader + 1) % 3);
+        let Some(ending) = sim.block_on(begin_search(&asked)).expect("a search begins") else { return };
+        let led = running(sim, leader).report().shards_led;
+        sim.restart(leader);
+        sim.run_until(Duration::from_secs(8), |sim| {
+            sim.node(leader).is_some_and(|it| it.report().shards_led == led)
+        });
+        assert!(sim.run_until(SOON, Sim::is_ready), "the cluster is not ready again");
+        sim.advance(Duration::from_secs(1));
+        let is_complete = sim.block_on(ending).expect("a search ends");
+        assert!(led == 0 || !is_complete, "a search is complete although node {leader} has restarted");
     }
 
     /// Restarts `leader` while node `asked` searches.

@@ -118,6 +118,8 @@ fn close_cycle(cluster: &mut WorkerCluster, round: u64) {
     assert_eq!(seen, expected, "the callers and the end of a cycle");
     let is_inherited = hops.iter().all(|(_, left)| *left <= timeout + SECOND / 10);
     let is_kept = hops.iter().all(|(_, left)| *left + 2 * SECOND >= timeout.min(30 * SECOND));
+    // Only the calls of handlers have the default timeout.
+    let is_kept = is_kept && hops[0].1 + 2 * SECOND >= timeout;
     assert!(
         is_inherited && is_kept,
         "with a timeout of {timeout:?}, the handlers have this time left: {hops:?}"

@@ -11,8 +11,10 @@ use gritmesh_runtime::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
+use super::build_cluster::{leader, tolerate_stalls};
 use super::repair_cluster::{eventually, roles, running, seconds, take_down, usage};
 use crate::cluster::Sim;
+use crate::world::NodeIndex;
 
 const NOTES: u64 = 50;
 const NOTE_BYTES: usize = 2_000;
@@ -85,6 +87,31 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
             has_arrived,
             "a transfer is slow with {copy_rate:?}; the first attempt had the limit {limit:?}"
         ),
+    }
+    finish(&sim)?;
+    plan_copy(seed)
+}
+
+/// While a shard waits for a new replica, only that one is reported as missing, and only once.
+fn plan_copy(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    tolerate_stalls(&mut options);
+    let mut sim = Sim::new(seed).nodes(4).node_options(options).start();
+    // The founder gives up a replica that it must not keep.
+    sim.advance(seconds(5));
+    let leads = leader(&sim, 0).expect("a ready cluster has leaders");
+    let node = running(&sim, leads);
+    let replicas = node.shard_statuses().remove(0).replicas;
+    let (holders, spare): (Vec<u16>, Vec<u16>) =
+        (0..4).filter(|it| *it != leads).partition(|it| replicas.contains(&format!("n{it}")));
+    let ([draining, _], [spare]) = (&holders[..], &spare[..]) else { return finish(&sim) };
+    sim.world_mut().stall(NodeIndex(*spare));
+    sim.drain_and_leave(*draining);
+    for _ in 0..20 {
+        sim.advance(seconds(1) / 10);
+        let copies = node.shard_statuses().remove(0).copies;
+        let is_right = copies.len() <= 1 && copies.iter().all(|it| !replicas.contains(&it.node));
+        assert!(is_right, "a shard on {replicas:?} moves to node {spare}, and reports the copies {copies:?}");
     }
     finish(&sim)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use gritmesh_actor::{CallError, Caller, Context, Registry, actor, handlers};
-use gritmesh_core::worlds::forged_message;
+use gritmesh_core::worlds::{check_refusals, forged_message};
 use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::frame::Frames;
 use gritmesh_runtime::{ActorAddress, FailureCode, NetworkEvent, NetworkHandler, TrafficClass};
@@ -85,6 +85,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     miss_answer_of_unhosted_type(&mut cluster);
     ask_about_unhosted_type(&mut cluster);
     overfill_queue(&mut cluster);
+    check_refusals(&cluster.node(GATEWAY));
     // A duplicate may also arrive over the next connection.
     reset_during_call(&mut cluster);
     cluster.sim.advance(5 * SECOND);
@@ -256,6 +257,16 @@ fn leave(cluster: &mut WorkerCluster) {
         cluster.sim.node(leaver).is_some(),
         "one of {nodes} nodes stops within 250 ms after it announces its departure"
     );
+    // Each call that still arrives begins the wait again. Even a duplicate shows that its sender is not informed.
+    let sender = cluster.node((leaver + 1) % nodes).info().clone();
+    let bytes = forged_message((sender.incarnation.0, 1 << 33), 1, &porter(), "carry", &encoded(&(50, "")));
+    for _ in 0..cluster.rng.below(5) {
+        let (frames, _) = Frames::split(&bytes).expect("the frame is small");
+        let event = NetworkEvent::Received { from: sender.node_id, class: TrafficClass::Calls, frames };
+        cluster.node(leaver).handle(event);
+        cluster.sim.advance(SECOND / 5);
+        assert!(cluster.sim.node(leaver).is_some(), "a leaving node stops within 200 ms after a call");
+    }
     cluster.until("a node leaves", |sim| sim.node(leaver).is_none());
 }
 
@@ -275,5 +286,38 @@ fn queue_before_detour(seed: u64) -> Result<(), String> {
     cluster.until("a detour begins", |sim| metric(sim, through, "gritmesh_detours") > 0);
     cluster.sim.advance(3 * SECOND / 2);
     assert_eq!(cluster.journal.runs(30), 1, "the runs of a queued call soon after its detour has begun");
+    cluster.sim.heal();
+    cluster.until("the detours end", |sim| (0..3).all(|node| metric(sim, node, "gritmesh_detours") == 0));
+    cluster.sim.advance(3 * SECOND);
+    lose_host_of_queued_call(&mut cluster);
     finish(&cluster.sim)
+}
+
+/// A call that has never left its node runs on the next host, whether its connection breaks or its host is declared dead.
+fn lose_host_of_queued_call(cluster: &mut WorkerCluster) {
+    let carry =
+        |number: u64, bytes: usize| call_of(&porter(), "carry", encoded(&(number, "x".repeat(bytes))));
+    let host = cluster.host(&porter());
+    let through = (host + 1) % 3;
+    let (caller, breaks) = (cluster.node(through), cluster.rng.chance(0.5));
+    cluster.eventually("a call opens a connection", |it| {
+        it.wait("a call", caller.call_dynamic(carry(60, 0))).map(drop)
+    });
+    cluster.sim.world_mut().stall(NodeIndex(host));
+    // This message fills the window of the connection, so the call stays in the queue.
+    caller.send_dynamic(carry(60, 1_100_000));
+    cluster.sim.advance(SECOND / 50);
+    let call = DynamicCall { timeout: Some(50 * SECOND), ..carry(61, 0) };
+    let answer = cluster.spawn(through, async move { caller.call_dynamic(call).await });
+    cluster.sim.advance(SECOND / 50);
+    if breaks {
+        cluster.sim.world_mut().reset_connections(NodeIndex(host));
+        cluster.sim.crash(host);
+    }
+    let failure = cluster.succeed("a queued call", answer).err();
+    assert_eq!(
+        (failure, cluster.journal.runs(61)),
+        (None, 1),
+        "the failure and the runs of a queued call whose host is lost (with its connection: {breaks})"
+    );
 }

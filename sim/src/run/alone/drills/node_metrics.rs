@@ -21,7 +21,8 @@ const COPY_LIMIT: &str = "copy_limit_bytes_per_second";
 /// The metrics that are 0 in a quiet cluster without faults.
 const QUIET: &str = "damaged_replicas replicas_standing_aside disk_full calls_pending calls_parked shard_moves \
     replica_lag_entries malformed_gossip_total malformed_envelopes_total rejoins_total bad_transfers_total \
-    damaged_records_total repaired_objects_total handler_panics_total copy_limit_bytes_per_second";
+    damaged_records_total repaired_objects_total handler_panics_total copy_limit_bytes_per_second \
+    not_runnable_total{code=\"unknown_method\"}";
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let (mut rng, memory) = (choices(seed), Arc::new(AtomicU64::new(0)));

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::FutureExt;
 use futures::future::join_all;
 use gritmesh_actor::codec;
-use gritmesh_core::worlds::{forged_answers, forged_message, with_member_down, with_older_member};
+use gritmesh_core::worlds::{
+    check_answers, forged_answers, forged_message, with_member_down, with_older_member,
+};
 use gritmesh_core::{Client, DynamicCall, Node, NodeOptions, NodeRefusal, NodeRequestError};
 use gritmesh_runtime::frame::{FRAME_BYTES_MAX, Frames};
 use gritmesh_runtime::{
@@ -36,6 +38,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     answer_earlier_process(&mut cluster, &pair);
     ask_about_memory(&mut cluster, &pair);
     ask_older_release(&pair);
+    check_answers(&pair.asker, pair.asked, &mut cluster.rng);
     forget_living_node(&mut cluster, &pair);
     refuse_calls(&mut cluster, &pair);
     flood(&mut cluster, &pair);

@@ -56,6 +56,21 @@ impl Album {
         Ok(ctx.objects().attach(&name, &id).await?.bytes)
     }
 
+    /// Calls one album after the other. The first one that may not call any further attaches a picture.
+    async fn descend(
+        &mut self,
+        depth: u64,
+        id: String,
+        ctx: &mut Context<'_>,
+    ) -> Result<u64, AttachmentError> {
+        let next = ctx.actor::<Self>(&format!("deep{depth}"));
+        match next.descend(depth + 1, id.clone()).await {
+            Ok(bytes) => Ok(bytes),
+            Err(CallError::Failed(error)) => Err(error),
+            Err(_) => Ok(ctx.objects().attach("deep", &id).await?.bytes),
+        }
+    }
+
     async fn tear_out(&mut self, name: String, ctx: &mut Context<'_>) -> Result<bool, AttachmentError> {
         ctx.objects().remove(&name)
     }
@@ -246,6 +261,9 @@ fn read_during_drain(seed: u64) -> Result<(), String> {
     bench.calm_down();
     let album = album(&mut bench, "a");
     assert_eq!(bench.wait(async { album.paint("kept".to_owned(), vec![7; 20], 0).await }), Ok(20));
+    let unknown = bench.leaves(0).id.to_string();
+    let deepest = code_of(bench.wait(async { album.descend(0, unknown).await }));
+    assert_eq!(deepest, Some(FailureCode::Overloaded), "a call to the catalog at the end of a full chain");
     let node = bench.sim.node(0).cloned().expect("the node runs");
     let drain = node.drain_node(node.info().node_id, true, Duration::from_secs(1));
     bench.wait(drain).expect("a forced drain is accepted");

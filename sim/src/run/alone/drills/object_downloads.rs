@@ -130,8 +130,10 @@ fn ranges(bench: &mut ObjectCluster) {
     let stored = bench.assemble(&writer, &parts).expect("an object with two levels of indexes is stored");
     let mut download = bench.wait(reader.open(stored.id)).expect("it exists");
     assert_eq!([download.length(), stored.bytes], [(span + bytes.len() - LEAF_BYTES) as u64; 2]);
-    let expected = [&bytes[LEAF_BYTES - 5..LEAF_BYTES], &bytes[..]].concat();
-    check_range(bench, &mut download, span - LEAF_BYTES - 5..2 * span, &expected);
+    // The range contains the same leaf several times in a row.
+    let (leaf, equal) = (&bytes[..LEAF_BYTES], 1 + bench.below(3));
+    let expected = [&leaf[LEAF_BYTES - 5..], &leaf.repeat(equal)[..], &bytes[LEAF_BYTES..]].concat();
+    check_range(bench, &mut download, span - equal * LEAF_BYTES - 5..2 * span, &expected);
 }
 
 /// A download fails while a leaf has no copy, and then continues exactly there.

@@ -361,6 +361,12 @@ fn holders_that_are_down(bench: &mut ObjectCluster) {
     assert_eq!(bench.send(&objects, upload, &parts[..1]), Ok(()), "while one holder is down");
     assert_eq!(bench.wait(objects.missing(upload, ids(&parts))), Ok(vec![parts[1].id]), "with two holders");
     bench.sim.crash(nodes[2]);
+    if bench.rng.chance(0.5) {
+        // The network refuses envelopes for an unknown peer. That says nothing about the peer's disk.
+        let world = bench.sim.world();
+        let network = world.environment(NodeIndex(nodes[0])).network;
+        nodes[1..].iter().for_each(|node| network.remove_peer(world.node_id(NodeIndex(*node))));
+    }
     bench.sim.advance(pause);
     refused("a piece for one holder", bench.send(&objects, upload, &parts[1..]), FailureCode::NoQuorum);
     let missing = bench.wait(objects.missing(upload, ids(&parts)));

@@ -1,14 +1,20 @@
 //! A confirmed pause stops a type, a method or an actor on all nodes, also if actors are busy. No work is lost by it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use futures::future::{join, join_all};
-use gritmesh_actor::CallError;
+use gritmesh_actor::{CallError, Context, actor, handlers};
 use gritmesh_core::admin::ActorCommand;
 use gritmesh_core::{NodeOptions, StuckKind, StuckQuery};
+use gritmesh_runtime::ActorAddress;
+use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
 use super::build_cluster::leader;
 use super::worker::Worker;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
+use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
 /// What is paused.
@@ -19,6 +25,24 @@ enum Scope {
     Methods,
     /// Each worker by itself.
     Actors,
+}
+
+/// A durable actor that counts its deactivations in a resource.
+#[actor(idle_after = "2s", crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Sentry {
+    rounds: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Sentry {
+    async fn patrol(&mut self) {
+        self.rounds += 1;
+    }
+
+    async fn deactivate(&mut self, ctx: &mut Context<'_>) {
+        ctx.resource::<AtomicU64>().expect("the drill provides a count").fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
@@ -40,7 +64,36 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     if cluster.rng.chance(0.5) {
         lose_command(&mut cluster, false);
     }
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    pause_without_deactivation(seed, cluster.rng.chance(0.5))
+}
+
+/// A pause of an actor or its type also stops the code that runs when the actor leaves memory.
+fn pause_without_deactivation(seed: u64, pauses_type: bool) -> Result<(), String> {
+    let (count, options) = (Arc::new(AtomicU64::new(0)), NodeOptions { shards: 1, ..NodeOptions::default() });
+    let builder = Sim::new(seed).nodes(1).node_options(options).provide(Arc::clone(&count));
+    let mut sim = builder.register::<Sentry>().start();
+    let node = sim.node(0).cloned().expect("the node runs");
+    let sentry = node.actor::<Sentry>("s");
+    assert_eq!(sim.block_on(async { sentry.patrol().await }).ok(), Some(Ok(())));
+    let has_left = sim.run_until(60 * SECOND, |_| count.load(Ordering::Relaxed) == 1);
+    assert!(has_left, "an idle actor does not run its deactivation");
+    let paused = sim.block_on(async {
+        sentry.patrol().await.expect("a healthy node answers");
+        if pauses_type {
+            return node.pause_type("sentry", None, "a drill").await;
+        }
+        let actor = ActorAddress::new("sentry", "s").expect("the id is valid");
+        node.administer(&actor, ActorCommand::Pause { reason: "a drill".to_owned() }).await
+    });
+    assert_eq!(paused.ok(), Some(Ok(())), "a pause");
+    sim.advance(5 * SECOND);
+    assert_eq!(
+        count.load(Ordering::Relaxed),
+        1,
+        "the deactivations after a pause (of the type: {pauses_type})"
+    );
+    finish(&sim)
 }
 
 /// An actor always has steps that are not on the disk yet, because its calls overlap. It can still be paused.
@@ -145,16 +198,18 @@ fn keep_busy(cluster: &mut WorkerCluster, workers: &[String]) {
 
 fn pause(cluster: &mut WorkerCluster, scope: Scope, workers: &[String]) {
     let node = cluster.any_node();
+    // An operator need not give a reason.
+    let reason = if cluster.rng.chance(0.5) { "a drill" } else { "" };
     match scope {
         Scope::Type => {
             // The pause of a method must not outlast the resumption of its type.
             cluster.succeed("the pause of a method", node.pause_type("worker", Some("add"), "a drill"));
-            cluster.succeed("the pause of a type", node.pause_type("worker", None, "a drill"));
+            cluster.succeed("the pause of a type", node.pause_type("worker", None, reason));
         }
         Scope::Methods => {
             let both = join(
                 node.pause_type("worker", Some("add"), "a drill"),
-                node.pause_type("worker", Some("add_many"), "a drill"),
+                node.pause_type("worker", Some("add_many"), reason),
             );
             assert_eq!(cluster.wait("two pauses at once", both), (Ok(()), Ok(())));
         }

@@ -1,8 +1,11 @@
 //! An upgrade of Gritmesh itself: nodes of two releases share the shards and can go back, until the upgrade is finalized.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_actor::{Registry, codec};
+use gritmesh_core::worlds::with_first_level;
 use gritmesh_core::{
     DynamicCall, ENGINES_MAX, Node, NodeOptions, NodeRefusal, NodeRequestError, SHARDS_MAX, stored_records,
 };
@@ -10,6 +13,7 @@ use gritmesh_core::{
 use super::bounds::{choices, finish};
 use super::build_actors::carts;
 use super::build_cluster::{SOON, ask, call_of, insist};
+use super::repair_cluster::running;
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
 
@@ -61,6 +65,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     if rng.chance(0.5) {
         drill.finalize_without_room(second);
     }
+    drill.refuse_dry_run(order);
+    drill.refuse_late(second, last);
     drill.expect("all shards are finalized", |drill| drill.finalize(last, false) == Ok(drill.shards));
     // The new format level is in the logs first, and reaches the tables on disk a moment later.
     drill.sim.advance(Duration::from_secs(2));
@@ -171,6 +177,36 @@ impl Drill {
         let finalized = self.finalize(node, false);
         assert_eq!(finalized.unwrap_or(0), 0, "the shards that are finalized while all disks are full");
         self.set_disks_full(false);
+    }
+
+    /// One node that knows of an older release stops the command, although the asked node knows of none.
+    fn refuse_dry_run(&mut self, [asked, refusing, older]: [u16; 3]) {
+        self.expect("all nodes answer a dry run", |drill| {
+            let status =
+                ask(&mut drill.sim, asked, |node| async move { node.finalize_upgrade(true, SOON).await });
+            status.is_ok_and(|it| it.unreachable.is_empty())
+        });
+        let (node, older) = (running(&self.sim, refusing), running(&self.sim, older).info().node_id);
+        let (answer, has_lasted) = with_first_level(&node, older, || self.finalize(asked, false));
+        let is_refused = matches!(answer, Err(NodeRequestError::Refused { .. }));
+        assert!(
+            is_refused || !has_lasted,
+            "node {refusing} refuses the dry run, but the answer is {answer:?}"
+        );
+    }
+
+    /// A node refuses only after its dry run. The others may raise their shards, so the command is not refused.
+    fn refuse_late(&mut self, asked: u16, older: u16) {
+        let (node, older) = (running(&self.sim, asked), running(&self.sim, older).info().node_id);
+        let mut finalizing = pin!(node.finalize_upgrade(false, Duration::from_secs(5)));
+        // The first poll includes the dry run of the asked node itself.
+        let mut answer = finalizing.as_mut().now_or_never();
+        while answer.is_none() {
+            self.sim.advance(Duration::from_millis(5));
+            (answer, _) = with_first_level(&node, older, || finalizing.as_mut().now_or_never());
+        }
+        let is_named = matches!(&answer, Some(Ok(status)) if status.unreachable.contains(&node.info().name));
+        assert!(is_named, "node {asked} refuses after the dry run, and the answer is {answer:?}");
     }
 
     fn set_disks_full(&mut self, are_full: bool) {

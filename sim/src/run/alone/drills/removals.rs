@@ -35,7 +35,27 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     forget_behind_busy_peers(&mut cluster, portion as u64);
     keep_order_across_deletion(&mut cluster);
     finish(&cluster.sim)?;
-    forget_on_full_disk(seed)
+    forget_on_full_disk(seed)?;
+    purge_crowd(seed)
+}
+
+/// While deleted actors pile up, the rounds hurry. That holds for their cuts, and then for their purges.
+fn purge_crowd(seed: u64) -> Result<(), String> {
+    const CROWD: u64 = 48;
+    let mut options =
+        NodeOptions { shards: 1, tables_pause: Duration::from_millis(5), ..NodeOptions::default() };
+    // At the usual pace, each of the two rounds takes 24 seconds.
+    (options.limits.cut.look_every, options.limits.cut.looked_at) = (SECOND, 2);
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let node = cluster.node(0);
+    for id in ids("crowd", CROWD) {
+        cluster.add(&id);
+        cluster.succeed("a deletion", node.delete(&address(&id)));
+    }
+    cluster.sim.advance(18 * SECOND);
+    let purged = metric(&cluster.sim, 0, "gritmesh_purged_actors_total");
+    assert!(purged >= CROWD - 4, "only {purged} of {CROWD} deleted actors are purged");
+    finish(&cluster.sim)
 }
 
 /// Messages from outside keep their order while they wait for the deletion of their actor to reach the disk.
@@ -168,10 +188,15 @@ fn forget_on_full_disk(seed: u64) -> Result<(), String> {
     options.limits.shard.delivery.prune_after = SECOND / 5;
     let limits = &mut options.limits.shard.forgetting;
     (limits.peers, limits.steps, limits.quiet, limits.retry_rounds) = (PEERS, 0, 4 * SECOND, 1);
-    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let mut rng = choices(seed);
+    limits.asked_at_once = 1 + rng.below(2) as usize;
+    let mut cluster = WorkerCluster::start(seed, rng, 1, options);
     let peers = PEERS + 1;
     cluster.add("hub");
-    ids("peer", peers).iter().for_each(|peer| cluster.forward("hub", peer));
+    for peer in ids("peer", peers) {
+        cluster.forward("hub", &peer);
+        cluster.forward(&peer, "hub");
+    }
     // The messages leave the outbox, but the peers are not quiet yet.
     cluster.sim.advance(2 * SECOND);
     for free_mib in [900_u64, 100_000] {
@@ -181,6 +206,12 @@ fn forget_on_full_disk(seed: u64) -> Result<(), String> {
     }
     cluster.until("a hub forgets its peers once the disk has room", |sim| entries(sim, "hub") <= PEERS);
     let counted = metric(&cluster.sim, 0, "gritmesh_forgotten_peers_total");
-    assert!(counted <= peers, "{counted} of {peers} peers count as forgotten");
+    cluster.sim.advance(2 * SECOND);
+    // Each peer had an entry as a sender and one as a receiver.
+    let left = entries(&cluster.sim, "hub");
+    assert!(
+        counted + left <= 2 * peers,
+        "{counted} entries of {peers} peers count as forgotten, {left} stay"
+    );
     finish(&cluster.sim)
 }

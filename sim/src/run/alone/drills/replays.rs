@@ -1,10 +1,12 @@
 //! Refused messages and reminders become dead letters as their methods say. Their replays run each of them once.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use gritmesh_actor::Consequence;
 use gritmesh_core::admin::{ActorCommand, ActorQuery, read_sender};
-use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, NodeOptions, StuckKind, StuckQuery};
+use gritmesh_core::{DynamicCall, LetterStatus, MessageStatus, Node, NodeOptions, StuckKind, StuckQuery};
 use gritmesh_runtime::{ActorAddress, FailureCode, Rng};
 
 use super::bounds::{choices, finish};
@@ -113,6 +115,8 @@ fn correct_and_drop(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), St
     let left =
         offices.await_letters(&to, 1).map_err(|wrong| format!("after a drop with {result:?}: {wrong}"))?;
     same("the letter that is not dropped", &left[0], corrected)?;
+    let fetched = offices.request(async |node: &Node| node.message_of_letter(&to, dropped).await);
+    same("the message of a dropped letter", &fetched.err().map(|it| it.code), &Some(FailureCode::NotFound))?;
     let result = offices.replay(&to, (dropped, &message), 1);
     same("the replay of a dropped letter", &result, &Err(FailureCode::NotFound))?;
 
@@ -176,7 +180,30 @@ fn keep_long_forms(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), Str
         let Ok(Ok(page)) = offices.sim.block_on(listing) else { return Ok(None) };
         let listed = page.stuck.iter().filter(|it| it.actor == to.to_string()).count();
         Ok((listed == LETTERS).then_some(()))
-    })
+    })?;
+    list_slowly(offices, &to, &query, LETTERS)
+}
+
+/// A list whose scan takes too long has all letters of an actor, or says that it is partial.
+fn list_slowly(
+    offices: &mut LetterCluster,
+    to: &ActorAddress,
+    query: &StuckQuery,
+    letters: usize,
+) -> Result<(), String> {
+    let Some(leader) = offices.leader(to) else { return Ok(()) };
+    let node = offices.node(leader);
+    let mut listing = pin!(node.stuck_of(node.info().node_id, query, 100, Duration::from_secs(60)));
+    let page = (0..20).find_map(|_| {
+        offices.sim.advance(Duration::from_millis(1_100));
+        listing.as_mut().now_or_never()
+    });
+    let page = page.and_then(Result::ok).ok_or("a slow list of stuck work does not end")?;
+    let listed = page.stuck.iter().filter(|it| it.actor == to.to_string()).count();
+    if page.is_partial || offices.leader(to) != Some(leader) {
+        return Ok(());
+    }
+    same("the letters in a slow list that counts as complete", &listed, &letters)
 }
 
 /// Every node lists all messages of an outbox, although their arguments together exceed a frame.

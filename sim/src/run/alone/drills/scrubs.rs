@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use gritmesh_core::worlds::scrub_with_errors;
 use gritmesh_core::{NodeOptions, ShardState, disk_tables};
 use gritmesh_runtime::{KeyValue, Rng};
 use gritmesh_store::Object;
@@ -15,6 +16,7 @@ use super::repair_cluster::{
     seconds, store, take_down, usage,
 };
 use crate::cluster::Sim;
+use crate::options::DiskFaults;
 use crate::workload::Tally;
 use crate::world::NodeIndex;
 
@@ -62,6 +64,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     packs.retain(|(key, value)| key.len() == 40 && value.len() > 32);
     packs.retain(|(key, _)| (0..3).all(|node| row(&sim, node, disk_tables::OBJECT, key).is_some()));
     let mut drill = Drill { sim, rng, pieces, packs };
+    drill.find_all_in_one_round(victim);
     drill.repair();
     if drill.rng.chance(0.6) {
         drill.report_unrepaired();
@@ -90,6 +93,21 @@ impl Drill {
     /// Flips a bit of the step in a pack. A second call flips it back.
     fn flip_pack(&mut self, node: u16, at: usize) {
         self.sim.world_mut().flip_bit(NodeIndex(node), disk_tables::OBJECT, &self.packs[at].0, 100);
+    }
+
+    /// One round finds every damaged pack, also among damaged neighbours and between passing errors of the disk.
+    fn find_all_in_one_round(&mut self, node: u16) {
+        let damaged: Vec<usize> = (0..self.packs.len()).filter(|_| self.rng.chance(0.7)).collect();
+        damaged.iter().for_each(|at| self.flip_pack(node, *at));
+        let (scrubbed, usual) = (running(&self.sim, node), self.sim.world().disk_faults(NodeIndex(node)));
+        let found = scrub_with_errors(&scrubbed, |fails| {
+            let faults = if fails { DiskFaults { read_error: 1.0, ..usual } } else { usual };
+            self.sim.world_mut().set_disk_faults(NodeIndex(node), faults);
+        });
+        assert_eq!(found, damaged.len(), "the damaged packs that one round finds");
+        // No time has passed, so no pack is repaired yet.
+        damaged.iter().for_each(|at| self.flip_pack(node, *at));
+        self.sim.advance(seconds(1));
     }
 
     /// Damages packs and pieces on one node.

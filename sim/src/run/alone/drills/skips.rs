@@ -25,8 +25,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut offices = LetterCluster::start(seed, if rng.chance(0.5) { 1 } else { 3 }, options);
     skip_one_sender(&mut offices, &mut rng)?;
     skip_from_outside(&mut offices, &mut rng)?;
-    replay_copies_after_refusal(&mut offices, "stamp", Ok(()))?;
-    replay_copies_after_refusal(&mut offices, "sign", Err(FailureCode::BadAnswer))?;
+    replay_copies_after_refusal(&mut offices, &mut rng, "stamp", Ok(()))?;
+    replay_copies_after_refusal(&mut offices, &mut rng, "sign", Err(FailureCode::BadAnswer))?;
     if rng.chance(0.5) {
         wait_for_room(&mut offices, &mut rng)?;
     } else {
@@ -194,13 +194,18 @@ fn skip_from_outside(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), S
 /// even if its answer cannot be encoded. `outcome` is the result of a replay that takes effect.
 fn replay_copies_after_refusal(
     offices: &mut LetterCluster,
+    rng: &mut Rng,
     method: &str,
     outcome: Result<(), FailureCode>,
 ) -> Result<(), String> {
     let to = office(&format!("closed-{method}"));
     pause(offices, &to)?;
     // An equal message of another client is no copy, and runs too.
-    for (count, principal) in [(1, None), (2, None), (3, "ann".parse().ok())] {
+    let mut names = [None, Some("ann"), Some("bob")];
+    rng.shuffle(&mut names);
+    let [twice, other, _] = names;
+    for (count, name) in [(1, twice), (2, twice), (3, other)] {
+        let principal = name.and_then(|name| name.parse().ok());
         offices.send(DynamicCall { principal, ..call_of(&to, method, encoded(&("copy",))) }, "copy")?;
         skip_stuck(offices, &to, count)?;
     }
@@ -228,7 +233,8 @@ fn replay_copies_after_refusal(
         same("the replay of a copy", &offices.replay(&to, (&letter, &message), 1), &outcome)?;
     }
     let clients: Vec<String> = offices.filed(&to)?.into_iter().map(|(_, client)| client).collect();
-    same("the clients after a refused replay", &clients.join(" ").as_str(), &"outside ann")
+    let expected = [twice, other].map(|name| name.unwrap_or("outside"));
+    same("the clients after a refused replay", &clients.join(" "), &expected.join(" "))
 }
 
 /// Makes more letters than the receiver has room for. The last message waits until a letter is dropped.

@@ -12,6 +12,7 @@ use super::call::Call;
 use super::model::Outcome;
 use crate::engine::slot::{engine_of, index_of};
 use crate::engine::{Effect, Metric, Options, Outbound, Report, RoutedCall, Run};
+use crate::node::received::read_cause;
 use crate::wire::{ArchivedWireMessage, Origin, WireMessage, held_from, refused_for, sender};
 
 pub(super) struct Observer {
@@ -137,12 +138,15 @@ impl Observer {
         let id = id_in(&wire.method);
         let call = &self.calls[id];
         let (header, chain) = (&call.header, call.header.chain.to_vec());
+        // The wire has no form for the origin of a reminder.
+        let is_reminder = matches!(header.origin, InvocationSource::Reminder { .. });
         let is_intact = *wire.key == *header.address.as_key()
             && wire.token.to_native() == header.address.token().0
             && wire.arguments.len() == call.arguments.bytes
             && wire.one_way == header.one_way
             && wire.chain.iter().map(|link| &**link).eq(chain.iter().map(ActorAddress::as_key))
             && wire.origin.read().is_ok_and(|origin| Origin::from(&origin) == Origin::from(&header.origin))
+            && read_cause(wire, body).is_ok_and(|(_, origin)| is_reminder || origin == header.origin)
             && has_prefix(body, call);
         require(is_intact, || format!("call {id} has changed on its way"))?;
         let address = (wire.slot.to_native(), wire.engine, wire.incarnation.to_native());

@@ -13,7 +13,8 @@ use crate::disk_tables;
 use crate::engine::Event;
 use crate::shard::ShardEvent;
 
-/// The fields of a replica's records that the episodes name. The five before them describe a running replica.
+/// The fields of a replica's records that the episodes name. The first five describe a running replica.
+const CONFIG: u8 = 5;
 const TOMBSTONE: u8 = 6;
 const PROMISE: u8 = 7;
 
@@ -121,6 +122,10 @@ pub(super) fn while_running(bench: &mut Bench) {
     // The others would end the quarantine before the restart.
     bench.isolated.extend(restarts.then_some(node));
     bench.release(node, Queue::Batch);
+    assert!(
+        bench.sites[node].frames > frames,
+        "a damaged replica does not report once its promise is on the disk"
+    );
     if restarts {
         bench.start(node);
         assert!(is_quarantined(bench, node), "a replica that has promised silence runs after a restart");
@@ -169,6 +174,33 @@ pub(super) fn beside_other_shard(bench: &mut Bench) {
     let is_spared = bench.engine(node).quarantined().all(|damaged| damaged == shard);
     assert!(is_spared, "a damaged replica takes records of another shard with it");
     bench.advance(ms(300));
+    finish_replaced(bench, node, before);
+}
+
+/// A replica that cannot apply an entry records nothing as applied that follows it, such as a change of the members.
+pub(super) fn before_change(bench: &mut Bench) {
+    bench.found(3);
+    let (node, mut actor) = (pick(&mut bench.rng, &[1, 2]), Actor::create(bench, 0));
+    actor.write(bench, 1);
+    bench.advance(ms(600));
+    let before = bench.replica_id(node);
+    let members =
+        |bench: &Bench| records(bench, node).remove(&(disk_tables::REPLICA, field_key(bench, CONFIG)));
+    let kept = members(bench);
+    bench.crash(node);
+    actor.write(bench, 1);
+    bench.set_target(&[0, 1, 2, 3]);
+    bench.advance(ms(300));
+    bench.set_target(&[]);
+    bench.disk(node).damage(|table, _| table == disk_tables::HEAD);
+    // The others would end the quarantine before the episode looks.
+    bench.hold(node, Queue::Log);
+    bench.start(node);
+    bench.sites[node].held.clear();
+    bench.interrupt_when("a damaged head is noticed", |bench| bench.sites[node].was_quarantined);
+    bench.isolated.insert(node);
+    bench.advance(ms(600));
+    assert!(members(bench) == kept, "a replica records a change that follows an entry it has not applied");
     finish_replaced(bench, node, before);
 }
 

@@ -72,6 +72,9 @@ pub(super) fn run_outside_message(bench: &mut Bench) {
     let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), unix_ms(bench.now));
     let given_up = || ShardEvent::GivenUp { message: Arc::clone(&message), letter: letter.clone() };
     let ran = || ShardEvent::Fired { reminder: Arc::clone(&message), result: Ok(()) };
+    // The end of a message may use the reserve of a full disk.
+    let is_full = bench.rng.chance(0.5);
+    bench.disk(leader).set_full(is_full);
     // The outcome of a second attempt changes nothing.
     for event in if has_run { [ran(), given_up()] } else { [given_up(), ran()] } {
         bench.tell_shard(leader, event);
@@ -83,6 +86,29 @@ pub(super) fn run_outside_message(bench: &mut Bench) {
         usize::from(!has_run),
         "the dead letters of a message"
     );
+}
+
+/// The limit of an outbox counts the messages of all earlier steps, whether or not these are committed yet.
+pub(super) fn send_burst(bench: &mut Bench) {
+    let limit = 2 + bench.rng.below(4);
+    bench.limits.shard.outbox.per_sender = limit;
+    bench.found(1);
+    let (mut actor, committed) = (Actor::create(bench, 0), bench.rng.below(limit));
+    let mut outcomes = Vec::new();
+    for sent in 0..=limit {
+        if sent == committed {
+            bench.hold(0, Queue::Batch);
+        }
+        let (from, to) = (actor.address.clone(), new_address(bench, false));
+        let sends = vec![Outgoing { from, to, method: "take".into(), arguments: vec![0x90], durable: true }];
+        outcomes
+            .push(actor.commit(bench, Draft { sends, ..Draft::new("send".into(), InvocationSource::Call) }));
+    }
+    bench.release(0, Queue::Batch);
+    bench.wait("all steps are decided", 5_000, |_| outcomes.iter().all(|it| it.get().is_some()));
+    let accepted = outcomes.iter().filter(|it| it.is_ok()).count() as u64;
+    assert_eq!(accepted, limit, "the messages in an outbox, of which {committed} were committed first");
+    finish(bench, &[0]);
 }
 
 /// A paused actor leaves memory. Calls load it only after its pause, or the end of its pause, is on the disk.

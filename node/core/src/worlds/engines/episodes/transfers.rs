@@ -35,6 +35,8 @@ pub(super) fn fetch(bench: &mut Bench, follower: usize, chunks: u64) {
     bench.interrupt_when("a follower fetches a snapshot", |bench| {
         bench.replica(follower).and_then(|replica| replica.pull).is_some_and(|pull| pull.chunks >= chunks)
     });
+    let is_listed = bench.engine(follower).shards_here().iter().any(|(shard, _)| *shard == bench.shard);
+    assert!(is_listed, "a node does not list a replica that fetches a snapshot");
 }
 
 pub(super) fn has_caught_up(bench: &Bench, follower: usize) -> bool {
