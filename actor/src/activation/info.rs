@@ -6,6 +6,7 @@ use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 
 use crate::activation::erased::AnyActivation;
 use crate::activation::handler_watch::HandlerWatch;
+use crate::activation::host::persistence::OnCommit;
 use crate::activation::host::{DeadLetter, Host};
 use crate::activation::panics::catch_panic;
 use crate::call::envelope::Envelope;
@@ -73,6 +74,27 @@ impl ActivationInfo {
     pub(crate) fn dead_letter(&self, method: &str, arguments: Option<&[u8]>, failure: &Failure) {
         let address = &self.address;
         self.host.dead_letter(DeadLetter { address, method, arguments, failure });
+    }
+
+    /// Reports the dead letter of a step before `reply` runs. If the shard refuses the step, for example because the
+    /// disks are full, the message is tried again, and is no dead letter yet.
+    pub(crate) fn with_stored_letter(
+        &self,
+        reply: OnCommit,
+        method: &str,
+        arguments: Option<Vec<u8>>,
+        failure: Failure,
+    ) -> OnCommit {
+        // The host is weak, because it holds the callback.
+        let (host, address, method) = (Arc::downgrade(&self.host), self.address.clone(), method.to_owned());
+        Box::new(move |committed| {
+            let is_refused = committed.as_ref().is_err_and(|refusal| refusal.code.is_not_executed());
+            if let Some(host) = host.upgrade().filter(|_| !is_refused) {
+                let (address, method, arguments) = (&address, &*method, arguments.as_deref());
+                host.dead_letter(DeadLetter { address, method, arguments, failure: &failure });
+            }
+            reply(committed);
+        })
     }
 
     /// Reports to the node that a handler refused a message that will be retried.

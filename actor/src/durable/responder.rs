@@ -101,6 +101,9 @@ impl Responder {
         if self.one_way {
             reply = self.with_dead_letter(reply, refused);
         }
+        if let Some(refusal) = step.dead_letter.clone() {
+            reply = self.info().with_stored_letter(reply, self.method.name, None, refusal);
+        }
         let silent = matches!(step.origin, InvocationSource::Call) && step.is_empty();
         if plain_query {
             let sends = std::mem::take(&mut step.sends);
@@ -120,9 +123,7 @@ impl Responder {
         instead: Option<Failure>,
         mut step: Draft,
     ) {
-        let refusal = instead.clone().unwrap_or_else(|| call.refusal());
-        self.info().dead_letter(self.method.name, None, &refusal);
-        step.dead_letter = Some(refusal);
+        step.dead_letter = Some(instead.clone().unwrap_or_else(|| call.refusal()));
         self.answer(call, state, instead, step);
     }
 

@@ -122,9 +122,18 @@ fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>,
         None => match reason_of_letter(activation.details(), state, &header, payload.arguments(), reason) {
             Err(failure) => payload.answer(Err(failure)),
             Ok(dead_letter) => {
-                let step = Draft { dead_letter, ..Draft::new(header.method, header.origin) };
-                let reply: OnCommit =
+                let arguments = payload.arguments().to_vec();
+                let mut reply: OnCommit =
                     Box::new(move |committed| payload.answer(committed.map(|()| Vec::new())));
+                if let Some(failure) = dead_letter.clone() {
+                    reply = activation.details().with_stored_letter(
+                        reply,
+                        &header.method,
+                        Some(arguments),
+                        failure,
+                    );
+                }
+                let step = Draft { dead_letter, ..Draft::new(header.method, header.origin) };
                 submit(activation, state, reply, Some(step), deadline);
             }
         },
@@ -154,9 +163,6 @@ fn reason_of_letter(
     }
     match state.why_no_letter(&message.origin) {
         Some(full) => Err(full),
-        None => {
-            actor.dead_letter(&message.method, Some(arguments), &failure);
-            Ok(Some(failure))
-        }
+        None => Ok(Some(failure)),
     }
 }

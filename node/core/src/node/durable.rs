@@ -97,7 +97,8 @@ pub(super) fn skip_unloaded(
     // A full disk refuses the step. If the actor is loaded at the same moment, the shard refuses either the actor's first
     // step or this one. The message is then tried again, and is no dead letter yet.
     let on_commit = move |committed: Result<(), Failure>| {
-        if let Some(node) = node.upgrade().filter(|_| committed.is_ok()) {
+        let is_refused = committed.as_ref().is_err_and(|refusal| refusal.code.is_not_executed());
+        if let Some(node) = node.upgrade().filter(|_| !is_refused) {
             let (address, method, arguments) = (&address, &*method, arguments.as_deref());
             node.dead_letters.add(DeadLetter { address, method, arguments, failure: &failure });
         }

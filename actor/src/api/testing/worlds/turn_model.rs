@@ -104,12 +104,12 @@ impl Case {
             _ if has_handler => self.of_handler().into_iter().map(|it| self.with_doubt(it)).collect(),
             _ if !plan.is_skipped => self.failure(reason),
             _ if plan.refuses_letters => self.failure(FailureCode::Overloaded),
-            _ => vec![
-                Effect::Step { has_state: false, sends: 0, cost: 0 },
-                Effect::StoredLetter(reason),
-                Effect::ReportedLetter(reason),
-                self.after_commit(Ok(Vec::new()), false),
-            ],
+            _ => {
+                let step = Effect::Step { has_state: false, sends: 0, cost: 0 };
+                let answer = self.after_commit(Ok(Vec::new()), false);
+                let report = self.may_commit().then_some(Effect::ReportedLetter(reason));
+                [step, Effect::StoredLetter(reason), answer].into_iter().chain(report).collect()
+            }
         };
         effects.retain(|effect| !(header.one_way && matches!(effect, Effect::Answer(..))));
         effects.sort();
@@ -155,7 +155,8 @@ impl Case {
             _ if header.origin.is_delivery() => self.after_commit(Ok(Vec::new()), false),
             _ => self.after_commit(result.clone(), false),
         }];
-        let reported = if header.one_way { plan.commit_failure.or(refusal) } else { letter };
+        let stored = letter.filter(|_| self.may_commit());
+        let reported = if header.one_way { plan.commit_failure.or(refusal) } else { stored };
         effects.extend(reported.map(Effect::ReportedLetter));
         let has_state = refusal.is_none() && script.number > 0 && header.method != "look";
         let sends = if refusal.is_none() { script.sends } else { 0 };
@@ -178,6 +179,11 @@ impl Case {
         let denies = result.as_ref().is_err_and(|code| code.has_no_effect());
         let is_unknown = self.script.is_slow || (repeats_calls && denies);
         if is_unknown { Effect::Answer(Err(FailureCode::Unknown), false, 0) } else { effect }
+    }
+
+    /// Whether the step is committed, or its outcome is in doubt.
+    fn may_commit(&self) -> bool {
+        !self.plan.commit_failure.is_some_and(FailureCode::is_not_executed)
     }
 
     fn after_commit(&self, result: Result<Vec<u8>, FailureCode>, is_marked: bool) -> Effect {
