@@ -13,7 +13,7 @@ use gritmesh_runtime::{ActorAddress, Clock, Failure, FailureCode, Instant, Spawn
 use crate::activation::directory::Directory;
 use crate::activation::handler_watch::HandlerWatch;
 use crate::activation::host::objects::ObjectAccess;
-use crate::activation::host::persistence::Persistence;
+use crate::activation::host::persistence::{OnCommit, Persistence};
 use crate::activation::host::step::Outgoing;
 use crate::call::chain::Chain;
 use crate::call::envelope::Envelope;
@@ -32,6 +32,25 @@ pub struct DeadLetter<'a> {
     pub arguments: Option<&'a [u8]>,
     /// Why the message failed.
     pub failure: &'a Failure,
+}
+
+impl DeadLetter<'_> {
+    /// Returns a callback for the commit that stores this letter. It reports the letter to `host`, unless the shard has
+    /// refused the commit, for example because the disks are full. The message is then tried again, and is no dead letter
+    /// yet. A commit in doubt counts, because the retry of a stored message is a duplicate, and reports nothing.
+    pub fn report_after_commit(self, host: &Arc<impl Host + ?Sized>) -> OnCommit {
+        // The host is weak, because it holds the callback.
+        let host = Arc::downgrade(host);
+        let (address, method, failure) = (self.address.clone(), self.method.to_owned(), self.failure.clone());
+        let arguments = self.arguments.map(<[u8]>::to_vec);
+        Box::new(move |committed| {
+            let is_refused = committed.is_err_and(|refusal| refusal.code.is_not_executed());
+            if let Some(host) = host.upgrade().filter(|_| !is_refused) {
+                let (address, method, arguments) = (&address, &*method, arguments.as_deref());
+                host.dead_letter(DeadLetter { address, method, arguments, failure: &failure });
+            }
+        })
+    }
 }
 
 /// The node that hosts actors.

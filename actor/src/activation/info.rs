@@ -76,23 +76,18 @@ impl ActivationInfo {
         self.host.dead_letter(DeadLetter { address, method, arguments, failure });
     }
 
-    /// Reports the dead letter of a step before `reply` runs. If the shard refuses the step, for example because the
-    /// disks are full, the message is tried again, and is no dead letter yet.
+    /// Reports the dead letter of a step when its commit ends, and then runs `reply`.
     pub(crate) fn with_stored_letter(
         &self,
         reply: OnCommit,
         method: &str,
-        arguments: Option<Vec<u8>>,
-        failure: Failure,
+        arguments: Option<&[u8]>,
+        failure: &Failure,
     ) -> OnCommit {
-        // The host is weak, because it holds the callback.
-        let (host, address, method) = (Arc::downgrade(&self.host), self.address.clone(), method.to_owned());
+        let report =
+            DeadLetter { address: &self.address, method, arguments, failure }.report_after_commit(&self.host);
         Box::new(move |committed| {
-            let is_refused = committed.as_ref().is_err_and(|refusal| refusal.code.is_not_executed());
-            if let Some(host) = host.upgrade().filter(|_| !is_refused) {
-                let (address, method, arguments) = (&address, &*method, arguments.as_deref());
-                host.dead_letter(DeadLetter { address, method, arguments, failure: &failure });
-            }
+            report(committed.clone());
             reply(committed);
         })
     }

@@ -125,11 +125,11 @@ fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>,
                 let arguments = payload.arguments().to_vec();
                 let mut reply: OnCommit =
                     Box::new(move |committed| payload.answer(committed.map(|()| Vec::new())));
-                if let Some(failure) = dead_letter.clone() {
+                if let Some(failure) = &dead_letter {
                     reply = activation.details().with_stored_letter(
                         reply,
                         &header.method,
-                        Some(arguments),
+                        Some(&arguments),
                         failure,
                     );
                 }

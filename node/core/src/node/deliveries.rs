@@ -69,7 +69,7 @@ pub(super) fn fire(
 /// Lets a reminder or a message from outside wait like one for an unknown method, because its actor is volatile in this
 /// build. A volatile actor stores no step, so a reminder would repeat forever, and a message would be lost.
 fn wait_for_durable_build(
-    node: &Node,
+    node: &Arc<Node>,
     shard: ShardId,
     reminder: Arc<PendingReminder>,
     header: &Header,

@@ -84,24 +84,20 @@ pub(super) fn skip_unloaded(
     if let Some(full) = history.why_no_letter(origin) {
         return Some((message, full));
     }
-    let arguments: Option<Arc<[u8]>> = message.payload.encode().ok().map(Arc::from);
-    let Envelope { header: Header { address, method, mut origin, .. }, payload } = message;
+    let (method, arguments) = (&message.header.method, message.payload.encode().ok());
+    let letter = DeadLetter { address, method, arguments: arguments.as_deref(), failure: &failure };
+    let report = letter.report_after_commit(node);
+    let Envelope { header: Header { method, mut origin, .. }, payload } = message;
     if let InvocationSource::Message { arguments: kept @ None, .. } = &mut origin {
         // Normally the activation copies the arguments into `origin`. If no node hosts the actor's type, there is no
         // activation, so they are copied here.
-        kept.clone_from(&arguments);
+        *kept = arguments.map(Arc::from);
     }
-    let step = Draft { dead_letter: Some(failure.clone()), ..Draft::new(method.clone(), origin) };
-    // The reference is weak, because the node holds the callback.
-    let node = Arc::downgrade(node);
-    // A full disk refuses the step. If the actor is loaded at the same moment, the shard refuses either the actor's first
-    // step or this one. The message is then tried again, and is no dead letter yet.
+    let step = Draft { dead_letter: Some(failure), ..Draft::new(method, origin) };
+    // If the actor is loaded at the same moment, the shard refuses either the actor's first step or this one.
+    // The refused step is tried again.
     let on_commit = move |committed: Result<(), Failure>| {
-        let is_refused = committed.as_ref().is_err_and(|refusal| refusal.code.is_not_executed());
-        if let Some(node) = node.upgrade().filter(|_| !is_refused) {
-            let (address, method, arguments) = (&address, &*method, arguments.as_deref());
-            node.dead_letters.add(DeadLetter { address, method, arguments, failure: &failure });
-        }
+        report(committed.clone());
         payload.answer(committed.map(|()| Vec::new()));
     };
     history.commit(Some(step), Box::new(on_commit));

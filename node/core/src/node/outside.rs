@@ -131,7 +131,7 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
 /// skipped the message, its method is internal, or its key belongs to another message. It also becomes a dead letter
 /// once it is too old and keeps failing (see `is_given_up_after`).
 pub(super) fn fired(
-    node: &Node,
+    node: &Arc<Node>,
     reminder: Arc<PendingReminder>,
     streak: Option<FailureStreak>,
     mut result: Result<Vec<u8>, Failure>,
@@ -151,11 +151,11 @@ pub(super) fn fired(
     if !reminder.is_from_outside() || !is_over {
         return ShardEvent::Fired { reminder, result: Err(failure) };
     }
-    if !is_recorded {
-        // The actor reports a dead letter only if it stores the failure as an answer. It has not, so report it here.
+    // The actor reports a dead letter only if it stores the failure as an answer. Otherwise, this node reports it.
+    let on_commit = (!is_recorded).then(|| {
         let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
-        node.dead_letters.add(DeadLetter { address, method, arguments, failure: &failure });
-    }
+        DeadLetter { address, method, arguments, failure: &failure }.report_after_commit(node)
+    });
     let letter = reminder.to_dead_letter(&failure, now);
-    ShardEvent::GivenUp { message: reminder, letter }
+    ShardEvent::GivenUp { message: reminder, letter, on_commit }
 }

@@ -49,7 +49,8 @@ pub(crate) enum ShardEvent {
     /// The delivery of a reminder has ended.
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
     /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
-    GivenUp { message: Arc<PendingReminder>, letter: Command },
+    /// `on_commit` is dropped if the letter does not reach the queue of the log.
+    GivenUp { message: Arc<PendingReminder>, letter: Command, on_commit: Option<OnCommit> },
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
     /// Begin to plan a cut: the deletion of an actor's oldest steps. `wall_ms` is the time of the wall clock. `on_full`
@@ -118,7 +119,7 @@ impl ShardEvent {
                 let removal = if waits { reminder.removal_of_outside_message() } else { None };
                 handle_fired(shard, &reminder, result, removal, context);
             }
-            Self::GivenUp { message, mut letter } => {
+            Self::GivenUp { message, mut letter, on_commit } => {
                 // The message may have been delivered twice. If it already became a dead letter, the second
                 // attempt changes nothing.
                 let Some(outputs) = shard.outputs().filter(|outputs| outputs.is_waiting(&message)) else {
@@ -128,7 +129,8 @@ impl ShardEvent {
                     true => {
                         let disk = &*context.shared.options.disk;
                         shard.time.date_letter(context.now, shard.id, &mut letter, disk);
-                        handle_fired(shard, &message, Ok(()), Some(letter), context);
+                        shard.commit_in_background(Commit::of(letter, on_commit), context);
+                        handle_fired(shard, &message, Ok(()), None, context);
                     }
                     // There is no room for another dead letter, so the message stays stored as a reminder and is
                     // retried. This failure ends its streak, so an overdue message gets another hour.

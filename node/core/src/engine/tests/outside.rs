@@ -36,7 +36,7 @@ fn send(world: &mut World, arrived_us: u64) {
 fn give_up(world: &mut World) {
     let [message] = <[PendingReminder; 1]>::try_from(waiting(world)).expect("one message waits");
     let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), 1_000);
-    let given_up = ShardEvent::GivenUp { message: message.into(), letter };
+    let given_up = ShardEvent::GivenUp { message: message.into(), letter, on_commit: None };
     world.feed(0, [Event::Shard(ZERO, given_up)]);
 }
 

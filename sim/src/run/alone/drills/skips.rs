@@ -13,6 +13,8 @@ use crate::world::NodeIndex;
 
 /// The number of dead letters from actors that a receiver has room for.
 const ROOM: usize = 2;
+/// The number of dead letters from outside that a shard has room for.
+const OUTSIDE_ROOM: usize = 8;
 /// Longer than two backoffs.
 const ATTEMPTS: Duration = Duration::from_millis(1_500);
 
@@ -20,6 +22,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
     let mut options = NodeOptions { shards: 2, ..NodeOptions::default() };
     options.limits.shard.history.letters = ROOM;
+    options.limits.shard.reminders.letters_per_shard = OUTSIDE_ROOM;
     // Acknowledged messages stay in the outbox, so a new leader sends them again.
     options.limits.shard.delivery.prune_after = Duration::from_secs(24 * 60 * 60);
     let mut offices = LetterCluster::start(seed, if rng.chance(0.5) { 1 } else { 3 }, options);
@@ -33,7 +36,11 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         skip_again(&mut offices, &mut rng)?;
     }
     list_new_message(&mut offices)?;
-    skip_on_full_disks(&mut offices, &mut rng)?;
+    if rng.chance(0.5) {
+        skip_on_full_disks(&mut offices, &mut rng)?;
+    } else {
+        overfill_from_outside(&mut offices)?;
+    }
     finish(&offices.sim)
 }
 
@@ -254,6 +261,23 @@ fn wait_for_room(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), Strin
     offices.until("the message that has waited for room becomes a letter", |offices| {
         Ok((numbers(&skip(offices, (&from, &to), &[3], 1)?) == [2, 3]).then_some(()))
     })
+}
+
+/// A skipped message from outside waits if its shard has no room for its letter. The application learns nothing yet.
+fn overfill_from_outside(offices: &mut LetterCluster) -> Result<(), String> {
+    let to = office("crowded");
+    offices.open(&to)?;
+    pause(offices, &to)?;
+    for number in 0..=OUTSIDE_ROOM {
+        offices.send(call_of(&to, "stamp", encoded(&("form",))), &format!("form{number}"))?;
+    }
+    skip_stuck(offices, &to, 1)?;
+    offices.sim.advance(ATTEMPTS);
+    let letters = offices.until("the letters and their reports are equally many", |offices| {
+        let letters = offices.letters(&to)?.len();
+        Ok((offices.reported(&to, Consequence::DeadLetter) == letters).then_some(letters))
+    })?;
+    same("whether the letters fit into their shard", &(letters <= OUTSIDE_ROOM), &true)
 }
 
 fn set_free_space(offices: &mut LetterCluster, free_mib: u64) {
