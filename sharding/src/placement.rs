@@ -315,6 +315,11 @@ impl Placement {
         }
     }
 
+    /// The additional voters that [`Event::Needed`] has reported for a shard.
+    pub fn needed_voters(&self, shard: ShardId) -> impl Iterator<Item = NodeId> + '_ {
+        self.targets.needed(shard)
+    }
+
     /// Whether a shard would lose its leader or a replica that it needs if this node stopped now.
     pub fn is_needed(&self) -> bool {
         let awaits_me = |shard: &Shard| {

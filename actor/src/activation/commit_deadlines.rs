@@ -56,6 +56,12 @@ impl CommitDeadlines {
         drop(removed);
     }
 
+    /// The number of waiting answers.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(crate) fn waiting(&self) -> usize {
+        self.0.lock().waiting.len()
+    }
+
     /// Drops all waiting answers, as a crash does.
     pub(crate) fn clear(&self) {
         let dropped = std::mem::take(&mut self.0.lock().waiting);

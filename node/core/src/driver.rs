@@ -180,6 +180,17 @@ impl<M: Machine> Driver<M> {
         self.inbox.lock().armed.last().copied()
     }
 
+    /// Returns the events that `act` posts. The machine never gets them.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(crate) fn intercept(&self, act: impl FnOnce()) -> Vec<M::Event> {
+        let earlier = self.waiting();
+        let was_running = std::mem::replace(&mut self.inbox.lock().running, true);
+        act();
+        let mut inbox = self.inbox.lock();
+        inbox.running = was_running;
+        inbox.events.split_off(earlier)
+    }
+
     /// The number of events in the inbox.
     pub(crate) fn waiting(&self) -> usize {
         self.inbox.lock().events.len()

@@ -13,17 +13,26 @@ pub use crate::engine::recovery::world::play as play_backlog_reads;
 pub use crate::engine::router::world::play as play_router;
 pub use crate::engine::write_behind::world::play as play_write_behind;
 pub use crate::node::builds::world::play as play_other_builds;
+pub use crate::node::bulk::world::check_snapshot_traffic;
 pub use crate::node::copies::world::play as play_copies;
 pub use crate::node::deployments::world::play as play_deployed_builds;
 pub use crate::node::deployments::world::probes::{
     begin_search, check_members_ahead, check_offers, check_refusals, with_first_level, with_unknown_leaders,
 };
+pub use crate::node::deployments::world::promises::{
+    check_lease, check_lost_bundle, check_lost_methods, check_older_stuck_request, check_waits_for_build,
+    disturb_volatile, has_decider_in_memory, needed_voters,
+};
+pub use crate::node::history_cuts::world::check_pages_of_round;
 pub use crate::node::operator_world::{
     check_answers, paces_copies, play as play_operator_parts, timer_overdue_by, with_member_down,
     with_older_member,
 };
 pub use crate::node::paused_types::world::play as play_type_pauses;
-pub use crate::node::scrubber::world::{play as play_scrub_progress, scrub_with_errors};
+pub use crate::node::purges::world::{confirmed_at, try_purge};
+pub use crate::node::scrubber::world::{
+    check_successors, play as play_scrub_progress, scrub_piece, scrub_with_errors,
+};
 pub use crate::objects::catalog::world::play as play_catalog;
 pub use crate::objects::client_world::play as play_piece_client;
 pub use crate::objects::request_world::play as play_piece_requests;

@@ -84,6 +84,12 @@ impl PurgeRecord {
         self.fences.iter().find(is_of_sender).is_some_and(|fence| log_index < fence.index)
     }
 
+    /// Whether an actor without a cursor refuses a delivery that the sender's shard has sent at this log index.
+    #[cfg(any(test, feature = "worlds"))]
+    pub fn refuses(&self, sender: Token, log_index: u64) -> bool {
+        self.is_fenced(sender, log_index)
+    }
+
     /// The highest sequence number of a message that a purged actor has sent.
     pub(crate) const fn sequence(&self) -> u64 {
         self.sequence

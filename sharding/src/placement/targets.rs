@@ -79,6 +79,11 @@ impl Targets {
         self.needs.add(now, &self.limits, shard, node)
     }
 
+    /// The additional voters that a shard needs.
+    pub(super) fn needed(&self, shard: ShardId) -> impl Iterator<Item = NodeId> + '_ {
+        self.needs.of(shard)
+    }
+
     /// Forgets the expired needs of shards for additional voters. Returns when the next need expires.
     pub(super) fn expire_needs(&mut self, now: Instant) -> Option<Instant> {
         self.needs.expire(now);

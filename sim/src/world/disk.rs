@@ -224,6 +224,7 @@ impl Disk for Handle {
         }
         let numbers = [batch.changes.len() as u64, summary(&batch)];
         state.record(Kind::Written, Some(node), None, numbers);
+        restorable::check_sync(&mut state, node, &batch);
         let outcome = state.draw_outcome(node, &batch);
         let faults = state.host(node).disk.faults;
         let latency = state.draw_write_latency(faults, batch.sync);

@@ -157,15 +157,26 @@ impl World {
         assert!(BTreeSet::from_iter(compared.old_nodes) == *removed, "a comparison finds the old nodes");
     }
 
-    /// The nodes of earlier versions of a tree change no answer, and a repeated lookup reads nothing.
+    /// The nodes of earlier versions of a tree change no answer, and a repeated lookup reads nothing. The cache keeps
+    /// only the last path, so that it does not grow with the map.
     fn check_cache(&self, recent: &RecentNodes) {
         let Some((key, value)) = self.model.last_key_value().filter(|_| self.kind == MapKind::Tree) else {
             return;
         };
+        let lowest = self.model.keys().next().expect("the map has an entry");
+        SortedMap::cached_tree(&self.stock.objects, self.root, recent)
+            .get(lowest)
+            .expect("the map can be read");
         for (objects, what) in [(&self.stock.objects, "first"), (&MemoryObjects::new(), "repeated")] {
             let found = SortedMap::cached_tree(objects, self.root, recent).get(key);
             assert!(found == Ok(Some(value.clone())), "the {what} lookup with a cache is wrong");
         }
+        let is_cached = SortedMap::cached_tree(&MemoryObjects::new(), self.root, recent).get(lowest).is_ok();
+        assert_eq!(
+            is_cached,
+            self.nodes.len() == 1,
+            "whether the cache has both the first and the last leaf"
+        );
     }
 
     fn check_reads(&mut self) {

@@ -17,6 +17,7 @@
 mod album;
 mod builds;
 mod calls;
+mod changes;
 mod collections;
 mod diary;
 mod faults;
@@ -41,6 +42,7 @@ mod stored_states;
 mod successive_builds;
 mod turn_model;
 mod turns;
+mod typed_calls;
 mod types;
 mod volatile_turns;
 
@@ -67,6 +69,7 @@ pub use self::stored_states::play_stored_states;
 pub use self::turns::play_turns;
 pub use self::types::play_actor_types;
 use crate::activation::host::objects::ATTACHMENTS;
+use crate::activation::host::step::SENDS_PER_STEP_MAX;
 use crate::api::described::access::GuestAccess;
 use crate::api::described::program::{GuestCall, GuestProgram, GuestProgress};
 use crate::api::registry::Registry;
@@ -116,6 +119,9 @@ pub fn play_attachments(seed: u64) -> Result<(), String> {
     if world.rng.chance(0.06) {
         world.reach_limit().map_err(|wrong| format!("at the limit of objects: {wrong}"))?;
     }
+    if world.rng.chance(0.3) {
+        world.fill_step().map_err(|wrong| format!("at the limit of messages: {wrong}"))?;
+    }
     world.trap().map_err(|wrong| format!("with a guest: {wrong}"))
 }
 
@@ -160,7 +166,18 @@ impl World {
         self.edit_if_fits(&[Change::Delete], true)
     }
 
-    /// Runs a handler without faults, which must succeed if and only if its objects fit into the actor.
+    /// The release of objects counts as one message of its step. Adding an object needs none.
+    fn fill_step(&mut self) -> Result<(), String> {
+        self.edit_if_fits(&[Change::Delete], true)?;
+        let attach = Change::Attach("first".to_owned(), self.node.take_key() + 1, false);
+        self.edit_if_fits(&[attach, Change::Send(SENDS_PER_STEP_MAX)], true)?;
+        for (sends, fits) in [(SENDS_PER_STEP_MAX, false), (SENDS_PER_STEP_MAX - 1, true)] {
+            self.edit_if_fits(&[Change::Detach("first".to_owned()), Change::Send(sends)], fits)?;
+        }
+        self.check_state()
+    }
+
+    /// Runs a handler without faults, which must succeed if and only if it stays within the limits.
     fn edit_if_fits(&mut self, changes: &[Change], fits: bool) -> Result<(), String> {
         let arguments = codec::encode(&(changes, Ending::Reply)).expect("a script can be encoded");
         let (before, answer) = (self.model.keys(), self.node.call("edit", arguments));

@@ -94,7 +94,7 @@ impl Prober {
         let died = self.time_of(ClusterEvent::NodeDown(info(number)));
         let due = match is_small {
             true => (self.heard[&number] + options.detection).max(suspected + options.suspicion_min),
-            false => suspected + options.suspicion,
+            false => (suspected + options.suspicion).max(self.heard[&number] + options.suspicion_min),
         };
         assert_eq!(died, due, "the death of node {number}, which is suspected at {suspected}");
         let record = |state| observation(SwimMember::new(Identity::new(info(number)), 0, state));
@@ -248,6 +248,17 @@ fn a_suspect_that_sends_anything_is_notified_but_not_too_often(seed: &Seed) {
         assert!(sent(&effects).contains(&notice), "the suspect is not notified");
         assert!(!sent(&bench.receive(3, &Message::TypesRequest)).contains(&notice), "it is notified twice");
     }
+    // A notification may get lost, so frequent messages must not postpone the next one.
+    let mut notified = bench.now;
+    for _ in 0..8 {
+        bench.advance(millis(15 + rng.below(45)));
+        let (effects, pause) = (bench.receive(3, &Message::TypesRequest), bench.now - notified);
+        let is_notified = sent(&effects).contains(&(info(3).node_id, suspicion.clone()));
+        assert_eq!(is_notified, pause >= millis(100), "whether it is notified again after {pause:?}");
+        if is_notified {
+            notified = bench.now;
+        }
+    }
 }
 
 fn a_node_refutes_its_suspicion_or_death_immediately_in_whichever_message(seed: &Seed) {
@@ -271,7 +282,10 @@ fn a_node_refutes_its_suspicion_or_death_immediately_in_whichever_message(seed: 
 }
 
 fn a_suspect_that_another_member_has_heard_from_gets_the_full_time_again(seed: &Seed) {
-    let (mut rng, options) = (seed.rng(), Options::default());
+    let (mut rng, mut options) = (seed.rng(), Options::default());
+    if rng.chance(0.6) {
+        options.limits.small_members = 0;
+    }
     let mut prober = Prober::new(seed, draw(&mut rng, 2, 5), options.clone());
     prober.run(millis(rng.below(2_000)));
     prober.silence(vec![2]);
@@ -280,7 +294,7 @@ fn a_suspect_that_another_member_has_heard_from_gets_the_full_time_again(seed: &
         prober.bench.state(2) == Some(MemberState::Unreachable)
     });
     assert!(is_suspected, "a silent member is not suspected");
-    for _ in 0..draw(&mut rng, 1, 3) {
+    for _ in 0..draw(&mut rng, 1, 10) {
         prober.run(millis(100 + rng.below(300)));
         let age_ms = rng.below(100);
         prober.bench.receive(3, &Message::Heard { node: info(2).node_id, age_ms });

@@ -4,17 +4,20 @@ use foca::{Codec, State};
 use gritmesh_runtime::{ClusterId, Rng, Seed};
 use gritmesh_testkit::pick;
 
+use super::bench::{Bench, introduce, packets};
 use crate::identity::Identity;
 use crate::message::{Member as SwimMember, Message, read_member};
 use crate::testing::info;
 use crate::wire::Reader;
-use crate::{MembershipLimits, Options, swim};
+use crate::{LABEL_BYTES_MAX, MemberState, MembershipLimits, Options, Start, swim};
 
 cases! {
     a_message_has_exactly_one_encoding,
     a_header_arrives_unchanged_and_only_answers_to_this_node_count,
     a_record_that_is_withheld_from_its_member_accuses_nobody,
     a_record_is_withheld_only_within_a_packet_to_its_member,
+    a_node_starts_only_with_labels_that_its_peers_can_read,
+    a_rejected_report_does_not_affect_the_rest_of_its_packet,
 }
 
 fn some_member(rng: &mut Rng, number: u16) -> SwimMember {
@@ -88,6 +91,42 @@ fn a_header_arrives_unchanged_and_only_answers_to_this_node_count(seed: &Seed) {
         assert_eq!(read.dst == own, is_current, "whether a packet is addressed to the current identity");
         assert_eq!(receiver.0.lock().answers.pop(), answer.filter(|_| is_current));
     }
+}
+
+fn a_node_starts_only_with_labels_that_its_peers_can_read(seed: &Seed) {
+    let rng = &mut seed.rng();
+    for (letter, excess) in ["n", "ü", "€"].into_iter().flat_map(|letter| [(letter, 0), (letter, 1)]) {
+        let mut info = info(1);
+        let label = if rng.chance(0.5) { &mut info.name } else { &mut info.zone };
+        *label = letter.repeat(LABEL_BYTES_MAX / letter.len() + excess);
+        let start = Start { info, types: vec![], cluster: None, seeds: vec![], own_addresses: vec![] };
+        assert_eq!(start.validate().is_ok(), excess == 0, "whether {:?} may start", start.info);
+        if excess == 0 {
+            let message = introduce(start.info);
+            let bytes = message.encode();
+            assert_eq!(Message::decode(&bytes), Ok(message));
+        }
+    }
+}
+
+fn a_rejected_report_does_not_affect_the_rest_of_its_packet(seed: &Seed) {
+    let (mut rng, mut bench) = (seed.rng(), Bench::without_probes(seed, 3));
+    let rejected = SwimMember::new(Identity::new(info(9)), 0, pick(&mut rng, &[State::Suspect, State::Down]));
+    let mut reports = [rejected, SwimMember::new(Identity::new(info(3)), 0, State::Suspect)];
+    rng.shuffle(&mut reports);
+    let (src, dst) = (Identity::new(info(2)), bench.identity());
+    let header = foca::Header { src, src_incarnation: 0, dst, message: foca::Message::Ping(5) };
+    let (mut codec, mut packet) = (codec_of(2), Vec::new());
+    codec.encode_header(&header, &mut packet).expect("the header is valid");
+    // Foca puts the number of the reports before them.
+    packet.extend(2_u16.to_be_bytes());
+    for report in &reports {
+        codec.encode_member(report, &mut packet).expect("the record is valid");
+    }
+    let answers = packets(&bench.receive(2, &Message::Swim(&packet)));
+    assert!(answers.iter().any(|(_, it)| it.message == foca::Message::Ack(5)), "the probe is not answered");
+    assert_eq!([bench.state(3), bench.state(9)], [Some(MemberState::Unreachable), None]);
+    assert_eq!(bench.machine.counters().malformed, 0);
 }
 
 /// Between packets, foca encodes news for its backlog. They are for all members, whoever has got the last packet.

@@ -204,12 +204,17 @@ fn each_healed_partition_makes_the_node_contact_all_members_that_are_down(seed: 
     options.announce_to_down_period = Duration::from_secs(3_600);
     options.limits.called_in_a_row = usize::from(draw(&mut rng, 1, 4));
     let last = draw(&mut rng, 5, 11);
-    let mut bench = Bench::member_with_options(seed, last - 1, options);
-    (3..=last).for_each(|number| bench.kill(number));
+    // The node's own id may be less or greater than those of the members that are down.
+    let own: u16 = pick(&mut rng, &[1, 7, 20]);
+    let members = |first: u16| (first..=last).filter(move |number| *number != own);
+    let mut bench = Bench::with_options(seed, own, Some(CLUSTER), &[], options);
+    bench.handle_tick();
+    members(2).for_each(|number| bench.connect(number));
+    members(3).for_each(|number| bench.kill(number));
     for returned in [3, 4] {
         let renewed = Identity::new(info(returned)).exceeding(0).expect("the renewals do not overflow");
         bench.receive(2, &observation(SwimMember::alive(renewed)));
-        let expected: Vec<NodeId> = (returned + 1..=last).map(|number| info(number).node_id).collect();
+        let expected: Vec<NodeId> = members(returned + 1).map(|number| info(number).node_id).collect();
         assert_eq!(contacted(&bench.advance(Duration::from_secs(3))), expected);
     }
 }

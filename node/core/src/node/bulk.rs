@@ -4,6 +4,9 @@
 //! Reading and hashing a chunk takes a millisecond or more. It therefore runs in a separate task, never while an
 //! engine is locked.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::sync::Arc;
 
 use gritmesh_runtime::{NodeId, Reads, ShardId, Token, TrafficClass};

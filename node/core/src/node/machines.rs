@@ -213,6 +213,12 @@ impl Machines {
         engines.chain([self.control.next_timer(), self.objects.next_timer()]).flatten().min()
     }
 
+    /// Returns the events that `act` posts to the engine of a shard. The engine never gets them.
+    #[cfg(any(test, feature = "worlds"))]
+    pub(super) fn intercept(&self, shard: ShardId, act: impl FnOnce()) -> Vec<engine::Event> {
+        self.engines[engine_of_shard(shard, self.engines.len())].intercept(act)
+    }
+
     /// Shards whose replica on this node is damaged.
     pub(super) fn damaged_replicas(&self) -> BTreeSet<ShardId> {
         self.peek_engines(|engine| engine.quarantined().collect::<Vec<_>>()).flatten().collect()

@@ -7,6 +7,9 @@
 //! A purge keeps no state. If a sender still holds a message or does not answer, the next check of the actor's
 //! history (`look`) starts the purge again.
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 

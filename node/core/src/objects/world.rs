@@ -157,7 +157,10 @@ impl World {
     /// Returns the answer if the holder gives it at once.
     fn store(&mut self, from: NodeId, claim: Claim) -> Result<Option<Answer>, String> {
         let number = self.ask(from, vec![claim.clone()], &BTreeSet::new());
+        let piece = claim.piece.clone();
         let answer = self.holder.store(from, number, claim, vec![7; PIECE_BYTES].into());
+        // Otherwise no other node would be asked for a piece that is refused, or whose write fails.
+        require(!self.holder.expects(&piece), || format!("a piece is still expected after {answer:?}"))?;
         let is_right = self.disk.tables.has_room() != (answer == Some(Answer::Full));
         require(is_right, || format!("only a full disk refuses a piece as full, and always: {answer:?}"))?;
         answer.iter().try_for_each(|answer| self.check_answer(from, number, answer)).map(|()| answer)

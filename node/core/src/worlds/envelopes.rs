@@ -17,9 +17,11 @@ use gritmesh_testkit::{Checked, pick, require};
 
 use crate::admin::{ActorCommand, ActorQuery, ActorRequest, is_administrative, released_call};
 use crate::engine::slot::slot;
+use crate::node::received::read_cause;
+use crate::requests::NodeAnswer;
 use crate::wire::{
-    ArchivedWireMessage, Bulk, Call, LogMessages, Reply, ShardLocation, WireMessage, held_from, refused_for,
-    sender,
+    self, ArchivedWireMessage, Bulk, Call, LogMessages, Reply, ShardLocation, WireMessage, held_from,
+    refused_for, sender,
 };
 
 /// Runs the world of one seed.
@@ -33,6 +35,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         check_call(rng)?;
     }
     check_answers_about_pieces(rng)?;
+    check_large_answer(rng)?;
     check_log_messages(rng)
 }
 
@@ -181,7 +184,9 @@ fn check_call(rng: &mut Rng) -> Checked {
         _ => Caller::Actor(address(rng)),
     };
     let header = Header::new(address(rng), "add".into(), Instant::ZERO);
-    let header = header.with_chain(Chain::sent_by(caller.clone())).with_origin(draw_origin(rng));
+    let links: Vec<ActorAddress> = (0..pick(rng, &[0, 0, 1, 3])).map(|_| address(rng)).collect();
+    let chain = if links.is_empty() { Chain::sent_by(caller) } else { links.iter().cloned().collect() };
+    let header = header.with_chain(chain).with_origin(draw_origin(rng));
     let is_delivery = header.origin.is_delivery();
     let refused = Duration::from_millis(if is_delivery { number(rng) } else { 0 });
     let first = if refused.is_zero() { sender::prefix(&header) } else { refused_for::prefix(refused) };
@@ -197,7 +202,7 @@ fn check_call(rng: &mut Rng) -> Checked {
         key: header.address.as_key(),
         method: "add",
         arguments: &[0x90],
-        chain: Vec::new(),
+        chain: links.iter().map(ActorAddress::as_key).collect(),
         timeout_us: 1,
         one_way: false,
         hops: 0,
@@ -209,16 +214,30 @@ fn check_call(rng: &mut Rng) -> Checked {
     let Ok(ArchivedWireMessage::Call(call)) = WireMessage::access(&body) else {
         return Err(format!("a call with the origin {:?} cannot be read", header.origin));
     };
-    let mut origin = call.origin.read().map_err(|error| error.to_string())?;
-    match &mut origin {
-        InvocationSource::Message { held_from, log_index, .. } => {
-            (*held_from, *log_index) = (held_from::read(&body), held_from::read_log_index(&body));
-        }
-        InvocationSource::Keyed { request, .. } => *request = sender::read_request(&body),
-        _ => {}
-    }
+    let (chain, origin) = read_cause(call, &body).map_err(|failure| failure.to_string())?;
     same(&(&origin, refused_for::read(&body)), &(&header.origin, refused))?;
-    same(&sender::read(&body).ok(), &Some(if is_delivery { Caller::Node } else { caller }))
+    // The origin of a delivery already names its sender.
+    let caller = header.chain.sender().map(|caller| if is_delivery { Caller::Node } else { caller.clone() });
+    same(&(chain.sender(), chain.len()), &(caller.as_ref(), links.len()))
+}
+
+/// The answer to a request always fits into a frame. It becomes a refusal only if it would not.
+fn check_large_answer(rng: &mut Rng) -> Checked {
+    let (number, incarnation) = (number(rng), number(rng));
+    let envelope = |bytes: usize| {
+        let result = Ok(NodeAnswer::Deployments(vec![0; bytes]));
+        wire::Answer { number, incarnation, result }.into_envelope()
+    };
+    let room = FRAME_BYTES_MAX - envelope(0).len();
+    let any = rng.below(100_000) as usize;
+    let bytes = pick(rng, &[any, any, any, room, room + 1, room + 1 + any]);
+    let body = envelope(bytes);
+    require(body.len() <= FRAME_BYTES_MAX, || format!("an answer of {bytes} bytes fits into no frame"))?;
+    let Ok(ArchivedWireMessage::Answer(read)) = WireMessage::access(&body) else {
+        return Err(format!("an answer of {bytes} bytes cannot be read"));
+    };
+    let found = (read.number.to_native(), read.incarnation.to_native(), read.result.is_ok());
+    same(&found, &(number, incarnation, bytes <= room))
 }
 
 fn check_answers_about_pieces(rng: &mut Rng) -> Checked {

@@ -1,18 +1,22 @@
 //! A simulated world for small parts of a node. Each is compared with a model, in states that a cluster seldom reaches.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use gritmesh_actor::KeptHistory;
-use gritmesh_runtime::{Change, Clock, ClusterId, Epoch, Incarnation, Instant, NodeId, Rng, Seed, ShardId};
+use gritmesh_runtime::{
+    Change, Clock, ClusterId, Epoch, Incarnation, Instant, LimitSet, NodeId, Rng, Seed, ShardId,
+};
 use gritmesh_sharding::{SHARDS_MAX, ShardTable};
 use gritmesh_testkit::{Checked, ManualClock, MemoryDisk, pick, require};
 
 use super::reports;
-use crate::engine::context::world::{check_pause_requests, check_peers, check_writer};
+use crate::engine::context::world::{check_early_writes, check_pause_requests, check_peers, check_writer};
 use crate::latch::Latch;
 use crate::leases::Leases;
+use crate::limits::NodeLimits;
 use crate::node::cluster_view::world::check_cluster_view;
 use crate::node::forgetting::world::check_postponements;
 use crate::node::history_cuts::world::check_pace_of_rounds;
@@ -22,11 +26,15 @@ use crate::options::{ENGINES_MAX, NodeOptions, engines_for};
 use crate::outages::world::check_outages;
 use crate::records;
 use crate::shard::audit::leader_world::{
-    check_abandoned_streams, check_installation, check_kept_snapshots, check_moves, check_sent_chunks,
+    check_abandoned_streams, check_installation, check_kept_snapshots, check_moves, check_outdated_snapshot,
+    check_sent_chunks, check_stalled_moves,
 };
-use crate::shard::audit::phases_world::{check_accepted_work, check_hand_over, check_overload};
+use crate::shard::audit::phases_world::{
+    check_accepted_work, check_clock_without_leader, check_hand_over, check_leaderless_times,
+    check_letter_times, check_overload,
+};
 use crate::shard::outputs::world::{
-    check_counted_refusals, check_recovered_reminders, check_slices_of_reminders,
+    check_counted_refusals, check_recorded_deadlines, check_recovered_reminders, check_slices_of_reminders,
 };
 use crate::steady::SteadyClock;
 
@@ -62,6 +70,15 @@ pub fn play(seed: u64) -> Result<(), String> {
     check_abandoned_streams(rng);
     check_slices_of_reminders(rng);
     check_counted_refusals(rng);
+    check_recorded_deadlines(rng);
+    check_early_writes(rng);
+    check_stalled_moves(rng);
+    check_outdated_snapshot(rng);
+    check_letter_times(rng);
+    check_clock_without_leader(rng);
+    check_leaderless_times(rng);
+    check_options(rng);
+    check_named_limits(rng);
     check_records(rng)
 }
 
@@ -192,5 +209,32 @@ fn check_recommended_engines(rng: &mut Rng) {
     for cores in [0, 1, 4, 5, rng.below(8 * ENGINES_MAX as u64) as usize, usize::MAX] {
         let enough = (1..ENGINES_MAX).find(|engines| 4 * engines >= cores).unwrap_or(ENGINES_MAX);
         assert_eq!(engines_for(cores), enough, "the engines for {cores} cores");
+    }
+}
+
+/// The defaults that delete data are the documented ones. A search waits for delayed writes.
+fn check_options(rng: &mut Rng) {
+    let tables_pause = Duration::from_millis(1 + rng.below(5_000));
+    let (options, day) = (NodeOptions { tables_pause, ..NodeOptions::default() }, Duration::from_hours(24));
+    assert_eq!(
+        (options.kept_history("acme", None), options.answers_kept, options.letters_kept),
+        (KeptHistory { steps: Some(10_000), age: Some(day * 30) }, day, None),
+        "what a node keeps by default"
+    );
+    assert!(options.tables_lag() > tables_pause, "steps are expected on the disk before they are written");
+}
+
+/// Every limit of a node can be set, under a name of its own.
+fn check_named_limits(rng: &mut Rng) {
+    let (mut limits, mut names, number) = (NodeLimits::default(), BTreeSet::new(), 1 + rng.below(255));
+    let texts = [number.to_string(), format!("{number}s")];
+    limits.each(&mut |limit| {
+        let is_set = texts.iter().any(|text| limit.value.read(text));
+        assert!(is_set && names.insert(limit.name.clone()), "{} cannot be set by its name", limit.name);
+    });
+    // The derived description lists all fields, including those that the set leaves out.
+    for line in format!("{limits:#?}").lines() {
+        let value = line.strip_suffix(',').and_then(|field| field.split_once(": ")).map(|(_, value)| value);
+        assert!(value.is_none_or(|value| texts.iter().any(|text| text == value)), "no name sets {line}");
     }
 }

@@ -28,6 +28,7 @@ pub(super) fn check(rng: &mut Rng) {
     check_subscribers(rng);
     check_refusals(rng);
     check_tenant_metrics(rng);
+    check_timings(rng);
 }
 
 /// Different numbers give different work, which may differ in only one field.
@@ -268,4 +269,31 @@ fn check_tenant_metrics(rng: &mut Rng) {
         .map(|(tenant, kind, bytes)| format!("{{tenant=\"{tenant}\",kind=\"{kind}\"}} {bytes}"))
         .collect();
     assert_eq!(shown, expected, "the metrics of the tenants");
+}
+
+/// A histogram shows the number and the sum of durations of any size, and how many are within each bound.
+fn check_timings(rng: &mut Rng) {
+    let (metrics, mut all) = (Metrics::new(), Vec::new());
+    for _ in 0..6 {
+        let unit_us = pick(rng, &[50_u64, 5_000, 500_000, 10_000_000]);
+        let took = Duration::from_micros(unit_us * rng.below(6));
+        metrics.steps.observe(took);
+        all.push(took);
+    }
+    let text = metrics.to_text();
+    let shown = |name: &str| -> Option<f64> {
+        text.lines().find_map(|line| {
+            line.strip_prefix("gritmesh_step_seconds_")?.strip_prefix(name)?.trim().parse().ok()
+        })
+    };
+    let expect = |name: &str, expected: f64| {
+        let found = shown(name);
+        assert!(found.is_some_and(|it| (it - expected).abs() < 1e-7), "{name} of {all:?} is {found:?}");
+    };
+    expect("sum", all.iter().sum::<Duration>().as_secs_f64());
+    expect("count", 6.0);
+    for (bound, bound_us) in [("0.0001", 100), ("0.01", 10_000), ("2.5", 2_500_000), ("30.0", 30_000_000)] {
+        let within = all.iter().filter(|took| took.as_micros() <= bound_us).map(|_| 1.0).sum();
+        expect(&format!("bucket{{le=\"{bound}\"}}"), within);
+    }
 }

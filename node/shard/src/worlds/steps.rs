@@ -35,7 +35,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 41] = [
+const EPISODES: [(&str, Episode); 46] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -77,6 +77,11 @@ const EPISODES: [(&str, Episode); 41] = [
     ("a damaged index", index_damage::play),
     ("collections with similar names", similar_names::play),
     ("firings at the limit of reminders", refused::play_full_firing),
+    ("timeout of a steady sender", retries::play_steady_sender),
+    ("jitter of retries", retries::play_jitter),
+    ("failed reads of changes", failed_reads::play_changes),
+    ("pages of paused actors", lists::play_pages),
+    ("unread messages from outside", backlog::play_outside),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

@@ -23,7 +23,7 @@ use subject::{ME, Subject, VOTERS, candidate, node, report};
 /// If the machine breaks a rule.
 pub fn play(seed: u64) {
     let mut seeds = Seed::from_number(seed).child("scripts").rng();
-    let scripts: [fn(Rng); 15] = [
+    let scripts: [fn(Rng); 16] = [
         grace_periods,
         slow_moves,
         drain,
@@ -39,6 +39,7 @@ pub fn play(seed: u64) {
         priorities::changing_view,
         priorities::absent_stranger,
         start,
+        priorities::unseen_voter,
     ];
     for script in scripts {
         script(Seed::from_number(seeds.next_u64()).rng());

@@ -17,7 +17,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 36] = [
+const SCRIPTS: [fn(Rng); 41] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -54,6 +54,11 @@ const SCRIPTS: [fn(Rng); 36] = [
     electing::future_voters,
     electing::transfer_with_commit,
     records::encodings,
+    moving::inherited_move,
+    moving::most_voters,
+    leaving::removal_notices,
+    electing::commit_in_refusal,
+    electing::grants_of_each_round,
 ];
 
 /// Plays each script once.

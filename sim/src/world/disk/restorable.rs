@@ -6,13 +6,30 @@
 use std::collections::BTreeSet;
 
 use gritmesh_core::disk_tables;
-use gritmesh_runtime::{Change, ShardId};
+use gritmesh_runtime::{Batch, Change, ShardId, Table};
 use gritmesh_sharding::{RestoreError, Stored};
 
 use crate::world::node::NodeIndex;
 use crate::world::state::State;
 
 const CODE: &str = "restorable";
+
+/// The records that say who a node is and where it belongs. A node acts on them as soon as they are written.
+const IDENTITY: [&str; 5] = ["cluster", "founding", "incarnation", "owner", "shards"];
+
+/// Reports a batch after which a power failure could still take away such a record.
+pub(super) fn check_sync(state: &mut State, node: NodeIndex, batch: &Batch) {
+    if batch.sync {
+        return;
+    }
+    for change in &batch.changes {
+        if let Change::Put { table: Table::NODE, key, .. } = change
+            && let Some(name) = IDENTITY.iter().find(|name| name.as_bytes() == key.as_slice())
+        {
+            state.find(Some(node), CODE, format!("the node's record `{name}` is written without a sync"));
+        }
+    }
+}
 
 /// The shards for which the changes write a record in the table Replica.
 pub(super) fn shards_of(changes: &[Change]) -> BTreeSet<ShardId> {

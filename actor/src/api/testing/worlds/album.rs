@@ -7,9 +7,11 @@ use gritmesh_actor_macros::{actor, handlers};
 use serde::{Deserialize, Serialize};
 
 use crate::activation::host::objects::Attachment;
+use crate::activation::host::step::Outgoing;
 use crate::api::attachments::AttachmentError;
 use crate::api::collections::{List, Map};
 use crate::api::context::Context;
+use crate::call::codec;
 use crate::durable::large_blob::LargeBlob;
 use crate::durable::state_error::StateError;
 
@@ -43,6 +45,8 @@ pub(super) enum Change {
     /// Assigns a new state. The named objects stay.
     Reset,
     Delete,
+    /// Sends this many messages, which release no object.
+    Send(usize),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,6 +143,14 @@ impl Album {
             Change::ClearList => self.list.clear()?,
             Change::Reset => *self = Self::default(),
             Change::Delete => ctx.delete_self(),
+            Change::Send(count) => {
+                let turn = ctx.turn().expect("the actor is durable");
+                for _ in 0..count {
+                    let (from, to) = (ctx.address().clone(), ctx.address().clone());
+                    let arguments = codec::encode_no_arguments();
+                    turn.send(Outgoing { from, to, method: "look".into(), arguments, durable: true }).ok();
+                }
+            }
         }
         Ok(())
     }

@@ -1,11 +1,15 @@
 //! Checks the values that travel with a call on random inputs: errors, retry policies, chains and identifiers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Rng, Seed};
 
 use super::turn_model::{header, pick};
+use crate::activation::pending_commits::{PendingCommit, PendingCommits};
 use crate::call::caller::{Caller, Principal};
 use crate::call::chain::{CHAIN_LINKS_MAX, Chain};
 use crate::call::codec;
@@ -29,7 +33,9 @@ pub fn play_call_parts(seed: u64) {
     check_identifiers(rng);
     check_principals();
     check_bound_keys(rng);
+    check_client_requests(rng);
     check_replay_marks(rng);
+    check_pending_commits(rng);
 }
 
 /// A failure keeps its meaning when a typed caller gets it, and when that caller passes it on.
@@ -189,6 +195,68 @@ fn check_bound_keys(rng: &mut Rng) {
     let [first, second] = [1, 2].map(|repeats| repeated_key(&own, repeats));
     assert!(first != second && first.len() <= KEY_BYTES_MAX, "the repeated keys of {} bytes", own.len());
     assert_eq!(&*repeated_key(b"key", 1), b"key\0\x01\0\0\0", "stored answers have such keys");
+}
+
+/// A client's request is the same as a call and as a message. Its client counts, and so does each byte of its arguments.
+fn check_client_requests(rng: &mut Rng) {
+    let length = pick(rng, &[1, 300, 5_000, 70_000]);
+    let changed = pick(rng, &[0, length / 2, length - 1]);
+    let mut requests = BTreeSet::new();
+    for client in [None, Some(principal("ann")), Some(principal("bob"))] {
+        for letter in ["a", "b"] {
+            let mut text = "a".repeat(length);
+            text.replace_range(changed..=changed, letter);
+            let arguments = codec::encode(&(text,)).expect("a text can be encoded");
+            let (name, key, principal) = ("name".into(), Arc::<[u8]>::from(&b"key"[..]), client.clone());
+            let call = InvocationSource::of_key(Some(Arc::clone(&key)));
+            let message = InvocationSource::Outside { name, key, request: None, refusals: 0, principal };
+            let [call, message] = [call, message].map(|origin| {
+                let chain = Chain::sent_by(Caller::of_client(client.clone()));
+                let mut header = header("pay").with_chain(chain).with_origin(origin);
+                header.bind_key("pay", || None, || Some(&arguments));
+                match header.origin {
+                    InvocationSource::Keyed { request, .. } | InvocationSource::Outside { request, .. } => {
+                        request
+                    }
+                    _ => None,
+                }
+            });
+            assert_eq!(call, message, "the call and the message of {client:?}");
+            requests.extend(call);
+        }
+    }
+    assert_eq!(requests.len(), 6, "the requests of three clients that differ in byte {changed} of {length}");
+}
+
+/// Records whether a waiting turn was woken.
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Turns wait only while the limit of pending commits is reached. Any decided commit wakes all of them.
+fn check_pending_commits(rng: &mut Rng) {
+    let (commits, limit) = (Arc::<PendingCommits>::default(), 1 + rng.below(4) as usize);
+    let mut pending = Vec::new();
+    for _ in 0..12 {
+        let turns: Vec<Arc<Woken>> = (0..=rng.below(3)).map(|_| Arc::default()).collect();
+        let is_full = pending.len() == limit;
+        for turn in &turns {
+            let waits = commits.is_full(limit, &Waker::from(Arc::clone(turn)));
+            assert_eq!(waits, is_full, "a turn waits behind {} of {limit} commits", pending.len());
+        }
+        if is_full {
+            drop(pending.swap_remove(rng.below(limit as u64) as usize));
+            let are_woken = turns.iter().all(|turn| turn.0.load(Ordering::Relaxed));
+            assert!(are_woken, "a turn sleeps although fewer than {limit} commits are pending");
+        } else {
+            pending.push(PendingCommit::new(&commits));
+        }
+    }
 }
 
 /// Only the answer of a call that may have run is marked, and the mark leaves no trace.

@@ -8,6 +8,7 @@ use gritmesh_runtime::{Rng, Seed};
 use serde::{Deserialize, Serialize};
 
 use super::album::blobs;
+use crate::activation::host::step::STATE_BYTES_MAX;
 use crate::api::collections::{Blob, CollectionField, List, Map, StateError, Value};
 
 const TURNS: u32 = 30;
@@ -195,7 +196,9 @@ fn play_value(rng: &mut Rng) -> Result<(), StateError> {
         };
         assert_eq!((value.is_set(), value.get()?), (model.is_some(), model.clone()), "a `Value`");
     }
-    let (mut long, text) = (Value::<String>::default(), "x".repeat(draw_edge(rng)));
+    // The limit of the plain fields does not apply to a `Value`.
+    let length = draw_edge(rng) + if rng.chance(0.3) { STATE_BYTES_MAX } else { 0 };
+    let (mut long, text) = (Value::<String>::default(), "x".repeat(length));
     long.set(&text)?;
     assert!(long.get()? == Some(text), "a long `Value` changes");
     assert!(Value::default().set(&blobs(&[1])).is_err(), "a `Value` accepts a large object");

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use gritmesh_runtime::{Failure, FailureCode, Rng, Seed};
 use serde::{Deserialize, Serialize};
 
+use super::album::blobs;
 use super::guest_uploads::check_uploads;
 use super::scripted_guest::{ANSWER, Script, ScriptedGuest, reply};
+use crate::activation::host::step::STATE_BYTES_MAX;
 use crate::api::collections::MAP_KEY_BYTES_MAX;
 use crate::api::described::access::GuestAccess;
 use crate::api::described::program::{GuestRefusal, GuestReply};
@@ -52,6 +54,32 @@ pub fn play_guests(seed: u64) {
     }
     migrate(&mut rng, &mut guest, &base);
     check_uploads(&mut rng);
+    check_refused_steps(&mut rng, base);
+}
+
+/// If the step of a successful handler is refused, its caller gets the reason, and nothing is stored. Only encoded values
+/// can contain a foreign large blob: pieces of bytes may look like one.
+fn check_refused_steps(rng: &mut Rng, mut schema: TypeSchema) {
+    schema.state.insert("bytes".to_owned(), Shape::Blob);
+    schema.state.insert("value".to_owned(), Shape::Value(Box::new(Shape::U8)));
+    let mut guest = ScriptedGuest::new(schema);
+    for (collection, failure) in [("bytes", None), ("value", None), ("log", Some(FailureCode::Panicked))] {
+        let content = encoded(&blobs(&[rng.below(100)]));
+        let stored = failure.is_none().then(|| content.clone());
+        let write = Script::new(move |access| {
+            assert_eq!(access.put(collection, vec![0; 8], content.clone()), Ok(()))
+        });
+        guest.run("edit", write, failure.map_or_else(|| Ok(vec![ANSWER]), Err));
+        let read = Script::new(move |access| assert_eq!(access.get(collection, &[0; 8]), Ok(stored.clone())));
+        guest.run("look", read, Ok(vec![ANSWER]));
+    }
+    if rng.chance(0.3) {
+        let fields = encoded(&BTreeMap::from([("note", "x".repeat(STATE_BYTES_MAX))]));
+        let write = Script { end: Ok(reply(Some(fields))), ..Script::new(|_| ()) };
+        guest.run("edit", write, Err(FailureCode::TooLarge));
+        let read = Script::new(|access| assert_eq!(plain_of(access), Plain::default()));
+        guest.run("look", read, Ok(vec![ANSWER]));
+    }
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {

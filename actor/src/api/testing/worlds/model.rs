@@ -25,7 +25,7 @@ impl Model {
                 Change::Detach(name) => {
                     next.names.remove(name);
                 }
-                Change::Create(..) => {}
+                Change::Create(..) | Change::Send(_) => {}
                 Change::SetField(keys) => next.cover.clone_from(keys),
                 Change::Insert(map, entry, keys) => next.maps[*map][*entry as usize].clone_from(keys),
                 Change::Remove(map, entry) => next.maps[*map][*entry as usize].clear(),

@@ -73,12 +73,14 @@ pub fn play_schemas(seed: u64) {
     for _ in 0..30 {
         change_state(&mut rng);
         change_argument(&mut rng);
+        change_inner_field(&mut rng);
+        move_parameters(&mut rng);
         change_older_form(&mut rng);
         drop_older_form(&mut rng);
         remove_collection(&mut rng);
     }
     change_types(&mut rng);
-    (0..32).for_each(lose_field);
+    (0..64).for_each(lose_field);
     CHANGES.split("\n\n").for_each(check_listed);
     check_rust_collections();
     check_fragile_parameters();
@@ -207,6 +209,44 @@ fn change_argument(rng: &mut Rng) {
     assert_eq!(name_waits, is_renamed && !knows_new_name, "messages under a new name wait: {findings:?}");
 }
 
+/// An inner field gains or loses its default, or is renamed with an alias. Its struct may also become optional. All
+/// stored data still loads, unless it lacks a field that has lost its default.
+fn change_inner_field(rng: &mut Rng) {
+    let [was_required, is_required, is_renamed, becomes_optional] = [(); 4].map(|()| rng.chance(0.5));
+    let field = |is_required: bool| if is_required { Shape::Required(Shape::U8.into()) } else { Shape::U8 };
+    let mut was = Shape::Struct([("a".to_owned(), field(was_required))].into());
+    let mut is = Shape::Struct(if is_renamed && was_required {
+        let names = [("a", Shape::U8), ("b", field(is_required))];
+        names.map(|(name, shape)| (name.to_owned(), Shape::Aliased(shape.into()))).into()
+    } else {
+        [("a".to_owned(), field(is_required))].into()
+    });
+    if becomes_optional {
+        is = Shape::Optional(is.into());
+    }
+    shape_change::nest(rng, [&mut was, &mut is], false);
+    let new = TypeSchema { version: 2, ..with_part(is) };
+    check_part(&with_part(was), &new, &[(is_required && !was_required, Impact::Note)]);
+}
+
+/// Arguments are passed by position. So a parameter may get a new name, a wider type or a default, but must not move.
+fn move_parameters(rng: &mut Rng) {
+    let (was, mut is) = (["p", "q"], ["p", "q", "r", "s"]);
+    rng.shuffle(&mut is);
+    let (mut old, mut new) = (MethodSchema::default(), MethodSchema::default());
+    for (old_name, name) in was.into_iter().zip(is) {
+        let optional = rng.chance(0.5);
+        old.parameters.push(Parameter { name: old_name.into(), shape: Shape::U8, optional });
+        let shape = if rng.chance(0.5) { Shape::U8 } else { Shape::U16 };
+        new.parameters.push(Parameter { name: name.into(), shape, optional: optional || rng.chance(0.5) });
+    }
+    let [old, new] = [old, new]
+        .map(|method| TypeSchema { methods: [("part".to_owned(), method)].into(), ..TypeSchema::default() });
+    let findings = compare(old, new);
+    let breaks = findings.iter().any(|it| it.impact == Impact::Breaks);
+    assert_eq!(breaks, is[0] == "q" || is[1] == "p", "{was:?} become {:?}: {findings:?}", &is[..2]);
+}
+
 fn change_older_form(rng: &mut Rng) {
     let [was, is] = shape_change::draw(rng, false);
     let expected = [(is.loses_field(), Impact::Breaks), (!is.is_readable, Impact::Waits)];
@@ -237,16 +277,18 @@ fn remove_collection(rng: &mut Rng) {
     check_part(&old, &new, &[(is_readable, Impact::Note)]);
 }
 
-/// A rollout waits for a lost field if and only if the old build needs it, and loads the states of the new build.
+/// A rollout waits for a lost field if and only if the old build needs it, and reads the new build's own form.
 fn lose_field(case: u8) {
-    let [is_required, is_raised, is_readable, migrates, is_removed] =
-        [1, 2, 4, 8, 16].map(|bit| case & bit > 0);
+    let [is_required, is_raised, is_readable, migrates, is_removed, migrates_back] =
+        [1, 2, 4, 8, 16, 32].map(|bit| case & bit > 0);
     let old = with_part(if is_required { Shape::Required(Shape::U8.into()) } else { Shape::U8 });
     let (version, readable_from) = (1 + u32::from(is_raised), u32::from(is_raised && is_readable));
     let mut new = TypeSchema { version, readable_from, migrates, ..old.clone() };
     new.state.clear();
     new.removed.extend(is_removed.then(|| "part".to_owned()));
-    let (is_shared, is_migrated) = (!is_raised || is_readable, is_raised && migrates);
+    new.older_form = (migrates_back && readable_from > 0).then(|| old.state.clone());
+    let is_shared = !is_raised || (is_readable && !migrates_back);
+    let is_migrated = is_raised && migrates;
     let (waits, matters) = (is_required && is_shared, is_shared || !is_removed);
     check_part(&old, &new, &[(waits, Impact::Waits), (matters && !waits && !is_migrated, Impact::Note)]);
 }
@@ -276,6 +318,10 @@ fn check_listed(paragraph: &str) {
         let of: TypeSchema = serde_json::from_str(json).expect("the list contains schemas");
         TypeSchema { durable: of.durable || !json.contains("durable"), ..of }
     });
+    for unchanged in [&old, &new] {
+        let findings = compare(unchanged.clone(), unchanged.clone());
+        assert!(findings.is_empty(), "{unchanged:?} does not change, but the findings are {findings:?}");
+    }
     let findings = compare(old, new);
     let expected: Vec<&str> = lines[3].split("; ").filter(|it| *it != "nothing").collect();
     let fits = |(found, expected): (&Finding, &str)| {

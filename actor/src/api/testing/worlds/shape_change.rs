@@ -52,12 +52,18 @@ impl Side {
 pub(super) fn draw(rng: &mut Rng, is_key: bool) -> [Side; 2] {
     let mut sides = draw_innermost(rng);
     rng.shuffle(&mut sides);
+    nest(rng, sides.each_mut().map(|side| &mut side.shape), is_key);
+    sides
+}
+
+/// Puts the old and the new shape into the same containers.
+pub(super) fn nest(rng: &mut Rng, mut shapes: [&mut Shape; 2], is_key: bool) {
     for _ in 0..rng.below(3) {
         // A key cannot contain a map.
         let kind = rng.below(if is_key { 6 } else { 7 });
-        for side in &mut sides {
-            let inner = std::mem::take(&mut side.shape);
-            side.shape = match kind {
+        for shape in &mut shapes {
+            let inner = std::mem::take(&mut **shape);
+            **shape = match kind {
                 0 => Shape::Optional(inner.into()),
                 1 => Shape::List(inner.into()),
                 2 => Shape::Tuple(vec![Shape::Text, inner]),
@@ -68,7 +74,6 @@ pub(super) fn draw(rng: &mut Rng, is_key: bool) -> [Side; 2] {
             };
         }
     }
-    sides
 }
 
 fn draw_innermost(rng: &mut Rng) -> [Side; 2] {

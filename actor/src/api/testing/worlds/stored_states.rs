@@ -1,6 +1,8 @@
 //! Lets a random build load, change and save what another build has stored, and compares all stored data with a model.
 //! Also checks the states that must be refused, and the changes of reminders.
 
+mod migrated_entries;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,6 +10,7 @@ use gritmesh_runtime::{Failure, FailureCode, Rng, Seed, UnixTime};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::migrated_entries::migrate_entries;
 use super::successive_builds::check_successive_builds;
 use super::turn_model::{address, firing, pick};
 use crate::activation::host::objects::ATTACHMENTS;
@@ -57,6 +60,7 @@ pub fn play_stored_states(seed: u64) -> Result<(), String> {
     check_wrappers(rng);
     check_field_names(rng);
     check_failed_visits();
+    check_shapes_of_aliases();
     check_successive_builds(&mut Seed::from_number(seed).rng());
     check_first_save(rng).map_err(|error| error.to_string())?;
     migrate_bare().map_err(|error| error.to_string())?;
@@ -121,23 +125,6 @@ fn upgrade(rng: &mut Rng) -> Result<(), StateError> {
     let migrated = cell.take_durable().migrate(&build, &mut cell.state).ok();
     let expected = (migrates_values || oldest_value == own).then_some((own, oldest_value < own));
     assert_eq!(migrated.map(|(version, step)| (version, step.is_some())), expected, "a migration of {case}");
-    Ok(())
-}
-
-/// `migrate` may fill a collection unless it has other entries. Without `migrate`, a plain field is no collection.
-fn migrate_entries(rng: &mut Rng) -> Result<(), StateError> {
-    let (count, entries) = (rng.below(2) as u32, rng.below(2));
-    let store =
-        filled(encoded(&json!({"count": 1, "old": 1})), &["old"], &encoded(&Item { count }), entries)?;
-    assert_eq!(load(&shelf(), &store).err().map(|it| it.code), Some(FailureCode::UnfitState));
-    let build = shelf().versioned(1, 0).migrating(|_, old| {
-        let mut new = Shelf::default();
-        new.items.push(&old.read::<Item>()?)?;
-        Ok(new)
-    });
-    let found = load(&build, &store).ok().map(|cell| cell.state.items.page(0, 9)).transpose()?;
-    let expected = (entries == 0 || count == 1).then(|| vec![Item { count: 1 }]);
-    assert_eq!(found, expected, "a migration into {entries} entries with {count}");
     Ok(())
 }
 
@@ -262,6 +249,14 @@ fn check_field_names(rng: &mut Rng) {
             let (found, rest) = Version::take(&stored);
             assert_eq!((found, &rest[..]), (version, &fields[..]), "a field name of {length} bytes");
         }
+    }
+}
+
+/// Another build may know a collection under any of its names, so the schema describes the values under each.
+fn check_shapes_of_aliases() {
+    let shapes = shelf().shapes();
+    for field in ["old.count", "items.count"] {
+        assert!(shapes.contains_key(field), "`{field}` is missing in {shapes:?}");
     }
 }
 

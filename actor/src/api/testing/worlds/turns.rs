@@ -15,7 +15,7 @@ use super::faults::FAULT;
 use super::planned_host::{Effect, Plan, PlannedHost};
 use super::turn_model::{Case, Ending, Script, address, header, message, pick};
 use crate::activation::encoded_payload::EncodedPayload;
-use crate::activation::erased::AnyActivation;
+use crate::activation::erased::{ActivationPhase, AnyActivation};
 use crate::activation::host::Host;
 use crate::activation::host::persistence::DedupResult;
 use crate::activation::host::step::Outgoing;
@@ -123,6 +123,7 @@ impl World {
         self.run(&second, &Case { header: header("look"), script, plan: Plan::default() });
         let on_commit = self.host.held.lock().take().expect("the first turn has reached the store");
         on_commit(Ok(()));
+        assert_eq!(self.host.directory().deadlines().waiting(), 0, "the deadlines of answered callers");
         assert_eq!(
             self.host.directory().is_empty(),
             number > 0 || sends > 0,
@@ -227,7 +228,15 @@ impl World {
         actors.retain(|actor| (start..=end).contains(&actor.token()));
         actors.sort_by_key(ActorAddress::token);
         assert_eq!(addresses(directory.range(start, end)), actors, "the actors from {start:?} to {end:?}");
+        for activation in activations.iter().step_by(2) {
+            let case = Case { header: header("look"), script: Script::default(), plan: Plan::default() };
+            self.run(activation, &case);
+        }
         directory.clear();
+        // References keep activations, so leaving the directory does not stop their calls.
+        for activation in activations {
+            assert_eq!(activation.status().phase, ActivationPhase::Closing, "an actor of a stopped node");
+        }
         assert!(directory.is_empty(), "actors stay after their node has stopped");
     }
 }

@@ -1,6 +1,7 @@
 //! Checks registries and descriptions, and that Rust types and described types admit the same calls.
 
 use std::any::TypeId;
+use std::future::ready;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +12,22 @@ use gritmesh_runtime::{Rng, Seed};
 use serde::{Deserialize, Serialize};
 
 use super::builds;
+use super::changes::check_changes;
 use super::faults::FAULT;
 use super::guest_effects::check_effects;
 use super::guest_turns::check_turns;
 use super::puppet::{Lender, Puppet, address, code, firing, pick};
 use super::scripted_guest::reply;
+use super::typed_calls::check_typed_calls;
 use super::volatile_turns::check_volatile_turns;
-use crate::activation::host::Host;
 use crate::activation::options::ActorOptions;
+use crate::api::actor::Actor;
 use crate::api::attachments::AttachmentError;
 use crate::api::collections::{Blob, List, Map, Value};
 use crate::api::context::Context;
 use crate::api::described::description::{DescriptionError, TypeDescription};
 use crate::api::environment::ActorEnvironment;
+use crate::api::method::Method;
 use crate::api::reference::ActorRef;
 use crate::api::registry::{Registry, RegistryError};
 use crate::api::reminder_error::ReminderError;
@@ -139,6 +143,23 @@ impl Drop for Brittle {
     }
 }
 
+/// A type whose crate has the version `CRATE + 1`.
+struct Foreign<const CRATE: usize>;
+
+impl<const CRATE: usize> Actor for Foreign<CRATE> {
+    const TYPE: &'static str = ["first", "second", "third"][CRATE];
+    const CRATE_VERSION: Option<&'static str> = Some(["1", "2", "3"][CRATE]);
+    type Ref = ActorRef<Self>;
+
+    fn activate(_: &mut Context<'_>) -> impl Future<Output = Result<Self, ActivationError>> + Send {
+        ready(Ok(Self))
+    }
+
+    fn methods() -> Vec<Method<Self>> {
+        Vec::new()
+    }
+}
+
 /// Checks registries, and all that the handlers of their types can do.
 ///
 /// # Panics
@@ -156,7 +177,9 @@ pub fn play_actor_types(seed: u64) {
     check_registries(rng, &registry);
     check_description(rng);
     check_reload(rng);
-    check_message_deadline(rng);
+    check_typed_calls(rng);
+    check_changes();
+    check_default_version(rng);
     check_volatile_turns(rng);
 }
 
@@ -250,15 +273,21 @@ fn check_reload(rng: &mut Rng) {
     }
 }
 
-/// A message has the deadline that its sender has chosen, or else that of the node.
-fn check_message_deadline(rng: &mut Rng) {
-    let (puppet, timeout) = (Puppet::new(false), Duration::from_millis(1 + rng.below(60_000)));
-    let host = Arc::clone(&puppet.host) as Arc<dyn Host>;
-    let expected = [timeout, host.default_deadline()].map(|it| puppet.after(0) + it);
-    let receiver: FragileRef = ActorRef::<Fragile>::new(host, address("2"), Chain::EMPTY).into();
-    assert_eq!([receiver.crash().deadline(timeout).send(), receiver.report().send()], [Ok(()), Ok(())]);
-    let found: Vec<_> = puppet.record().submitted.iter().map(|(header, _)| header.deadline).collect();
-    assert_eq!(found, expected, "the deadlines of messages");
+/// Without a version of its own, a build has that of the crate whose type came first, by registration or by a merge.
+fn check_default_version(rng: &mut Rng) {
+    let adders = [Registry::with::<Foreign<0>>, Registry::with::<Foreign<1>>, Registry::with::<Foreign<2>>];
+    let (mut order, mut registry) = ([0, 1, 2], Registry::new());
+    rng.shuffle(&mut order);
+    for add in order.map(|number: usize| adders[number]) {
+        if rng.chance(0.7) {
+            registry = add(registry);
+        } else {
+            assert_eq!(registry.extend(add(Registry::new())), Ok(()));
+        }
+    }
+    registry.set_default_version();
+    let build = registry.build();
+    assert!(build.starts_with(&format!("{}+", order[0] + 1)), "the build {build} of the types {order:?}");
 }
 
 /// A merged registry has the types of both, the first version, and the last resource and hook.

@@ -135,6 +135,39 @@ pub(crate) fn check_pause_requests(rng: &mut Rng) {
     }
 }
 
+/// Delayed rows are written early only if they are too many, or if a read of messages may need them.
+pub(crate) fn check_early_writes(rng: &mut Rng) {
+    let mut limits = NodeLimits::default();
+    limits.engine.lazy_keys = pick(rng, &[0, 2, 5]);
+    let (mut shared, mut out, now) = (shared_with(&limits), Effects::new(), Instant::ZERO);
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    let address = |key: &str| ActorAddress::new("counter", key).expect("the name is valid");
+    let mut keys = BTreeSet::new();
+    for _ in 0..40 {
+        let (key, is_read) = (rng.below(12) as u8, rng.chance(0.1));
+        let shard = ShardId(u32::from(key % 2));
+        keys.insert(key);
+        context.shared.writer.write_soon(now, shard, Some(Change::delete(HEAD, vec![key])));
+        if is_read {
+            let pair = PairName { sender: address("1"), receiver: address("2") };
+            let load = DeliveryEffect::Load { shard, pair, from_sequence: 1, limit: 1 };
+            perform_delivery_effect(load, &mut Shards::new(), context);
+        }
+        let is_due = is_read || keys.len() > limits.engine.lazy_keys;
+        let begins = context.shared.writer.begin(now).is_some();
+        assert_eq!(begins, is_due, "whether the rows {keys:?} are written early; a read waits: {is_read}");
+        if begins {
+            context.shared.writer.handle_completed(now, Ok(()));
+            keys.clear();
+        }
+    }
+}
+
+/// When the engine will next tick the messages and reminders of its shards.
+pub(crate) fn output_deadline(shared: &Shared) -> Option<Instant> {
+    shared.agenda.next_output_deadline()
+}
+
 /// What one write must contain and report.
 #[derive(Default)]
 struct Expected {

@@ -4,6 +4,7 @@ use gritmesh_runtime::Instant;
 use gritmesh_testkit::{Audit, Checked, require_all};
 
 use crate::engine::Engine;
+use crate::machine::Machine;
 use crate::shard::{Shards, audit};
 
 impl Audit for Engine {
@@ -13,7 +14,13 @@ impl Audit for Engine {
         let wakes_at = shared.agenda.next_deadline();
         let is_awaited = |due: Instant| wakes_at.is_some_and(|at| at <= due);
         let receiving = shards.keys().filter(|id| receivers.is_receiving(**id)).count();
+        let mut paused =
+            [receivers.next_load_deadline(), shared.writer.next_deadline(), shared.recovery.next_deadline()]
+                .into_iter()
+                .flatten();
+        let has_tick = |due: Instant| self.next_deadline().is_some_and(|at| at <= due);
         let rules = [
+            ("a tick continues each paused read and write", paused.all(has_tick)),
             ("the deadlines of transfers are on the agenda", receivers.deadlines().all(is_awaited)),
             (
                 "the deadlines of damaged replicas are on the agenda",

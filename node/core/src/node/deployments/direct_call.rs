@@ -90,7 +90,7 @@ fn check_leader(node: &Node, address: &ActorAddress) -> Result<(), Failure> {
 
 /// The host for the activation of a direct call. Nothing that happens to this activation changes the node's records
 /// of the actor, or starts a search for another build.
-struct DirectHost {
+pub(super) struct DirectHost {
     node: Arc<Node>,
     /// The same node as `node`, but as a trait object, so that methods can return a reference to it.
     host: Arc<dyn Host>,
@@ -100,7 +100,7 @@ struct DirectHost {
 }
 
 impl DirectHost {
-    fn of_call(node: &Arc<Node>, actor: ActorAddress) -> Arc<dyn Host> {
+    pub(super) fn of_call(node: &Arc<Node>, actor: ActorAddress) -> Arc<dyn Host> {
         let (node, host) = (Arc::clone(node), Arc::<Node>::clone(node));
         Arc::new(Self { node, host, actor, directory: Directory::new() })
     }

@@ -9,6 +9,7 @@
 //! **Deliberately absent.** The tasks that ask other nodes. Drills test them.
 
 pub(crate) mod probes;
+pub(crate) mod promises;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};

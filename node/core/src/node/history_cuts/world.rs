@@ -7,6 +7,24 @@ use gritmesh_shard::CutLimits;
 use gritmesh_testkit::{Checked, pick, require};
 
 use super::Round;
+use crate::node::Node;
+use crate::node::stored::Heads;
+use crate::status::StoredQuery;
+
+/// A round visits each actor of a node once. If it reads ages, as the first round does, it reads them on all its pages.
+///
+/// # Panics
+/// If a round with pages of `limit` actors breaks one of these rules.
+pub fn check_pages_of_round(node: &Node, limit: usize) {
+    let all: Vec<_> = Heads::after(node, &StoredQuery::default()).map(|(_, address, _)| address).collect();
+    let (mut round, mut visited) = (Round::default(), Vec::new());
+    for page in 0..=all.len() / limit {
+        visited.extend(round.next(node, limit).into_iter().map(|(_, address)| address));
+        let reads_age = round.reads_age(Duration::from_secs(5), Duration::from_secs(1));
+        assert!(reads_age, "page {page} of the first round reads no ages");
+    }
+    assert_eq!((visited, round.after), (all, None), "the actors of a round, and its end");
+}
 
 /// The pause is short only while many deleted actors are being removed. Ages are read once in each period.
 pub(crate) fn check_pace_of_rounds(rng: &mut Rng) -> Checked {

@@ -6,12 +6,16 @@ use std::time::Duration;
 use gritmesh_runtime::{Change, Instant, Rng, Seed, Table, Token};
 use gritmesh_shard::Damage;
 use gritmesh_store::ObjectId;
+use gritmesh_store::exchange::Piece;
 use gritmesh_testkit::{Checked, MemoryDisk, pick, require};
 
 use super::Scrubber;
 use super::progress::{Progress, Stage};
+use super::replacement::Replacement;
 use crate::disk_tables;
+use crate::engine::Event;
 use crate::node::Node;
+use crate::shard::ShardEvent;
 
 /// The number of rows in each table.
 const ROWS: u8 = 3;
@@ -22,17 +26,7 @@ const ROWS: u8 = 3;
 /// # Panics
 /// If a single error makes the scrubber skip data.
 pub fn scrub_with_errors(node: &Node, mut set_failing: impl FnMut(bool)) -> usize {
-    let now_ms = node.unix_time().0;
-    let mut scrubber = Scrubber {
-        bytes_per_second: 1,
-        progress: Progress::waiting(now_ms),
-        store_at: Instant::MAX,
-        has_failed: false,
-        damaged_pieces: BTreeSet::new(),
-        rechecked: Vec::new(),
-        replacement: None,
-    };
-    scrubber.progress.begin(now_ms);
+    let mut scrubber = begin_round(node);
     let place = |scrubber: &Scrubber| (scrubber.progress.stage, scrubber.progress.next.clone());
     for _ in 0..100_000 {
         let before = place(&scrubber);
@@ -46,6 +40,53 @@ pub fn scrub_with_errors(node: &Node, mut set_failing: impl FnMut(bool)) -> usiz
         scrubber.check_next(node);
     }
     panic!("a round of the scrubber does not end");
+}
+
+/// A second scrubber, which stores no progress.
+fn begin_round(node: &Node) -> Scrubber {
+    let now_ms = node.unix_time().0;
+    let mut scrubber = Scrubber {
+        bytes_per_second: 1,
+        progress: Progress::waiting(now_ms),
+        store_at: Instant::MAX,
+        has_failed: false,
+        damaged_pieces: BTreeSet::new(),
+        rechecked: Vec::new(),
+        replacement: None,
+    };
+    scrubber.progress.begin(now_ms);
+    scrubber
+}
+
+/// Checks a piece with a second scrubber. Returns the bytes for which it pauses, and whether it has found damage.
+pub fn scrub_piece(node: &Node, id: ObjectId, tenant: &str) -> (usize, bool) {
+    let mut scrubber = begin_round(node);
+    (scrubber.check_piece(node, Piece { id, tenant: tenant.into() }), scrubber.found() > 0)
+}
+
+/// A leader with damaged records offers its shard to each other replica in turn, because any of them may lag.
+///
+/// # Panics
+/// If it leaves one out.
+pub fn check_successors(node: &Node) {
+    for (shard, role) in node.machines.shards_here() {
+        if !role.leads || !node.cluster.others_are_alive(shard) {
+            continue;
+        }
+        let mut others: BTreeSet<_> = node.cluster.replicas_of(shard).into_iter().collect();
+        others.remove(&node.info.node_id);
+        let mut replacement = Replacement::new(node, shard, String::new());
+        let events = node.machines.intercept(shard, || {
+            for _ in &others {
+                assert!(!replacement.advance(node), "a damaged leader gives up its hand-over at once");
+            }
+        });
+        let asked = events.into_iter().filter_map(|event| match event {
+            Event::Shard(_, ShardEvent::HandOver { to }) => Some(to),
+            _ => None,
+        });
+        assert_eq!(asked.collect::<BTreeSet<_>>(), others, "the successors that a damaged leader tries");
+    }
 }
 
 /// Runs the world of one seed.

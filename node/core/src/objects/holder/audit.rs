@@ -2,10 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use gritmesh_store::exchange::Answer;
+use gritmesh_store::exchange::{Answer, Piece};
 use gritmesh_testkit::{Audit, Checked, require_all};
 
 use super::{Done, Holder};
+
+impl Holder {
+    /// Whether the holder waits for some node to send this piece.
+    pub(in crate::objects) fn expects(&self, piece: &Piece) -> bool {
+        self.expected.contains_key(piece)
+    }
+}
 
 impl Audit for Holder {
     fn audit(&self) -> Checked {

@@ -66,10 +66,11 @@ pub fn play(seed: u64) -> Result<(), String> {
         world.step(event).map_err(|wrong| format!("event {number}, {event:?}: {wrong}"))?;
     }
     world.finish().map_err(|wrong| format!("at the end: {wrong}"))?;
-    (0..3).try_for_each(play_refused_parent)
+    (0..4).try_for_each(play_refused_parent)
 }
 
-/// A full disk refuses step 2: in the queue, on its arrival, or on its arrival behind step 1. Then step 3 finds room.
+/// A full disk refuses step 2: in the queue, on its arrival, or on its arrival behind step 1.
+/// Or the log refuses it. Then step 3 finds room.
 fn play_refused_parent(case: u64) -> Checked {
     let (mut commits, mut out, mut last) = (Commits::new(ShardId(0), 0, 1), Effects::new(), None);
     let after = |parent| Request { parent: Some(parent), ..Request::new(Stage::Queued) };
@@ -80,6 +81,10 @@ fn play_refused_parent(case: u64) -> Checked {
     if case == 0 {
         commits.queue(step(2), None);
         commits.refuse_queued(&mut out);
+    } else if case == 3 {
+        commits.queue(step(2), None);
+        let proposing = Proposing { entry_bytes: 100_000, sabotage: Sabotage::None };
+        commits.propose(proposing, |_| Err(ProposeError::Full), &mut out);
     } else {
         commits.refuse_at_once(step(2), Failure::new(FailureCode::DiskFull, "no room"), &mut out);
     }

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use gritmesh_runtime::{Instant, NodeId, Rng, ShardId, Token};
 use gritmesh_shard::{Cursor, FORMAT_LEVEL, ShardStateMachine, StateLimits, TransferRequest};
-use gritmesh_sharding::{FollowerStatus, MemberRole};
+use gritmesh_sharding::{FollowerStatus, MemberRole, SnapshotMeta};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use crate::engine::context::Context;
 use crate::engine::context::world::{config_of, empty_snapshot, shared_with};
+use crate::engine::receivers::Received;
 use crate::engine::{BulkTask, Effect, Effects, Outbound, Run, StreamId};
 use crate::limits::NodeLimits;
 use crate::shard::placement::{Goal, Rebalancer, TARGET_EXPIRES_AFTER, TargetPlacement};
@@ -70,6 +71,22 @@ pub(crate) fn check_moves(rng: &mut Rng) {
         };
         assert!(is_right, "the goal at {now} is {goal:?}, with a {role:?} and a target until {target_until}");
         learner_until = is_left_over.then_some(learner_until.unwrap_or(until));
+    }
+}
+
+/// Each wait of a move is reported once, as soon as it has lasted long enough.
+pub(crate) fn check_stalled_moves(rng: &mut Rng) {
+    let (mut rebalancer, mut now) = (Rebalancer::new(), Instant::ZERO);
+    let patience = Duration::from_secs(1 + rng.below(3));
+    for waits_for in ["a learner", "a voter", "a learner", "a leader"] {
+        let (since, mut is_reported) = (now, false);
+        for _ in 0..=rng.below(8) {
+            let is_due = !is_reported && now >= since + patience;
+            let reports = rebalancer.handle_wait(now, waits_for, patience);
+            assert_eq!(reports, is_due, "whether a wait for {waits_for} since {since} is reported at {now}");
+            is_reported |= reports;
+            now += Duration::from_secs(rng.below(3));
+        }
     }
 }
 
@@ -139,6 +156,20 @@ pub(crate) fn check_installation(rng: &mut Rng) {
     }
     tables.handle_installed();
     assert_eq!(progress(&tables), [false, false, true], "a snapshot on the disk");
+}
+
+/// A snapshot is the difference to one state. A replica that has applied further entries must drop it.
+pub(crate) fn check_outdated_snapshot(rng: &mut Rng) {
+    let (limits, now) = (NodeLimits::default(), Instant::ZERO);
+    let (mut shared, mut out) = (shared_with(&limits), Effects::new());
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    let config = config_of(&[MemberRole::Voter; 2]);
+    let mut shard = Shard::join(SHARD, config.members[1].replica, now, context.shared);
+    let (applied, further) = (shard.tables.applied_to(), rng.below(3));
+    shard.tables.advance_to(applied + further);
+    let meta = SnapshotMeta { index: 10 + rng.below(100), term: 1, config };
+    shard.install(Received { meta, assembly: empty_snapshot(limits.shard.transfer), applied }, context);
+    assert_eq!(shard.tables.is_installing(), further == 0, "an installation after {further} further entries");
 }
 
 fn cursor(place: u64) -> Cursor {

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use gritmesh_runtime::{Instant, NodeId, Rng, ShardId};
-use gritmesh_shard::{Command, IdempotencyRow, StepCommand};
-use gritmesh_sharding::ProposeError;
+use bytes::Bytes;
+use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Instant, NodeId, Rng, ShardId};
+use gritmesh_shard::{ActorKey, Command, IdempotencyRow, OutsideMessage, StepCommand};
+use gritmesh_sharding::{ProposeError, ReplicaId};
 use gritmesh_store::ObjectId;
+use gritmesh_testkit::MemoryDisk;
 
 use crate::engine::Effects;
 use crate::engine::context::Context;
@@ -15,6 +17,7 @@ use crate::options::Sabotage;
 use crate::shard::Shard;
 use crate::shard::commits::{Commit, Proposing};
 use crate::shard::serving::{Admission, Evicted, Phase, Serving};
+use crate::shard::time::ShardTime;
 use crate::shard::time::world::step_with_answer;
 
 /// The state of a leader that has just reached this phase.
@@ -109,5 +112,62 @@ pub(crate) fn check_hand_over(rng: &mut Rng) {
         serving.expire_transfer(until, 0, false);
         let found = (serving.admit(|| true), serving.is_handing_over());
         assert_eq!(found, (Admission::Elsewhere, false), "a leader that was deposed during a hand-over");
+    }
+}
+
+/// A new dead letter keeps the time of its failure, unless the shard's clock is further.
+pub(crate) fn check_letter_times(rng: &mut Rng) {
+    let (mut shared, mut out, now) = (shared_with(&NodeLimits::default()), Effects::new(), Instant::ZERO);
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    let (mut shard, shard_ms) = (Shard::bootstrap(ShardId(0), now, &context.shared.options), 500_000);
+    shard.serving = leader_in(Phase::Active);
+    shard.time.at(now, shard.id, shard_ms, &*context.shared.options.disk);
+    let actor = ActorKey::of(&ActorAddress::new("counter", "1").expect("the name is valid"));
+    let (key, method, arguments) = ("key".into(), "take".into(), Bytes::new());
+    let kept = OutsideMessage { arrived_ns: 1, key, delay_ms: 0, method, arguments }.keep(actor.clone());
+    let Command::OutsideMessage { message, .. } = kept else { panic!("a message is not kept as one") };
+    let message = message.pending(&actor).ok().flatten().expect("a kept message waits");
+    let letter = |time_ms| message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), time_ms);
+    for _ in 0..4 {
+        let (failed_ms, mut logged) = (rng.below(2 * shard_ms), Vec::new());
+        shard.commit(Commit::of(letter(failed_ms), None), context);
+        let log = |commands: &[Command]| -> Result<(u64, u64), ProposeError> {
+            logged.extend_from_slice(commands);
+            Ok((1, 1))
+        };
+        let proposing = Proposing { entry_bytes: usize::MAX, sabotage: Sabotage::None };
+        shard.commits.propose(proposing, log, context.out);
+        assert_eq!(logged, [letter(failed_ms.max(shard_ms))], "a letter of {failed_ms} at {shard_ms}");
+    }
+}
+
+/// No caller can retry while a shard has no leader, so its clock stands still after a restart.
+pub(crate) fn check_clock_without_leader(rng: &mut Rng) {
+    let (mut shared, mut out, now) = (shared_with(&NodeLimits::default()), Effects::new(), Instant::ZERO);
+    let context = &mut Context { now, shared: &mut shared, out: &mut out };
+    let (id, disk, stored_ms) = (ShardId(0), MemoryDisk::default(), 1 + rng.below(1_000_000));
+    disk.apply(ShardTime::default().handle_replaced(now, id, Some(stored_ms)).as_slice());
+    let mut shard = Shard::join(id, ReplicaId(2), now, context.shared);
+    shard.time = ShardTime::restored(id, &disk);
+    for _ in 0..3 {
+        shard.advance_time(u64::MAX, context);
+        context.now += Duration::from_secs(1 + rng.below(100_000));
+    }
+    let shown = shard.time.at(context.now, id, u64::MAX, &disk);
+    assert_eq!(shown, Some(stored_ms), "the clock of a shard that has had no leader since its restart");
+}
+
+/// A time without a leader lasts from the first notice to the next leader, however many elections fail.
+pub(crate) fn check_leaderless_times(rng: &mut Rng) {
+    let (mut serving, mut now) = (Serving::after(0), Instant::ZERO);
+    for _ in 0..4 {
+        let (began, notices) = (now, rng.below(4));
+        for _ in 0..notices {
+            let found = (serving.record_leader(now, false), serving.leaderless_since());
+            assert_eq!(found, (None, Some(began)), "a shard without a leader");
+            now += Duration::from_millis(1 + rng.below(2_000));
+        }
+        let found = (serving.record_leader(now, true), serving.leaderless_since());
+        assert_eq!(found, ((notices > 0).then(|| now - began), None), "the time without a leader");
     }
 }

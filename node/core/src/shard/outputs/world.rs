@@ -13,7 +13,7 @@ use super::Outputs;
 use crate::disk_tables::REMINDER;
 use crate::engine::Effects;
 use crate::engine::context::Context;
-use crate::engine::context::world::{shared_of_one_shard, shared_with};
+use crate::engine::context::world::{output_deadline, shared_of_one_shard, shared_with};
 use crate::engine::recovery::world::slice_goes_on;
 use crate::limits::NodeLimits;
 
@@ -76,14 +76,7 @@ pub(crate) fn check_counted_refusals(rng: &mut Rng) {
     let (mut shared, mut out) = (shared_with(&NodeLimits::default()), Effects::new());
     let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
     let (mut outputs, mut refused) = (Outputs::recover(ShardId(0), 0, context), 0_u32);
-    let message = PendingMessage {
-        sender: address("1"),
-        receiver: address("2"),
-        sequence: 1 + rng.below(3),
-        id: [0; 32],
-        method: "take".into(),
-        arguments: vec![0x90_u8].into(),
-    };
+    let message = first_message(rng);
     outputs.delivery.handle_committed(context.now, message.clone(), &mut context.shared.deliveries);
     for _ in 0..10 {
         let carried = context.shared.deliveries.drain(..).filter_map(|effect| match effect {
@@ -107,6 +100,45 @@ pub(crate) fn check_counted_refusals(rng: &mut Rng) {
         context.now = outputs.next_deadline().expect("a failed message is sent again");
         outputs.handle_tick(context);
         outputs.handle_loaded(&message.pair(), vec![message.clone()], context);
+    }
+}
+
+/// After each event, the engine knows when a message is sent next. New routes may change that time.
+pub(crate) fn check_recorded_deadlines(rng: &mut Rng) {
+    let limits = NodeLimits::default();
+    let (mut shared, mut out) = (shared_with(&limits), Effects::new());
+    let context = &mut Context { now: Instant::ZERO, shared: &mut shared, out: &mut out };
+    let (mut outputs, message) = (Outputs::recover(ShardId(0), 0, context), first_message(rng));
+    outputs.delivery.handle_committed(context.now, message.clone(), &mut context.shared.deliveries);
+    outputs.handle_tick(context);
+    for _ in 0..30 {
+        match rng.below(4) {
+            0 => {
+                let failure = Failure::new(FailureCode::NotDelivered, "no route");
+                outputs.handle_delivered(&message, 0, Err(failure), context);
+            }
+            1 => {
+                let mut unrouted = limits.shard.delivery.route_burst * rng.below(3) as usize;
+                outputs.handle_routes(&mut unrouted, context);
+            }
+            2 => outputs.handle_loaded(&message.pair(), vec![message.clone()], context),
+            _ => {
+                context.now = outputs.next_deadline().map_or(context.now, |due| due.max(context.now));
+                outputs.handle_tick(context);
+            }
+        }
+        assert_eq!(output_deadline(context.shared), outputs.next_deadline(), "the next tick for a message");
+    }
+}
+
+fn first_message(rng: &mut Rng) -> PendingMessage {
+    PendingMessage {
+        sender: address("1"),
+        receiver: address("2"),
+        sequence: 1 + rng.below(3),
+        id: [0; 32],
+        method: "take".into(),
+        arguments: vec![0x90_u8].into(),
     }
 }
 

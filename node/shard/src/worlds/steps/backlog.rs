@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use gritmesh_actor::{InvocationSource, Outgoing};
+use gritmesh_actor::{Draft, InvocationSource, Outgoing};
 use gritmesh_runtime::{Change, Rng};
 use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::stock::{keyed, payment};
 use crate::fixtures::ALL;
 use crate::worlds::draws::small_limits;
-use crate::worlds::simple_shard::{SimpleShard, address, message};
+use crate::worlds::simple_shard::{SimpleShard, address, call, message, remind};
 use crate::worlds::violation::{Checked, same};
-use crate::{ActorKey, Backlog, PairName, ReadLimits, Unread, UnreadPage, disk_tables, keys};
+use crate::{
+    ActorKey, Backlog, Command, OutsideMessage, PairName, ReadLimits, Unread, UnreadPage, disk_tables, keys,
+};
 
 /// A full outbox refuses a turn of a new activation only if it sends to durable actors. A turn that handles a message
 /// is never refused here: otherwise two actors with full outboxes would wait for each other forever.
@@ -73,4 +75,31 @@ pub(super) fn play_unread(rng: &mut Rng) -> Checked {
         }
     }
     Err("the pages of the outbox do not end".into())
+}
+
+/// A look-up finds all of an actor's messages from outside, even if they fill several pages, and none of its reminders.
+pub(super) fn play_outside(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(small_limits(rng)), address("a"));
+    let mut history = shard.open(&actor)?;
+    let reminders = Vec::from_iter(rng.chance(0.5).then(|| remind("tick", "ring", None)));
+    shard.step(&mut *history, Draft { reminders, ..call() })?;
+    let (bytes, mut expected) = (pick(rng, &[1, 40_000, 40_000]), Vec::new());
+    for arrived_ns in 0..rng.below(20) {
+        let (key, method, arguments) =
+            (arrived_ns.to_string(), "pay".to_owned(), vec![0x90_u8; bytes].into());
+        let kept =
+            OutsideMessage { arrived_ns, key, delay_ms: 0, method, arguments }.keep(ActorKey::of(&actor));
+        let Command::OutsideMessage { actor, message } = kept else {
+            return Err("no message is stored".into());
+        };
+        let row = message.row.as_deref().ok_or("a new message is deleted")?;
+        shard.replica.tables.apply(&[Change::put(disk_tables::REMINDER, actor.with(&message.name), row)]);
+        expected.push(message.name_text()?);
+    }
+    let mut unread = Unread::default();
+    for expected in [expected, Vec::new()] {
+        let found = unread.look_up_outside(shard.reads(), &actor)?;
+        same("the messages from outside", found.into_iter().map(|it| it.name).collect(), expected)?;
+    }
+    Ok(())
 }

@@ -163,6 +163,34 @@ pub(super) fn play_page(rng: &mut Rng) -> Checked {
     same("the reads and the entries of a page", read(16, bytes)?, read(count, usize::MAX)?)
 }
 
+/// A change counts the entries with a read, and cannot report that the read has failed. So the flush must, because the
+/// turn may have used the wrong count.
+pub(super) fn play_changes(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    let mut history = shard.open(&actor)?;
+    let mut items = history.read(ITEMS)?;
+    // The tree needs several leaves, because its root is already in memory.
+    (0..300_u16).for_each(|number| items.put(&(2 * number).to_be_bytes(), vec![1; 60]));
+    shard.step(&mut *history, Draft { collections: vec![(ITEMS, items.flush()?)], ..call() })?;
+    let [added, removed] = [(); 2].map(|()| (rng.below(600) as u16).to_be_bytes());
+    let change = |disk: Arc<FaultyDisk>| -> Checked<_> {
+        let histories = Histories::new(disk, Arc::<Node>::default(), HistoryLimits::PRODUCTION);
+        let mut items = histories.open(&actor)?.read(ITEMS)?;
+        items.put(&added, vec![2]);
+        items.remove(&removed);
+        Ok((items.len(), items.flush()?.root))
+    };
+    let disk = |faulty_read| FaultyDisk::new(&shard.replica.tables, Fault::Unavailable, faulty_read);
+    let intact = disk(u64::MAX);
+    let usual = change(Arc::clone(&intact))?;
+    for faulty_read in 0..intact.reads.load(Ordering::Relaxed) {
+        if let Ok(found) = change(disk(faulty_read)) {
+            same("the length and the root of a collection after a failed read", found, usual)?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn play(rng: &mut Rng) -> Checked {
     let (shard, actors) = filled_shard(rng)?;
     let mut faults = Faults { rng, disk: &shard.replica.tables, flips_bits: true };

@@ -8,13 +8,17 @@ use gritmesh_testkit::{MemoryDisk, pick};
 
 use super::stock::{ITEMS, filled_shard};
 use crate::fixtures::ALL;
-use crate::worlds::simple_shard::SimpleShard;
+use crate::worlds::simple_shard::{SimpleShard, address};
 use crate::worlds::violation::{Checked, same};
-use crate::{ActorKey, ReadLimits, ShardStateError, disk_tables, keys, pending, queries, retention};
+use crate::{
+    ActorKey, PausedRow, ReadLimits, ShardStateError, disk_tables, intact_pack, keys, loose_object, pending,
+    queries, retention,
+};
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
     let (shard, actors) = filled_shard(rng)?;
     actors.iter().try_for_each(|actor| check_history(&shard, actor))?;
+    actors.iter().try_for_each(|actor| check_loose_objects(&shard.replica.tables, actor))?;
     let (whole, token) = (&*shard.replica.tables, actors[0].token());
     let tokens = pick(rng, &[(token, token), (ALL.0, Token(token.0 - 1)), (Token(token.0 + 1), ALL.1)]);
     let (part, is_inside) =
@@ -87,4 +91,47 @@ fn check_history(shard: &SimpleShard, actor: &ActorAddress) -> Checked {
         same("whether the id of a value names no step", is_unknown, true)?;
     }
     Ok(())
+}
+
+/// Readers tell a damaged loose object from one that is absent.
+fn check_loose_objects(intact: &MemoryDisk, actor: &ActorAddress) -> Checked {
+    let (token, disk) = (actor.token(), intact.copy());
+    let is_missing = |id: &ObjectId| match intact_pack(&disk, token, id) {
+        Err(ShardStateError::Damaged { missing, .. }) => Some(missing),
+        _ => None,
+    };
+    same("whether an unknown object is missing", is_missing(&ObjectId::from_bytes([7; 32])), Some(true))?;
+    let (start, end) = keys::loose_objects(token);
+    for (key, row) in Reads::scan(intact, disk_tables::OBJECT, &start[..]..&end[..], usize::MAX)? {
+        let Some((kind, bytes)) = loose_object::content(&row) else { continue };
+        let id = ObjectId::of(kind, bytes);
+        let is_in_pack = Reads::get(intact, disk_tables::OBJECT, &keys::object(token, &id))?.is_some();
+        if is_in_pack || key != keys::loose_object(token, &id) {
+            continue;
+        }
+        disk.flip(disk_tables::OBJECT, &key);
+        let damage = queries::object(&disk, actor, &id).err().and_then(|error| error.damage());
+        same("the damage that a query reports", damage.map(|it| it.id), Some(id))?;
+        same("whether a damaged object is missing", is_missing(&id), Some(false))?;
+        disk.apply(&[Change::delete(disk_tables::OBJECT, key)]);
+        same("whether a lost object is missing", is_missing(&id), Some(true))?;
+    }
+    Ok(())
+}
+
+/// The pages together have each paused actor once, however many there are.
+pub(super) fn play_pages(rng: &mut Rng) -> Checked {
+    let (disk, row) = (MemoryDisk::default(), PausedRow { time_unix_ms: 1, reason: "a holiday".into() });
+    let count = pick(rng, &[0, 3, 500, 501, 600]);
+    for number in 0..count {
+        let key = ActorKey::of(&address(&number.to_string()));
+        disk.apply(&[Change::put(disk_tables::PAUSED, key.as_bytes().to_vec(), row.encode())]);
+    }
+    let (mut found, mut next) = queries::paused_page(&disk, ALL, None)?;
+    while let Some(from) = next.take().filter(|_| found.len() <= count) {
+        let page = queries::paused_page(&disk, ALL, Some(&from))?;
+        found.extend(page.0);
+        next = page.1;
+    }
+    same("the pages of paused actors", found, queries::paused_actors(&disk, ALL, usize::MAX)?)
 }

@@ -1,5 +1,6 @@
 //! One pair whose attempts do not overlap. So each wait, each report and each counter of delivery is known exactly.
 
+use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
@@ -15,6 +16,16 @@ use crate::{BackoffLimits, Delivery, DeliveryCounters, DeliveryEffect, DeliveryL
 const SHARD: ShardId = ShardId(3);
 /// Longer than any episode.
 const NEVER: Duration = Duration::from_secs(1_000_000);
+
+/// The failures that a message causes itself. Operators get a report of them.
+const REPORTED: [FailureCode; 6] = [
+    FailureCode::Panicked,
+    FailureCode::Trapped,
+    FailureCode::TooLarge,
+    FailureCode::FuelExhausted,
+    FailureCode::MemoryExceeded,
+    FailureCode::Aborted,
+];
 
 /// The attempts of each kind since the last acknowledgement.
 #[derive(Debug, Default)]
@@ -90,7 +101,8 @@ pub(super) fn play(rng: &mut Rng) -> Checked {
             }
             3 => world.fail(rng, &sent, FailureCode::NotDelivered)?,
             _ => {
-                let code = pick(rng, &[FailureCode::ActorError, FailureCode::Panicked, FailureCode::Paused]);
+                let reported = pick(rng, &REPORTED);
+                let code = pick(rng, &[FailureCode::ActorError, reported, FailureCode::Paused]);
                 world.fail(rng, &sent, code)?
             }
         };
@@ -125,6 +137,39 @@ pub(super) fn play_prunes(rng: &mut Rng) -> Checked {
         }
     }
     Ok(())
+}
+
+/// The timeout of a message begins when it is sent. Later messages do not postpone it.
+pub(super) fn play_steady_sender(rng: &mut Rng) -> Checked {
+    let limits = DeliveryLimits { window: pick(rng, &[2, 3, 50]), ..DeliveryLimits::PRODUCTION };
+    let mut world = World::new(rng, limits);
+    world.commit(1);
+    world.next_attempt()?;
+    let due = world.now + limits.resend_min;
+    for _ in 0..=rng.below(4) {
+        world.now += limits.resend_min / pick(rng, &[5, 50, 500]);
+        world.commit(1);
+    }
+    world.delivery.handle_tick(due, &mut world.out);
+    same("the timeouts of a pair that keeps sending", world.delivery.counters().unanswered, 1)
+}
+
+/// Pairs that fail at the same moment do not retry together, even if they share their sender or their receiver.
+pub(super) fn play_jitter(rng: &mut Rng) -> Checked {
+    let limits = DeliveryLimits { resend_min: NEVER, resend_max: NEVER, ..DeliveryLimits::PRODUCTION };
+    let code = pick(rng, &[FailureCode::ActorError, FailureCode::Overloaded, FailureCode::NotDelivered]);
+    let (shared, shares_sender) = (address(&rng.next_u64().to_string()), rng.chance(0.5));
+    let (mut retries, mut out) = (BTreeSet::new(), Vec::new());
+    for number in 0..8 {
+        let (shared, other) = (shared.clone(), address(&number.to_string()));
+        let (sender, receiver) = if shares_sender { (shared, other) } else { (other, shared) };
+        let pair = PairName { sender, receiver };
+        let mut delivery = Delivery::new(SHARD, limits, BackoffLimits::PRODUCTION);
+        delivery.handle_committed(Instant::ZERO, message(&pair, 1), &mut out);
+        delivery.handle_refused(Instant::ZERO, &pair, 1, Failure::new(code, "no"), &mut out);
+        retries.insert(delivery.next_deadline());
+    }
+    demand(retries.len() > 1, || format!("all pairs retry at {retries:?}"))
 }
 
 /// Counts an attempt, and returns the wait after it.
@@ -201,9 +246,9 @@ impl World {
         }
         let listed: Vec<_> = delivery.refused_messages().map(|it| it.failure).collect();
         same("the failure that operators see", listed, vec![Some(failure_of(first))])?;
-        if code == FailureCode::Panicked {
+        if REPORTED.contains(&code) {
             let Some(DeliveryEffect::Failing { shard, sequence, method, failure, .. }) = out.pop() else {
-                return Err("a panic is not reported".into());
+                return Err("a failing handler is not reported".into());
             };
             // An earlier failure frees the body, which has the method.
             let has_method = sent[0] != first || method == message(pair, first).method;

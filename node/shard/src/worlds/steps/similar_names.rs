@@ -1,4 +1,4 @@
-//! A collection has only its own entries, also if its name is the start of another one.
+//! A collection has only its own entries, also if its name is the start of another one, or differs only in case.
 
 use gritmesh_actor::Draft;
 use gritmesh_runtime::Rng;
@@ -7,7 +7,7 @@ use crate::worlds::draws::small_limits;
 use crate::worlds::simple_shard::{SimpleShard, address, call};
 use crate::worlds::violation::{Checked, same};
 
-const NAMES: [&str; 4] = ["item", "items", "items_sold", "sold"];
+const NAMES: [&str; 5] = ["Items", "item", "items", "items_sold", "sold"];
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
     let (mut shard, actor) = (SimpleShard::new(small_limits(rng)), address("a"));

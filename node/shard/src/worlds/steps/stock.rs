@@ -47,7 +47,8 @@ fn make_steps(rng: &mut Rng, shard: &mut SimpleShard, actor: &ActorAddress, row_
             (draft.origin, draft.answer) = (keyed(number), Some(Ok(vec![5])));
         }
         draft.sends.extend(rng.chance(row_chance).then(|| payment(actor, vec![6; 40])));
-        draft.reminders.extend(rng.chance(row_chance).then(|| remind(&number.to_string(), "ring", None)));
+        let name = format!("{number}{}", pick(rng, &["", " Tick", "\u{20ac}"]));
+        draft.reminders.extend(rng.chance(row_chance).then(|| remind(&name, "ring", None)));
         shard.step(&mut *history, draft)?;
     }
     if rng.chance(0.2) {

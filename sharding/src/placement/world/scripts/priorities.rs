@@ -136,3 +136,24 @@ pub(super) fn absent_stranger(mut rng: Rng) {
     it.show_view();
     assert_eq!(it.machine.moves().collect::<Vec<_>>(), before, "the moves with {:?}", it.view[&9]);
 }
+
+/// A voter that the view has never shown gets the usual grace period, also from a leader that drains.
+pub(super) fn unseen_voter(mut rng: Rng) {
+    let options = Options { replace_after: Duration::from_secs(3), ..Options::default() };
+    let (mut it, unseen) = (Subject::new(&mut rng, &options, 4, 5), node(9));
+    if rng.chance(0.5) {
+        it.handle(Event::Drain);
+    }
+    it.wait(Duration::from_millis(rng.below(5_000)));
+    for shard in (0..4).map(ShardId) {
+        let mut own = report(shard, 6, ME);
+        own.version.epoch.0 += 1;
+        own.replicas = vec![ME, node(1), unseen];
+        it.handle(Event::OwnReport(own));
+    }
+    for expected in [0, 4] {
+        it.wait(options.replace_after * 3 / 4);
+        let replaced = it.machine.moves().filter(|it| !it.to.contains(&unseen)).count();
+        assert_eq!(replaced, expected, "shards without a voter that was never seen, at {}", it.now);
+    }
+}

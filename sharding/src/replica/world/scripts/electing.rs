@@ -115,3 +115,41 @@ pub(super) fn transfer_with_commit(rng: Rng) {
     it.pump();
     assert!(it.has_campaigned(), "a transfer that arrives together with a commit is lost");
 }
+
+/// A candidate learns from a refusal what is committed, in both rounds. No leader may be left to tell it.
+pub(super) fn commit_in_refusal(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    let (count, pre, peer) = (1 + it.rng.below(3), it.rng.chance(0.5), it.some_peer());
+    let mut last = it.append(count, 8, false);
+    if it.rng.chance(0.5) {
+        last = it.append_change(ReconfigureStep::AddLearner { node: node(6), replica: id(6) });
+    }
+    wait_for_pre_vote(&mut it);
+    if !pre {
+        (1..it.voters).for_each(|from| it.receive(from, TERM + 1, PRE_VOTE_GRANTED));
+    }
+    let refusal = Body::VoteAnswer { pre, reject: true, commit: last, commit_term: TERM };
+    it.receive(peer, TERM + u64::from(!pre), refusal);
+    assert_eq!(it.replica.status().applied, last, "a candidate ignores the commit in a refusal, pre: {pre}");
+}
+
+/// While a voter is in quarantine, each round needs its own grants: those of two others among five or six voters.
+pub(super) fn grants_of_each_round(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    let voters: usize = pick(&mut it.rng, &[5, 6]);
+    let members =
+        (0..voters).map(|at| ShardMember { node: node(at), replica: id(at), role: MemberRole::Voter });
+    it.restart_with(&Config { epoch: EPOCH, members: members.collect(), joint: false });
+    it.receive(LEADER, 0, Body::Quarantined);
+    wait_for_pre_vote(&mut it);
+    let mut intact: Vec<usize> = (LEADER + 1..voters).collect();
+    for pre in [true, false] {
+        it.rng.shuffle(&mut intact);
+        for (from, is_enough) in [(intact[0], false), (intact[1], true)] {
+            it.receive(from, TERM + 1, Body::VoteAnswer { pre, reject: false, commit: 0, commit_term: 0 });
+            let leads = it.has_sent(|body| matches!(body, Body::Append { .. } | Body::Heartbeat { .. }));
+            let has_won = if pre { it.replica.status().term > TERM } else { leads };
+            assert_eq!(has_won, is_enough, "the result of a round among {voters} voters, pre: {pre}");
+        }
+    }
+}

@@ -112,6 +112,29 @@ pub(super) fn end_of_move(rng: Rng) {
     }
 }
 
+/// The notice to a former member names an entry that proves its removal. A replica in quarantine trusts the epoch of
+/// the notice, so it gets none from a member that has heard of a later epoch than it has applied.
+pub(super) fn removal_notices(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    let enter = ReconfigureStep::EnterJoint { promote: Vec::new(), remove: vec![id(2)] };
+    append_change(&mut it, EPOCH.0 + 1, enter);
+    let end = append_change(&mut it, EPOCH.0 + 2, ReconfigureStep::LeaveJoint);
+    let (commands, lags) = (1 + it.rng.below(3), it.rng.chance(0.5));
+    let last = it.append(commands, 8, true);
+    assert_eq!(it.deliver(LEADER, &heartbeat_to(5, EPOCH.0 + 2 + u64::from(lags))), Ok(()));
+    for (question, is_answered) in [(Body::RemovalQuery, true), (Body::Quarantined, !lags)] {
+        it.sent.clear();
+        it.receive(2, 0, question.clone());
+        let proves = it.sent.iter().find_map(|sent| match sent.message.body {
+            Body::Removed { commit, commit_term } => {
+                Some((end..=last).contains(&commit) && commit_term == TERM)
+            }
+            _ => None,
+        });
+        assert_eq!(proves, is_answered.then_some(true), "the answer to {question:?}, lags: {lags}");
+    }
+}
+
 /// The first leader appends a change, and reports all entries before it as committed. Returns the change's index.
 fn append_change(it: &mut Subject, epoch: u64, step: ReconfigureStep) -> u64 {
     let (index, bytes) = (it.replica.status().last, Reconfiguration { epoch: Epoch(epoch), step }.encode());

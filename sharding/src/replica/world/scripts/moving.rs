@@ -6,10 +6,11 @@ use gritmesh_runtime::{NodeId, Rng};
 use gritmesh_testkit::pick;
 
 use super::peers::{Health, Led, NODES};
-use super::subject::ME;
+use super::subject::{ME, Subject};
 use crate::replica::message::Body;
 use crate::replica::world::node;
 use crate::replica::{MemberRole, Reconfigured};
+use crate::table::REPLICAS_MAX;
 
 /// Takes steps towards the voters until the result is the expected one.
 pub(super) fn reconfigure_until(led: &mut Led, target: &[NodeId], expected: &Reconfigured) {
@@ -104,4 +105,29 @@ pub(super) fn stalled_learner(rng: Rng) {
     led.peers[learner].health = Health::Well;
     led.write(1);
     reconfigure_until(&mut led, &target, &Reconfigured::Done);
+}
+
+/// A leader that is elected in the middle of a move ends the move itself, whether it is an old voter or a new one.
+pub(super) fn inherited_move(rng: Rng) {
+    let mut it = Subject::new(rng, |_| {});
+    let (mut config, leaving) = (it.replica.status().config, it.some_peer());
+    config.members[ME].role = pick(&mut it.rng, &[MemberRole::Voter, MemberRole::Entering]);
+    (config.members[leaving].role, config.joint) = (MemberRole::Leaving, true);
+    it.restart_with(&config);
+    let mut led = Led::of(it);
+    led.until("a leader that stays does not end a move", |led| !led.it.replica.status().config.joint);
+}
+
+/// A shard may have the greatest number of voters, and replace them in one move. It may not have more.
+pub(super) fn most_voters(rng: Rng) {
+    let mut led = Led::new(rng, |_| {});
+    let empty = led.peers[NODES - 1].clone();
+    led.peers.resize(2 * REPLICAS_MAX, empty);
+    let too_many: Vec<NodeId> = (0..=REPLICAS_MAX).map(node).collect();
+    assert!(led.it.replica.reconfigure(led.it.now, &too_many).is_err(), "too many voters are accepted");
+    for replaced in [0, 1 + led.it.rng.below(REPLICAS_MAX as u64 - 1) as usize] {
+        let others = replaced + 1..replaced + REPLICAS_MAX;
+        let target: Vec<NodeId> = std::iter::once(ME).chain(others).map(node).collect();
+        reconfigure_until(&mut led, &target, &Reconfigured::Done);
+    }
 }

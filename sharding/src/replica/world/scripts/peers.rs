@@ -52,7 +52,11 @@ pub(super) struct Led {
 
 impl Led {
     pub(super) fn new(rng: Rng, adjust: impl FnOnce(&mut ReplicaLimits)) -> Self {
-        let it = Subject::new(rng, adjust);
+        Self::of(Subject::new(rng, adjust))
+    }
+
+    /// Lets a subject that has just restarted become the leader.
+    pub(super) fn of(it: Subject) -> Self {
         let peer = |at: usize| Peer {
             health: Health::Well,
             has: if at < it.voters { BASE } else { 0 },

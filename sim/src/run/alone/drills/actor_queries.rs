@@ -1,8 +1,10 @@
 //! What an operator learns about an actor through any node agrees with what the actor has done.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::try_join_all;
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
 use gritmesh_core::{
@@ -29,6 +31,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     ask_for_missing(&mut cluster);
     send_from_outside(&mut cluster);
     list_crowd(&mut cluster);
+    search_slowly(&mut cluster);
     finish(&cluster.sim)
 }
 
@@ -142,12 +145,15 @@ fn ask_for_missing(cluster: &mut WorkerCluster) {
         (address("never"), ActorQuery::Show { step: None }, FailureCode::NotFound),
         (address("never"), ActorQuery::Verify { limit: None }, FailureCode::NotFound),
         (address("from"), ActorQuery::Show { step: Some(id) }, FailureCode::NotFound),
+        (address("from"), ActorQuery::Log { from: Some(id), limit: 1 }, FailureCode::NotFound),
         (address("from"), ActorQuery::Sent { id }, FailureCode::NotFound),
         (address("to"), ActorQuery::Letter { sender: None, number: 1 }, FailureCode::NotFound),
         (porter, ActorQuery::Outbox, FailureCode::UnknownMethod),
     ] {
-        let found = try_ask::<serde_json::Value>(cluster, &actor, query.clone());
-        assert_eq!(found, Err(code), "{query:?} about {actor}");
+        let node = cluster.any_node();
+        let found = cluster.wait("a query", node.ask_about::<serde_json::Value>(&actor, query.clone(), None));
+        let found = found.map_err(|it| (it.code, it.detail.contains("never existed")));
+        assert_eq!(found, Err((code, actor.id() == "never")), "{query:?} about {actor}");
     }
     let node = cluster.any_node();
     for command in [
@@ -253,4 +259,21 @@ fn list_crowd(cluster: &mut WorkerCluster) {
             "{it:?}"
         );
     }
+}
+
+/// If a page of a search runs out of time, the next one continues after its last actor.
+fn search_slowly(cluster: &mut WorkerCluster) {
+    let leader = cluster.host(&address("old"));
+    let (node, expression) = (cluster.node(leader), Expression::parse("version == 7").expect("it is valid"));
+    let query = StoredQuery { tenant: Some("crowd".into()), ..StoredQuery::default() };
+    let stored = node.stored(&query, 1_000).actors.len() as u64;
+    let mut searching = pin!(node.find(&query, &expression, 1_000));
+    let early = searching.as_mut().now_or_never();
+    cluster.sim.advance(SECOND + SECOND / 10);
+    let first = early.unwrap_or_else(|| cluster.wait("a slow search", searching));
+    assert!(first.evaluated < stored, "a page of a search goes on after its time limit");
+    assert!(first.scanned_to.is_some(), "a search seems complete after {} actors", first.evaluated);
+    let rest = StoredQuery { after: first.scanned_to, ..query.clone() };
+    let rest = cluster.wait("a search", node.find(&rest, &expression, 1_000));
+    assert_eq!(first.evaluated + rest.evaluated, stored, "the actors that two pages have evaluated");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use gritmesh_actor::codec;
 use gritmesh_core::admin::ActorCommand;
-use gritmesh_core::{BuildState, DynamicCall, NodeOptions};
+use gritmesh_core::{BuildState, DeploymentRequest, DynamicCall, NodeOptions};
 use gritmesh_runtime::{FailureCode, Rng};
 
 use super::bounds::{choices, finish};
@@ -87,6 +87,9 @@ fn stay_behind(cluster: &mut BuildCluster, rng: &mut Rng, behind: u16) {
         let must_ask =
             leader(&cluster.sim, behind) == Some(behind) && known.iter().all(|it| it.version != "2");
         assert!(must_ask, "the drill needs a leader that only a call makes ask for the decision");
+        if rng.chance(0.4) {
+            roll_back_unknown(cluster, behind, other);
+        }
     } else {
         cluster.sim.heal();
     }
@@ -97,6 +100,16 @@ fn stay_behind(cluster: &mut BuildCluster, rng: &mut Rng, behind: u16) {
     if !resumes_first {
         command_decider(cluster, other, ActorCommand::Resume);
     }
+}
+
+/// A rollback undoes the newest deployment, even if the asked node has missed it. The build then becomes current again.
+fn roll_back_unknown(cluster: &mut BuildCluster, behind: u16, other: u16) {
+    let newest = cluster.sim.node(other).expect("all nodes run").deployments().known().remove(0);
+    let rollback = DeploymentRequest::Rollback { name: "cluster".to_owned(), force: false };
+    let current = cluster.decide(behind, rollback).map(|build| build.version);
+    assert_eq!(current, Ok("1".to_owned()), "a rollback on a node that has missed a deployment");
+    cluster.sim.heal();
+    cluster.promote(other, &newest);
 }
 
 /// A node that has missed a deployment is ready only when it has loaded the build.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use gritmesh_core::NodeOptions;
+use gritmesh_core::worlds::needed_voters;
+use gritmesh_runtime::FailureCode;
 
 use super::bounds::{choices, finish};
 use super::build_actors::rolled;
@@ -34,6 +36,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         let updated = (leads + 1 + rng.below(2) as u16) % 3;
         miss_schema(&mut sim, leads, updated);
         miss_search(&mut sim, (updated + 1 + rng.below(2) as u16) % 3, updated);
+        miss_parameters(&mut sim, (updated + 1 + rng.below(2) as u16) % 3, updated);
         check_warnings(warnings);
         finish(&sim)
     })
@@ -82,6 +85,35 @@ fn miss_search(sim: &mut Sim, through: u16, updated: u16) {
     sim.world_mut().resume(NodeIndex(updated));
     let outcome = sim.block_on(calling).expect("a call has an outcome within a minute");
     assert!(outcome.is_ok(), "a call does not find a build that was silent for a while: {outcome:?}");
+    // The shard may need both builds, so its new leader keeps the replicas of both.
+    let taker = running(sim, updated);
+    let voters = needed_voters(&taker);
+    let keeps_both = voters.contains(&taker.info().node_id) && voters.len() > 1;
+    assert!(keeps_both, "a node that has taken over a shard for its build keeps only the voters {voters:?}");
+}
+
+/// While a node with another build is silent, parameters that fit no known method are no reason for a final refusal.
+fn miss_parameters(sim: &mut Sim, through: u16, updated: u16) {
+    let (node, id) = (running(sim, through), running(sim, updated).info().node_id);
+    let is_known = |_: &Sim| {
+        let view = node.view();
+        let member = view.members.get(&id).filter(|it| it.state.is_active() && it.info.weight > 0);
+        member.and_then(|it| it.build.as_ref()).is_some_and(|build| build.starts_with("1.10"))
+    };
+    assert!(sim.run_until(SOON, is_known), "a node does not learn the build of another one");
+    sim.world_mut().stall(NodeIndex(updated));
+    let open = Err(FailureCode::NotDelivered);
+    for (actor_type, method, count, expected) in [
+        ("order", "take", 1, Ok(1)),
+        ("order", "take", 2, open),
+        ("order", "collect", 0, open),
+        ("parcel", "scan", 0, open),
+    ] {
+        let found = sim.block_on(node.parameters(actor_type, method, |all| all.len() == count));
+        let found = found.expect("a search ends").map(|all| all.len()).map_err(|it| it.code);
+        assert_eq!(found, expected, "{count} parameters of `{method}` while a node is silent");
+    }
+    sim.world_mut().resume(NodeIndex(updated));
 }
 
 /// Each of the two old nodes warns once of each type that it lacks, and no node warns of another type.

@@ -9,14 +9,19 @@ use std::time::Duration;
 use futures::FutureExt;
 use gritmesh_actor::{Caller, Principal, Registry, codec};
 use gritmesh_core::admin::ActorCommand;
+use gritmesh_core::worlds::{check_lease, check_lost_methods, check_older_stuck_request, disturb_volatile};
 use gritmesh_core::{Build, DeploymentError, DeploymentRequest, DynamicCall, NodeOptions, ObjectId};
 use gritmesh_runtime::{FailureCode, Rng};
 use gritmesh_store::LEAF_BYTES;
 
 use super::bounds::{choices, finish};
+use super::build_actors::rolled;
 use super::build_cluster::{BuildCluster, Defect, SOON, ask, call, call_of, decider, leader};
 use super::build_lockers::{EXPIRING, FIRST, RELEASING, RENAMED, THIRD, VOLATILE};
+use super::repair_cluster::running;
 use crate::cluster::Sim;
+use crate::options::DiskFaults;
+use crate::world::NodeIndex;
 
 /// A resource of the node's application.
 const RESOURCE: u64 = 77;
@@ -41,6 +46,9 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = BuildCluster::with_types(seed, 1, options, native);
     let numbers = [FIRST.number, RELEASING.number, EXPIRING.number, RENAMED.number, THIRD.number, VOLATILE];
     let deployed = numbers.map(|number| (number, cluster.deploy(0, number, Some(0)))).into();
+    let builds = numbers.into_iter().filter_map(super::build_lockers::lockers).chain(rolled());
+    check_lost_methods(&builds.collect::<Vec<_>>());
+    check_lease(&running(&cluster.sim, 0), Duration::from_micros(rng.below(5_000_000)));
     let mut drill = Drill { cluster, rng, deployed };
     let lockers = drill.keep_for_reminders();
     drill.make_volatile(lockers);
@@ -121,7 +129,11 @@ impl Drill {
         for first_byte in [0, between, 255] {
             let mut lockers = (first..u64::MAX).map(|id| format!("locker/{id}"));
             let locker = lockers.find(|it| call_of(it, "release").address.token().0 >> 56 == first_byte);
-            self.cluster.answer::<u64>(0, &locker.expect("tokens are spread evenly"), "release");
+            let locker = locker.expect("tokens are spread evenly");
+            self.cluster.answer::<u64>(0, &locker, "release");
+            disturb_volatile(&running(&self.cluster.sim, 0), &call_of(&locker, "release").address);
+            let releases: u64 = self.cluster.answer(0, &locker, "release");
+            assert_eq!(releases, 2, "the state of a volatile actor after the pause of its type");
         }
         let needs = self.cluster.needs(0, &self.deployed[&VOLATILE]);
         let is_exact = needs.iter().any(|need| need.starts_with("3 actors in the memory"));
@@ -189,13 +201,28 @@ impl Drill {
     /// Each actor that the current code has failed to load is a reason.
     fn keep_for_unreadable_actors(&mut self) {
         self.promote(THIRD.number);
-        let lockers = [(); 2].map(|()| self.create("put"));
+        let lockers = [self.roll_back_on_slow_disk(), self.create("put")];
         self.promote(RELEASING.number);
         for locker in &lockers {
             let answer = call(&mut self.cluster.sim, 0, call_of(locker, "put"));
             assert!(answer.is_err(), "old code runs a locker with a newer state");
         }
         self.check_needs(THIRD.number, &[lockers[0].as_str(), lockers[1].as_str()]);
+        ask(&mut self.cluster.sim, 0, |node| async move { check_older_stuck_request(&node, 2).await });
+    }
+
+    /// A rollback waits for the only shard with a newer state, even if the tables of the node's other shards are
+    /// complete. Returns the locker with that state.
+    fn roll_back_on_slow_disk(&mut self) -> String {
+        let locker = self.create("put");
+        let slow =
+            DiskFaults { latency_micros_min: 1_000_000, latency_micros_max: 1_000_001, ..Default::default() };
+        self.cluster.sim.world_mut().set_disk_faults(NodeIndex(0), slow);
+        let rollback = DeploymentRequest::Rollback { name: "cluster".to_owned(), force: false };
+        assert!(self.cluster.decide(0, rollback).is_err(), "a rollback misses a step of a lagging shard");
+        self.cluster.sim.world_mut().set_disk_faults(NodeIndex(0), DiskFaults::default());
+        self.cluster.sim.advance(Duration::from_secs(2));
+        locker
     }
 
     /// A request that promises the newest decisions fails without the deployment actor, and says why.

@@ -112,6 +112,7 @@ fn plan_copy(seed: u64) -> Result<(), String> {
         let copies = node.shard_statuses().remove(0).copies;
         let is_right = copies.len() <= 1 && copies.iter().all(|it| !replicas.contains(&it.node));
         assert!(is_right, "a shard on {replicas:?} moves to node {spare}, and reports the copies {copies:?}");
+        assert!(copies.iter().all(|it| it.percent == 0), "a stalled node has got a part of {copies:?}");
     }
     finish(&sim)
 }

@@ -165,6 +165,8 @@ fn load_unfit_state(cluster: &mut WorkerCluster) {
     cluster.until("the node runs its new build", Sim::is_ready);
     fill_until(cluster, Some(FailureCode::UnfitState));
     expect_listed(cluster, StuckKind::Unreadable, &[safe], FailureCode::UnfitState);
+    let name = format!("gritmesh_not_runnable_total{{code=\"{}\"}}", FailureCode::UnfitState.as_str());
+    assert!(metric(&cluster.sim, 0, &name) > 0, "an unreadable state is not counted");
 }
 
 /// Queries of durable actors may form cycles, so only the limit of the chain ends their recursion.

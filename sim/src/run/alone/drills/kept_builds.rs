@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gritmesh_actor::Actor;
 use gritmesh_core::admin::ActorCommand;
+use gritmesh_core::worlds::{check_lost_bundle, check_waits_for_build, has_decider_in_memory};
 use gritmesh_core::{BuildState, CATALOG_ID, Catalog, DEPLOYMENT_TENANT, NodeOptions};
 use gritmesh_runtime::{ActorAddress, FailureCode};
 
@@ -14,7 +15,18 @@ use crate::cluster::Sim;
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     prune_with_unloadable_build(start(seed))?;
-    push_without_pin(start(seed))
+    let mut cluster = start(seed);
+    stay_idle(&mut cluster);
+    push_without_pin(cluster)
+}
+
+/// A round of pruning activates no actor before the first deployment. Calls that wait for a build in vain leave nothing.
+fn stay_idle(cluster: &mut BuildCluster) {
+    cluster.sim.advance(Duration::from_secs(2));
+    ask(&mut cluster.sim, 0, |node| async move {
+        assert!(!has_decider_in_memory(&node), "the deployment actor runs although nothing is deployed");
+        check_waits_for_build(&node).await;
+    });
 }
 
 fn start(seed: u64) -> BuildCluster {
@@ -71,6 +83,7 @@ fn push_without_pin(mut cluster: BuildCluster) -> Result<(), String> {
         Ok(BuildState::Current),
         "a repeated push"
     );
+    ask(&mut cluster.sim, 0, |node| async move { check_lost_bundle(&node).await });
     finish(&cluster.sim)
 }
 

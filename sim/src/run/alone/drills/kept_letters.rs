@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gritmesh_actor::Consequence;
 use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::{ActorAddress, Rng};
 
@@ -70,6 +71,9 @@ fn expire(offices: &mut LetterCluster, rng: &mut Rng, kept: Option<Duration>) ->
     let young = begun + kept.unwrap_or(Duration::from_secs(12)) * 3 / 4;
     offices.sim.run_until(Duration::from_secs(60), |sim| sim.now() >= young);
     same("the letters before the end of their retention", &offices.letters(&to)?, &letters)?;
+    // Without faults, each letter is reported once, whether the actor or the node does it.
+    offices.await_reports(&to, letters.len())?;
+    same("the reports of letters", &offices.reported(&to, Consequence::DeadLetter), &letters.len())?;
     if kept.is_some() {
         offices.await_letters(&to, 0)?;
         let counted = offices.counted(&["gritmesh_expired_letters_total"]);

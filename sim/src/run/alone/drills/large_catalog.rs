@@ -51,11 +51,15 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         ids.push(content.id);
     }
     fill(&mut bench, &ids);
+    // The deletion falls anywhere between two rounds.
+    let pause = Duration::from_millis(bench.rng.below(10_000));
+    bench.sim.advance(pause);
 
     assert_eq!(bench.wait(async { archive.burn().await }), Ok(()));
     await_all(&mut bench, &ids, "lost its attachment", DETACHED_WITHIN, |bench, id| {
         bench.entry(&objects, id).is_none_or(|entry| !entry.is_kept())
     });
+    expire_together(&mut bench);
     await_all(&mut bench, &ids, "expired", 4 * KEPT, |bench, id| bench.holders(id).is_empty());
     let catalog = catalog(&bench);
     let used_bytes = bench.wait(async { catalog.used_bytes().await });
@@ -65,6 +69,24 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
 
 fn catalog(bench: &ObjectCluster) -> CatalogRef {
     bench.sim.node(0).expect("the node runs").tenant(&bench.tenant).actor::<Catalog>(CATALOG_ID)
+}
+
+/// A round that finds all objects due removes them all, although it must split its request to the catalog.
+fn expire_together(bench: &mut ObjectCluster) {
+    let (catalog, all_due) = (catalog(bench), bench.sim.now() + KEPT);
+    let used_bytes = |bench: &mut ObjectCluster| {
+        bench.wait(async { catalog.used_bytes().await }).expect("the catalog answers")
+    };
+    let before = used_bytes(bench);
+    while used_bytes(bench) == before {
+        assert!(bench.sim.now() < all_due + 3 * KEPT, "no object of a deleted actor expires");
+        bench.sim.advance(Duration::from_secs(1));
+    }
+    // An earlier round may have begun before the last object was due.
+    if bench.sim.now() > all_due + Duration::from_secs(2) {
+        bench.sim.advance(KEPT / 4);
+        assert_eq!(used_bytes(bench), 0, "the size of the due objects that a round has left");
+    }
 }
 
 /// Adds long entries next to each object. A change of all objects then rewrites almost the whole catalog.

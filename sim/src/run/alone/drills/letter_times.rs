@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use gritmesh_core::NodeOptions;
+use gritmesh_actor::RetriedFiring;
+use gritmesh_core::{NodeOptions, ReminderQuery};
 use gritmesh_runtime::Rng;
 
 use super::bounds::{choices, finish};
@@ -72,10 +73,26 @@ fn use_up_attempts(offices: &mut LetterCluster) -> Result<(), String> {
     for (id, recurs) in [("single", false), ("recurring", true)] {
         let to = office(id);
         offices.call(&to, "renew_later", encoded(&(recurs,)))?;
-        let letters = offices.await_letters(&to, 1)?;
+        let letters = offices.until("a refused firing leaves a letter", |offices| {
+            list_retries(offices)?;
+            let letters = offices.letters(&to)?;
+            Ok((letters.len() == 1).then_some(letters))
+        })?;
         let runs = std::mem::take(&mut *offices.renewals.0.lock());
         same(&format!("the attempts of a firing of a {id} reminder"), &runs, &ATTEMPTS)?;
         same("the reminder in the letter", &letters[0].reminder.as_deref(), &Some("renewal"))?;
+    }
+    Ok(())
+}
+
+/// A firing that is retried apart from its reminder is listed with the time of its retry.
+fn list_retries(offices: &mut LetterCluster) -> Result<(), String> {
+    let (node, query) = (offices.node(0), ReminderQuery::default());
+    let page = offices.sim.block_on(node.reminders_of(node.info().node_id, &query, 100, KEPT));
+    for listed in page.ok().and_then(Result::ok).expect("a node answers itself").reminders {
+        if let Some(firing) = RetriedFiring::read(&listed.name) {
+            same("the listed time of a retry", &listed.due_unix_ms, &firing.retry_unix_ms())?;
+        }
     }
     Ok(())
 }

@@ -14,9 +14,6 @@ use super::bounds::{choices, finish};
 use super::worker::Worker;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 
-/// The number of steps that actors would keep without the dry run.
-const KEPT: u64 = 2;
-
 /// A worker, and what it has done.
 struct Stored {
     actor: ActorAddress,
@@ -32,7 +29,9 @@ impl Stored {
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
-    let history = KeptHistory { steps: Some(KEPT), age: None };
+    // The number of steps that actors would keep without the dry run.
+    let kept = if rng.chance(0.5) { 2 } else { 4 };
+    let history = KeptHistory { steps: Some(kept), age: None };
     let shards = 3 + rng.below(4) as u32;
     let mut options = NodeOptions { shards, history, history_dry_run: true, ..NodeOptions::default() };
     if rng.chance(0.8) {
@@ -41,7 +40,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     let mut cluster = WorkerCluster::start(seed, rng, 3, options);
     let all: Vec<Stored> =
-        (0..15 + cluster.rng.below(10)).map(|number| create(&mut cluster, number)).collect();
+        (0..15 + cluster.rng.below(10)).map(|number| create(&mut cluster, number, kept)).collect();
     // The steps reach the tables, and rounds of the dry run see them.
     cluster.sim.advance(3 * SECOND);
     for round in 0..3 {
@@ -53,7 +52,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         let has_prefix = |it: &&Stored| query.prefix.is_none() || it.actor.id().starts_with('a');
         let matches: Vec<&Stored> = all.iter().filter(of_tenant).filter(has_prefix).collect();
         list_stored(&mut cluster, &query, &matches, shards);
-        list_excess(&mut cluster, &query, &matches);
+        list_excess(&mut cluster, &query, &matches, kept);
         if round == 1 {
             search(&mut cluster, &query, &matches, shards);
         }
@@ -86,11 +85,11 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     finish(&cluster.sim)
 }
 
-fn create(cluster: &mut WorkerCluster, number: u64) -> Stored {
+fn create(cluster: &mut WorkerCluster, number: u64, kept: u64) -> Stored {
     let tenant = if cluster.rng.chance(0.5) { "default" } else { "other" };
     let id = if cluster.rng.chance(0.5) { format!("a{number}") } else { format!("ba{number}") };
     let worker = cluster.any_node().tenant(tenant).actor::<Worker>(&id);
-    let (count, reminders) = (1 + cluster.rng.below(3), cluster.rng.below(3));
+    let (count, reminders) = (1 + cluster.rng.below(kept + 1), cluster.rng.below(3));
     for _ in 0..count {
         cluster.succeed("a call of `add`", async { worker.add(0).await });
     }
@@ -159,9 +158,10 @@ fn list_stored(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Sto
     );
 }
 
-fn list_excess(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Stored]) {
-    let long = matches.iter().filter(|it| it.steps() > KEPT);
-    let expected: Vec<_> = long.map(|it| (it.actor.to_string(), it.steps() - KEPT)).collect();
+/// A cut is due only if a history exceeds its limit by more than a quarter. Then all steps above the limit go.
+fn list_excess(cluster: &mut WorkerCluster, query: &StoredQuery, matches: &[&Stored], kept: u64) {
+    let long = matches.iter().filter(|it| 4 * it.steps() > 5 * kept);
+    let expected: Vec<_> = long.map(|it| (it.actor.to_string(), it.steps() - kept)).collect();
     let asker = cluster.any_node();
     compare(
         cluster,

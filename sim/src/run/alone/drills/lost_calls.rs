@@ -307,9 +307,26 @@ fn lose_host_of_queued_call(cluster: &mut WorkerCluster) {
     // This message fills the window of the connection, so the call stays in the queue.
     caller.send_dynamic(carry(60, 1_100_000));
     cluster.sim.advance(SECOND / 50);
-    let call = DynamicCall { timeout: Some(50 * SECOND), ..carry(61, 0) };
-    let answer = cluster.spawn(through, async move { caller.call_dynamic(call).await });
-    cluster.sim.advance(SECOND / 50);
+    let queue = |cluster: &mut WorkerCluster, number: u64, timeout: Duration| {
+        let (caller, call) =
+            (Arc::clone(&caller), DynamicCall { timeout: Some(timeout), ..carry(number, 0) });
+        let answer = cluster.spawn(through, async move { caller.call_dynamic(call).await });
+        cluster.sim.advance(SECOND / 500);
+        answer
+    };
+    // Calls that expire before and behind it in the queue take only themselves out.
+    let (before, behind) = (cluster.rng.below(3), 1 + cluster.rng.below(2));
+    let mut hasty: Vec<_> = (0..before).map(|_| queue(cluster, 62, SECOND / 50)).collect();
+    let answer = queue(cluster, 61, 50 * SECOND);
+    hasty.extend((0..behind).map(|_| queue(cluster, 62, SECOND / 50)));
+    for expired in hasty {
+        let failure = cluster.succeed("a call that expires in the queue", expired).err().map(|it| it.code);
+        assert_eq!(
+            failure,
+            Some(FailureCode::NotDelivered),
+            "the failure of a call that expires in the queue"
+        );
+    }
     if breaks {
         cluster.sim.world_mut().reset_connections(NodeIndex(host));
         cluster.sim.crash(host);
@@ -320,4 +337,5 @@ fn lose_host_of_queued_call(cluster: &mut WorkerCluster) {
         (None, 1),
         "the failure and the runs of a queued call whose host is lost (with its connection: {breaks})"
     );
+    assert_eq!(cluster.journal.runs(62), 0, "a call that expired in the queue has run");
 }

@@ -247,7 +247,7 @@ fn list_long_addresses(cluster: &mut WorkerCluster, Pair { host, asked, asker, .
     assert!((called / 2..called).contains(&listed), "a list has {listed} of {called} long addresses");
 }
 
-/// A leader that cannot commit does not say that an outbox is empty, because another node may lead the shard by now.
+/// A leader that cannot commit says nothing about an outbox, because another node may lead the shard by now.
 fn ask_isolated_leader(cluster: &mut WorkerCluster, Pair { host, through, .. }: &Pair) {
     let leader = cluster.node(*host);
     let question = call_of(&address("a"), "$released", encoded(&("worker/gone",)));
@@ -262,9 +262,10 @@ fn ask_isolated_leader(cluster: &mut WorkerCluster, Pair { host, through, .. }: 
     let _adding = cluster.spawn(*host, async move { other.add(0).await });
     cluster.sim.advance(SECOND / 20);
     let mut answer = cluster.spawn(*host, async move { leader.call_dynamic(question).await });
-    cluster.sim.advance(2 * SECOND);
+    // The leader steps down meanwhile, so the confirmation fails.
+    cluster.sim.advance(4 * SECOND);
     if let Ok(Some(Ok(answer))) = answer.try_recv() {
-        assert_eq!(index(answer), None, "a leader without a majority reports an outbox as empty");
+        panic!("a leader without a majority answers the question of a purge with {:?}", index(answer));
     }
 }
 

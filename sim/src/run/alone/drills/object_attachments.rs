@@ -189,11 +189,20 @@ fn failed_and_slow_handlers(bench: &mut ObjectCluster, shared: &Content) -> Cont
     let [one, two, three] = &spoilt;
     let mut attempts = [("a", one), ("c", two), ("z", three), ("z", one), ("c", shared)];
     bench.rng.shuffle(&mut attempts);
+    let begun = bench.sim.now();
     for (id, content) in attempts {
         let album = album(bench, id);
         let refused = bench.wait(async { album.spoil(content.id.to_string()).await });
         assert_eq!(refused, Err(CallError::Failed(AttachmentError::TooMany)));
     }
+    bench.sim.advance(KEPT - Duration::from_secs(2));
+    let objects = bench.anywhere();
+    let attached = [one, two, three].map(|it| bench.entry(&objects, it.id).map(|entry| entry.attachments));
+    let are_young = bench.sim.now() < begun + KEPT * 5 / 6;
+    assert!(
+        !are_young || attached == [2, 1, 1].map(Some),
+        "a review removes young attachments: {attached:?}"
+    );
     await_expiry(bench, "the object of a failed handler", &[one, two, three], 5 * KEPT);
     let rest = ends.max(bench.sim.now()) - bench.sim.now();
     bench.sim.advance(rest + Duration::from_secs(1));

@@ -190,6 +190,9 @@ fn other_content(bench: &mut ObjectCluster) {
         FailureCode::BadArguments,
     );
     assert_eq!(error, LargeObjectError::OtherContent { found: content.id });
+    let (empty, found) = (objects.upload().expect("a permit is free"), bench.content(0).id);
+    let ended = bench.wait(empty.finish(Some(other.id)));
+    assert_eq!(ended, Err(LargeObjectError::OtherContent { found }), "an upload whose content is missing");
     bench.sim.advance(Duration::from_millis(100));
     for id in [content.id, other.id] {
         refused("a download of refused content", bench.wait(objects.open(id)), FailureCode::NotFound);

@@ -1,10 +1,13 @@
 //! Deleted actors disappear from all disks, and actors forget their quiet peers. Each message still runs once.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
+use gritmesh_core::worlds::{confirmed_at, try_purge};
 use gritmesh_core::{NodeOptions, disk_tables};
 use gritmesh_runtime::DiskSpace;
-use gritmesh_shard::{ForgettingLimits, keys, show};
+use gritmesh_shard::{ActorKey, ForgettingLimits, HeadRow, PurgeRecord, head, is_purgeable, keys, show};
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{call_of, encoded};
@@ -186,6 +189,8 @@ fn forget_behind_busy_peers(cluster: &mut WorkerCluster, portion: u64) {
 fn forget_on_full_disk(seed: u64) -> Result<(), String> {
     let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
     options.limits.shard.delivery.prune_after = SECOND / 5;
+    // The drill runs the purges itself.
+    options.limits.cut.purges = 0;
     let limits = &mut options.limits.shard.forgetting;
     (limits.peers, limits.steps, limits.quiet, limits.retry_rounds) = (PEERS, 0, 4 * SECOND, 1);
     let mut rng = choices(seed);
@@ -199,6 +204,7 @@ fn forget_on_full_disk(seed: u64) -> Result<(), String> {
     }
     // The messages leave the outbox, but the peers are not quiet yet.
     cluster.sim.advance(2 * SECOND);
+    keep_peers_while_paused(&mut cluster);
     for free_mib in [900_u64, 100_000] {
         let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: 1 << 30 };
         cluster.sim.world_mut().set_disk_space(NodeIndex(0), space);
@@ -213,5 +219,72 @@ fn forget_on_full_disk(seed: u64) -> Result<(), String> {
         counted + left <= 2 * peers,
         "{counted} entries of {peers} peers count as forgotten, {left} stay"
     );
+    purge_while_log_grows(&mut cluster);
+    purge_lost_tombstone(&mut cluster);
     finish(&cluster.sim)
+}
+
+/// The fences of a cluster with one node and one shard.
+fn purge_record(sim: &Sim) -> Option<PurgeRecord> {
+    let disk = sim.world().disk_contents(NodeIndex(0));
+    PurgeRecord::read(&*disk, address("hub").token()).expect("a disk is readable")
+}
+
+/// A paused actor makes no step, so no fences are written for its quiet peers.
+fn keep_peers_while_paused(cluster: &mut WorkerCluster) {
+    cluster.set_paused("hub", true);
+    cluster.sim.advance(12 * SECOND);
+    assert!(purge_record(&cluster.sim).is_none(), "fences are written for the peers of a paused actor");
+    cluster.set_paused("hub", false);
+}
+
+/// Deletes a worker on the only node, and waits until only its tombstone is left.
+fn leave_tombstone(cluster: &mut WorkerCluster, id: &str) -> HeadRow {
+    let (node, actor) = (cluster.node(0), address(id));
+    cluster.succeed("a deletion", node.delete(&actor));
+    let tombstone = |sim: &Sim| {
+        let disk = sim.world().disk_contents(NodeIndex(0));
+        let head = head(&*disk, &actor).expect("a disk is readable")?;
+        is_purgeable(&*disk, &ActorKey::of(&actor), &head).expect("a disk is readable").then_some(head)
+    };
+    cluster.until("a deleted actor has only its tombstone", |sim| tombstone(sim).is_some());
+    tombstone(&cluster.sim).expect("no time has passed")
+}
+
+/// Senders of one shard answer at different positions of its log. The fence stops all that was sent before the last one.
+fn purge_while_log_grows(cluster: &mut WorkerCluster) {
+    let (node, actor, senders) =
+        (cluster.node(0), address("leaver"), ids("sender", 2 + cluster.rng.below(2)));
+    senders.iter().for_each(|sender| cluster.forward(sender, "leaver"));
+    cluster.expect_total("each message runs once", "leaver", senders.len() as u64);
+    leave_tombstone(cluster, "leaver");
+    let (sender, mut index) = (address(&senders[1]), 0);
+    cluster.eventually("a tombstone is purged", |cluster| {
+        let mut purging = pin!(try_purge(&node, &actor));
+        if purging.as_mut().now_or_never().is_some() {
+            return Err("the purge asks no sender");
+        }
+        // The first sender answers. The others are asked only when the purge is polled again.
+        cluster.sim.advance(SECOND / 10);
+        cluster.add("bystander");
+        index =
+            cluster.wait("a question", confirmed_at(&node, &sender, &actor)).ok_or("a message is held")?;
+        cluster.wait("a purge", purging).then_some(()).ok_or("the purge is refused")
+    });
+    cluster.until("a purge fences all that its senders have sent before their answers", |sim| {
+        purge_record(sim).is_some_and(|record| record.refuses(sender.token(), index - 1))
+    });
+}
+
+/// A purge that cannot read its tombstone fails, and reports the damage for a repair.
+fn purge_lost_tombstone(cluster: &mut WorkerCluster) {
+    cluster.add("lost");
+    let (node, actor, tombstone) = (cluster.node(0), address("lost"), leave_tombstone(cluster, "lost"));
+    let key = keys::object(actor.token(), &tombstone.id);
+    cluster.sim.world_mut().lose_record(NodeIndex(0), disk_tables::OBJECT, &key);
+    // No time passes, so the scrubber cannot find the damage first.
+    let before = metric(&cluster.sim, 0, "gritmesh_damaged_records_total");
+    assert_eq!(try_purge(&node, &actor).now_or_never(), Some(false), "the purge of a lost tombstone");
+    let after = metric(&cluster.sim, 0, "gritmesh_damaged_records_total");
+    assert!(after > before, "a purge does not report its lost tombstone");
 }

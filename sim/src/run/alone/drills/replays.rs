@@ -160,7 +160,8 @@ fn retry_by_age(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String
 /// Letters keep long arguments themselves, because their senders' histories may be cut at any time. Such letters fill
 /// more than one page of rows, and the list of stuck work still has them all.
 fn keep_long_forms(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
-    const LETTERS: usize = 10;
+    // A page has eight such letters. A slow scan notices its time limit after the second page.
+    const LETTERS: usize = 17;
     let (from, to, form) = (office("wordy"), office("archive"), "x".repeat(60_000));
     for _ in 0..LETTERS {
         offices.forward(&from, &to, "file", &form)?;

@@ -5,8 +5,11 @@ use std::time::Duration;
 use futures::future::join;
 use gritmesh_actor::KeptHistory;
 use gritmesh_core::admin::ActorQuery;
+use gritmesh_core::worlds::check_pages_of_round;
 use gritmesh_core::{HistoryStatus, NodeOptions};
 use gritmesh_runtime::ActorAddress;
+use gritmesh_shard::DiskObjects;
+use gritmesh_store::ObjectId;
 
 use super::bounds::{choices, finish};
 use super::worker::Worker;
@@ -92,6 +95,9 @@ fn cut_by_rounds(cluster: &mut WorkerCluster) {
     if cluster.sim.now() - begun < AGE - SECOND {
         assert!(steps(&cluster.sim, &aging).all(|steps| steps == 4), "steps are cut before their age");
     }
+    for number in cluster.running() {
+        check_pages_of_round(&cluster.node(number), 1 + cluster.rng.below(4) as usize);
+    }
     expected.push((aging, 1..=1));
     cluster.eventually("all histories are cut to their limits", |cluster| {
         let wrong =
@@ -144,6 +150,20 @@ fn verify_parts(cluster: &mut WorkerCluster, actor: &ActorAddress) {
         let proof = cluster.succeed("a verification", node.ask_about::<HistoryStatus>(actor, query, None));
         let kept = proof.number - proof.cut.as_ref().map_or(0, |cut| cut.steps);
         assert_eq!((proof.steps, proof.whole), (limit.min(kept), limit >= kept), "{limit} steps: {proof:?}");
+        if proof.whole {
+            check_link(&cluster.sim, actor, &proof);
+        }
+    }
+}
+
+/// The oldest step of a whole history names the step that is shown as the last cut one.
+fn check_link(sim: &Sim, actor: &ActorAddress, proof: &HistoryStatus) {
+    let oldest: ObjectId = proof.oldest.parse().expect("a node shows valid ids");
+    for node in 0..sim.len() {
+        let disk = sim.world().disk_contents(NodeIndex(node));
+        let Ok(pack) = DiskObjects::new(&*disk, actor.token()).pack(&oldest) else { continue };
+        let named = pack.step().expect("a pack has a step").previous().map(|id| id.to_string());
+        assert_eq!(proof.cut.as_ref().map(|cut| &cut.previous), named.as_ref(), "the last cut step");
     }
 }
 

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use gritmesh_core::worlds::scrub_with_errors;
+use gritmesh_core::worlds::{check_snapshot_traffic, check_successors, scrub_piece, scrub_with_errors};
 use gritmesh_core::{NodeOptions, ShardState, disk_tables};
 use gritmesh_runtime::{KeyValue, Rng};
-use gritmesh_store::Object;
+use gritmesh_store::{LEAF_BYTES, Object};
 
 use super::bounds::{choices, finish};
 use super::repair_cluster::{
-    are_whole, bring_back, claims, damage, draw_pieces, eventually, metric, roles, row, rows, running,
-    seconds, store, take_down, usage,
+    TENANT, are_whole, bring_back, claims, damage, draw_pieces, eventually, metric, roles, row, rows,
+    running, seconds, store, take_down, usage,
 };
 use crate::cluster::Sim;
 use crate::options::DiskFaults;
@@ -41,6 +41,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     (limits.round_every, limits.look_every, limits.repair_time) =
         (ROUND, Duration::from_millis(500), seconds(1));
     (limits.page_pause, limits.pieces) = (Duration::from_millis(5), 1 + rng.below(4) as usize);
+    let remembered = [2, 100][rng.below(2) as usize];
+    limits.found = remembered;
     let read = &mut options.limits.shard.read;
     (read.rows_at_first, read.portion_bytes) = (2, [1, 600, 1 << 18][rng.below(3) as usize]);
     options.limits.objects.round_again = seconds(1);
@@ -64,7 +66,13 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     packs.retain(|(key, value)| key.len() == 40 && value.len() > 32);
     packs.retain(|(key, _)| (0..3).all(|node| row(&sim, node, disk_tables::OBJECT, key).is_some()));
     let mut drill = Drill { sim, rng, pieces, packs };
-    drill.find_all_in_one_round(victim);
+    for node in 0..3 {
+        let node = running(&drill.sim, node);
+        check_snapshot_traffic(&node, &mut drill.rng);
+        check_successors(&node);
+    }
+    drill.fail_to_read_piece(victim);
+    drill.find_all_in_one_round(victim, remembered);
     drill.repair();
     if drill.rng.chance(0.6) {
         drill.report_unrepaired();
@@ -95,8 +103,23 @@ impl Drill {
         self.sim.world_mut().flip_bit(NodeIndex(node), disk_tables::OBJECT, &self.packs[at].0, 100);
     }
 
-    /// One round finds every damaged pack, also among damaged neighbours and between passing errors of the disk.
-    fn find_all_in_one_round(&mut self, node: u16) {
+    /// A piece that the disk fails to read does not count as intact, and costs the pause of a full piece.
+    fn fail_to_read_piece(&mut self, node: u16) {
+        let piece = &self.pieces[self.rng.below(self.pieces.len() as u64) as usize];
+        let (scrubbed, usual) = (running(&self.sim, node), self.sim.world().disk_faults(NodeIndex(node)));
+        let failing = DiskFaults { read_error: 1.0, ..usual };
+        for (faults, expected) in [(failing, (LEAF_BYTES, true)), (usual, (piece.bytes().len(), false))] {
+            self.sim.world_mut().set_disk_faults(NodeIndex(node), faults);
+            let checked = scrub_piece(&scrubbed, piece.id(), TENANT);
+            assert_eq!(checked, expected, "the bytes that a piece counts for, and whether it is damaged");
+        }
+    }
+
+    /// One round reports every damaged pack, also among damaged neighbours, between passing errors of the disk, and
+    /// beyond the number that it remembers.
+    fn find_all_in_one_round(&mut self, node: u16, remembered: usize) {
+        let reports = |sim: &Sim| metric(sim, node, "gritmesh_damaged_records_total");
+        let before = reports(&self.sim);
         let damaged: Vec<usize> = (0..self.packs.len()).filter(|_| self.rng.chance(0.7)).collect();
         damaged.iter().for_each(|at| self.flip_pack(node, *at));
         let (scrubbed, usual) = (running(&self.sim, node), self.sim.world().disk_faults(NodeIndex(node)));
@@ -104,7 +127,9 @@ impl Drill {
             let faults = if fails { DiskFaults { read_error: 1.0, ..usual } } else { usual };
             self.sim.world_mut().set_disk_faults(NodeIndex(node), faults);
         });
-        assert_eq!(found, damaged.len(), "the damaged packs that one round finds");
+        assert_eq!(found, damaged.len().min(remembered), "the damaged packs that one round remembers");
+        let reported = (reports(&self.sim) - before) as usize;
+        assert!(reported >= damaged.len(), "a round reports {reported} of the damaged packs {damaged:?}");
         // No time has passed, so no pack is repaired yet.
         damaged.iter().for_each(|at| self.flip_pack(node, *at));
         self.sim.advance(seconds(1));

@@ -148,8 +148,11 @@ fn block_work(offices: &mut LetterCluster, behind: u64) -> Result<Vec<StuckStatu
     let actor = entry(offices, StuckKind::Paused, "office/away", None);
     (0..=behind).try_for_each(|_| offices.forward(&office("b"), &away, "stamp", "form"))?;
     let sent = entry(offices, StuckKind::Message, "office/away", Some("stamp"));
-    let paused = offices.sim.block_on(node.pause_type("office", Some("renew"), "an audit"));
-    same("the pause of a method", &paused.ok(), &Some(Ok(())))?;
+    // The pauses of a type share their time, so some pages end within a millisecond.
+    for method in ["renew", "sign"] {
+        let paused = offices.sim.block_on(node.pause_type("office", Some(method), "an audit"));
+        same("the pause of a method", &paused.ok(), &Some(Ok(())))?;
+    }
     let method = entry(offices, StuckKind::Paused, "office", Some("renew"));
     offices.call(&office("late"), "renew_later", encoded(&(false,)))?;
     let reminder = entry(offices, StuckKind::Reminder, "office/late", Some("renew"));
@@ -165,7 +168,8 @@ fn block_work(offices: &mut LetterCluster, behind: u64) -> Result<Vec<StuckStatu
     Ok(vec![
         actor,
         StuckStatus { sender: text("office/b"), sequence: Some(1), behind, ..sent },
-        method,
+        method.clone(),
+        StuckStatus { method: text("sign"), ..method },
         StuckStatus { reminder: text("renewal"), ..reminder },
         StuckStatus { sender: text("outside"), ..outside },
         StuckStatus {

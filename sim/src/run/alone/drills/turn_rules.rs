@@ -10,8 +10,8 @@ use gritmesh_runtime::FailureCode;
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{call_of, encoded};
-use super::worker::{Excess, Worker};
-use super::worker_cluster::{SECOND, WorkerCluster, address};
+use super::worker::{DEACTIVATIONS, Excess, WATCHED, Worker};
+use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
@@ -154,11 +154,17 @@ fn query_while_handler_waits(cluster: &mut WorkerCluster) {
     cluster.expect_total("the messages of queries arrive without faults", "listener", 2);
 }
 
-/// A leader that is cut off answers no query with its outdated state, although its handler still waits.
+/// A leader that is cut off answers no query with its outdated state, although its handler still waits. Nor does it
+/// call `deactivate` on such a state.
 fn query_former_leader(cluster: &mut WorkerCluster) {
     let leader = cluster.host(&address("outdated"));
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let [old, new] = [leader, others[0]].map(|node| cluster.node(node).actor::<Worker>("outdated"));
+    let neighbour = ids(WATCHED, 100).into_iter().find(|id| cluster.host(&address(id)) == leader);
+    let watched = cluster.node(leader).actor::<Worker>(&neighbour.expect("a leader hosts many actors"));
+    // The handler outlasts the leadership, so the actor cannot leave memory as an idle one.
+    let awake = cluster.sim.now() + 5 * SECOND;
+    let _answer = cluster.spawn(leader, async move { watched.nap(5_000).await });
     old.nap(50_000).send().expect("the mailbox has room");
     cluster.sim.advance(SECOND / 2);
     assert_eq!(cluster.succeed("a query", async { old.total().deadline(SECOND).await }), 0);
@@ -169,6 +175,8 @@ fn query_former_leader(cluster: &mut WorkerCluster) {
     let stale = cluster.wait("a query", async { old.total().deadline(SECOND).await });
     assert!(stale.is_err(), "a leader that is cut off answers {stale:?}");
     assert_eq!(cluster.succeed("a query", async { new.total().await }), 1);
+    cluster.sim.advance(awake.saturating_since(cluster.sim.now()) + SECOND / 5);
+    assert_eq!(cluster.journal.runs(DEACTIVATIONS), 0, "the runs of `deactivate` on a former leader");
 }
 
 /// A node leaves while its handler waits for another actor, which queries the first one.

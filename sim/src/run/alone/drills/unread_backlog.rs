@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gritmesh_core::{DynamicCall, NodeOptions};
+use gritmesh_core::{DynamicCall, NodeOptions, StuckKind, StuckQuery};
 
 use super::bounds::finish;
 use super::letter_cluster::{LetterCluster, call_of, encoded, office, same};
@@ -19,6 +19,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     options.limits.engine.turn = 9;
     options.limits.engine.turn_every = Duration::from_millis(500);
     let mut offices = LetterCluster::start(seed, 1, options);
+    offices.send(call_of(&office("closed"), "file", encoded(&("refused",))), "refused")?;
+    offices.await_letters(&office("closed"), 1)?;
     let sender = office("sender");
     let receivers: Vec<_> = (0..RECEIVERS).map(|number| office(&format!("branch{number}"))).collect();
     // A closed office refuses the form, so the message stays in the outbox.
@@ -36,6 +38,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     offices.restart(0)?;
     offices.sim.advance(DELAY);
     offices.send(call_of(&desk, "file", encoded(&("second",))), "second")?;
+    list_letter(&mut offices)?;
     for to in &receivers {
         offices.forward(&sender, to, "stamp", "new")?;
         offices.open(to)?;
@@ -54,4 +57,18 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     })?;
     same("the order of messages from outside", &forms.join(" "), &"first second".to_owned())?;
     finish(&offices.sim)
+}
+
+/// A leader lists the letter from outside, or says that its list is partial.
+fn list_letter(offices: &mut LetterCluster) -> Result<(), String> {
+    let node = offices.node(0);
+    for kind in [None, Some(StuckKind::Letter)] {
+        let query = StuckQuery { kind, ..StuckQuery::default() };
+        let page = offices.sim.block_on(node.stuck_of(node.info().node_id, &query, 100, DELAY));
+        let page = page.ok().and_then(Result::ok).expect("a node answers itself");
+        if !page.is_partial && page.stuck.iter().all(|it| it.kind != StuckKind::Letter) {
+            return Err(format!("a new leader's list of {kind:?} lacks a letter, but seems complete"));
+        }
+    }
+    Ok(())
 }

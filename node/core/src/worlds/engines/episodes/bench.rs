@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use gritmesh_runtime::{ActorAddress, Instant, KeyValue, NodeId, Rng, ShardId, Table, Token, UnixTime};
+use gritmesh_runtime::{ActorAddress, Disk, Instant, KeyValue, NodeId, Rng, ShardId, Table, Token, UnixTime};
 use gritmesh_shard::{FORMAT_LEVEL, next_chunk, stored_level};
 use gritmesh_sharding::{Descriptor, MemberRole, ReplicaId, ShardTable};
 use gritmesh_testkit::{Audit, MemoryDisk, pick};
@@ -259,6 +259,8 @@ impl Bench {
         match effect {
             Effect::Send(Outbound::Consensus { to, body }) => {
                 self.sites[node].frames += 1;
+                let claims_full = LogMessages::read(&body).any(<[u8]>::is_empty);
+                assert!(!claims_full || !self.disk(node).has_room(), "node {node} reports a full disk");
                 let messages = LogMessages::read(&body).map(<[u8]>::to_vec).collect();
                 self.send(node, to, Queue::Log, Event::Consensus { from: node_id(node), messages });
             }

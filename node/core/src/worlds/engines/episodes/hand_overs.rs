@@ -7,7 +7,7 @@ use super::super::conditions::node_id;
 use super::bench::{Bench, ms};
 use super::ending::finish;
 use super::site::Queue;
-use super::steps::{Actor, call, delivered, fill, new_address};
+use super::steps::{Actor, Outcome, call, delivered, fill, new_address, try_step};
 use crate::engine::{Effect, Event, Outbound};
 use crate::shard::ShardEvent;
 
@@ -46,7 +46,7 @@ fn call_from_handlers(bench: &mut Bench) -> (bool, bool) {
 }
 
 /// During a transfer, exactly those calls are delivered for which a handler of the shard waits. Their actors leave
-/// memory too before the shard moves. The other calls follow the shard.
+/// memory too, and their last steps are committed, before the shard moves. The other calls follow the shard.
 pub(super) fn with_running_handlers(bench: &mut Bench) {
     let (to, mut parked) = (begin(bench), 0);
     // Handlers may take longer than the timeout of a transfer.
@@ -68,12 +68,16 @@ pub(super) fn with_running_handlers(bench: &mut Bench) {
         let is_evicting = bench.sites[0].waiting(Queue::Eviction) == 1 && !bench.serves(to);
         assert!(is_evicting, "a shard moves although a call has loaded an actor during its eviction");
     }
+    bench.hold(0, Queue::Batch);
+    let last_steps: Vec<_> = (0..bench.rng.below(5)).map(|_| try_step(bench, 0)).collect();
     bench.release(0, Queue::Eviction);
+    bench.release(0, Queue::Batch);
     let id = node_id(to);
     let is_sent = |it: &&Effect| matches!(it, Effect::Send(Outbound::Call { to, .. }) if *to == id);
     let has_moved =
         |bench: &Bench| bench.serves(to) && bench.sites[0].effects.iter().filter(is_sent).count() == parked;
     bench.wait("the waiting calls follow the shard", 1_000, has_moved);
+    assert!(last_steps.iter().all(Outcome::is_ok), "a transfer does not wait for the last steps");
     finish(bench, &[to, 0, 3 - to]);
 }
 

@@ -87,6 +87,7 @@ pub(super) fn disturbed(bench: &mut Bench) {
 }
 
 /// A new leader still has the entries that a follower lacks. They end its transfer, whose rows no longer fit.
+/// They wait for a write of the transfer that is in flight, because it could overwrite their rows.
 pub(super) fn overtaken(bench: &mut Bench) {
     let long_log = bench.limits.replica;
     (bench.limits.replica.kept_entries, bench.limits.replica.cut_entries) = (2, 1);
@@ -99,7 +100,12 @@ pub(super) fn overtaken(bench: &mut Bench) {
     bench.advance(ms(1_500));
     bench.crash(follower);
     fill(bench, 0, 12);
+    let is_writing = bench.rng.chance(0.6);
+    bench.sites[follower].held.extend(is_writing.then_some(Queue::Load));
     fetch(bench, follower, chunks);
+    bench.interrupt_when("objects are being written", |bench| {
+        !is_writing || bench.sites[follower].waiting(Queue::Load) > 0
+    });
     bench.hold(follower, Queue::Transfer);
     bench.run();
     let applied = |bench: &Bench| bench.replica(follower).map(|replica| replica.status.applied);
@@ -107,6 +113,12 @@ pub(super) fn overtaken(bench: &mut Bench) {
     let before = applied(bench);
     assert!(is_fetching(bench), "the episode needs a transfer that runs");
     bench.set_target(&[other, 0, follower]);
+    if is_writing {
+        bench.wait("a new leader serves", 10_000, |bench| bench.serves(other));
+        bench.advance(ms(1_000));
+        assert_eq!(applied(bench), before, "a follower applies entries while a snapshot is being written");
+        bench.release(follower, Queue::Load);
+    }
     bench.wait("a follower applies the log of a new leader", 10_000, |bench| applied(bench) > before);
     assert!(!is_fetching(bench), "a transfer continues although its follower has applied further entries");
     bench.release(follower, Queue::Transfer);
