@@ -187,7 +187,8 @@ fn check_call(rng: &mut Rng) -> Checked {
     let links: Vec<ActorAddress> = (0..pick(rng, &[0, 0, 1, 3])).map(|_| address(rng)).collect();
     let chain = if links.is_empty() { Chain::sent_by(caller) } else { links.iter().cloned().collect() };
     let header = header.with_chain(chain).with_origin(draw_origin(rng));
-    let is_delivery = header.origin.is_delivery();
+    // A delivery has no waiting callers, whatever was drawn.
+    let (is_delivery, links) = (header.origin.is_delivery(), header.chain.to_vec());
     let refused = Duration::from_millis(if is_delivery { number(rng) } else { 0 });
     let first = if refused.is_zero() { sender::prefix(&header) } else { refused_for::prefix(refused) };
     let call = Call {
