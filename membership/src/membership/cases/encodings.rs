@@ -129,7 +129,7 @@ fn a_rejected_report_does_not_affect_the_rest_of_its_packet(seed: &Seed) {
     assert_eq!(bench.machine.counters().malformed, 0);
 }
 
-/// Between packets, foca encodes news for its backlog. They are for all members, whoever has got the last packet.
+/// Between packets, foca encodes news for its backlog. They are for all members, and not only for the last receiver.
 fn a_record_is_withheld_only_within_a_packet_to_its_member(seed: &Seed) {
     let member = some_member(&mut seed.rng(), 2);
     let mut node = swim::Swim::new(info(1), &Options::default(), seed.child("node").rng());

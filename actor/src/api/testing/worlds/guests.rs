@@ -156,11 +156,8 @@ fn edit(rng: &mut Rng, guest: &mut ScriptedGuest, before: Model, (plain, stored)
     script.end = end;
     let method = if is_query { "look" } else { ["edit", "change"][rng.below(2) as usize] };
     guest.run(method, script, failure.map_or_else(|| Ok(vec![ANSWER]), Err));
-    assert_eq!(
-        guest.actor.sent().len(),
-        if failure.is_none() { sends } else { 0 },
-        "the messages of case {kind}"
-    );
+    let sent = if failure.is_none() { sends } else { 0 };
+    assert_eq!(guest.actor.sent().len(), sent, "the messages of case {kind}");
     match kind {
         0..8 => before,
         8 => Model::default(),

@@ -20,7 +20,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     push_without_pin(cluster)
 }
 
-/// A round of pruning activates no actor before the first deployment. Calls that wait for a build in vain leave nothing.
+/// A round of pruning activates no actor before the first deployment. Calls that wait for a missing build leave nothing.
 fn stay_idle(cluster: &mut BuildCluster) {
     cluster.sim.advance(Duration::from_secs(2));
     ask(&mut cluster.sim, 0, |node| async move {
