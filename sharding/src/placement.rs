@@ -219,6 +219,7 @@ impl Placement {
     }
 
     /// Whether this node starts copies of shards only at intervals, because it [is busy](Event::Busy).
+    #[cfg(any(test, feature = "worlds"))]
     pub const fn paces_copies(&self) -> bool {
         self.moves.paces_copies()
     }
@@ -316,6 +317,7 @@ impl Placement {
     }
 
     /// The additional voters that [`Event::Needed`] has reported for a shard.
+    #[cfg(any(test, feature = "worlds"))]
     pub fn needed_voters(&self, shard: ShardId) -> impl Iterator<Item = NodeId> + '_ {
         self.targets.needed(shard)
     }

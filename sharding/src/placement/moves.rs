@@ -228,6 +228,7 @@ impl Moves {
         self.next_copy = is_busy.then(|| self.next_copy.unwrap_or(now));
     }
 
+    #[cfg(any(test, feature = "worlds"))]
     pub(super) const fn paces_copies(&self) -> bool {
         self.next_copy.is_some()
     }
