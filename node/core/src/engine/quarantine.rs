@@ -27,7 +27,7 @@ use gritmesh_runtime::{Epoch, Instant, NodeId, ShardId};
 use gritmesh_sharding::{MessageHeader, QuarantineAction, QuarantinedReplica, ReplicaId, Tombstone};
 
 use super::context::Context;
-use super::effect::{Effect, Effects, Metric, Outbound, Report};
+use super::effect::{Effect, Metric, Outbound, Report};
 use crate::wire::LogMessages;
 
 /// The inactive replicas of an engine.
@@ -138,7 +138,7 @@ impl Quarantine {
         let known = routes.map_or(Epoch(u64::MAX), |routes| routes.version(shard).epoch);
         match quarantined.handle_message(from, (header, message), known) {
             QuarantineAction::Ignore => {}
-            QuarantineAction::Answer(answer) => send(from, answer, context.out),
+            QuarantineAction::Answer(answer) => send(from, answer, context),
             QuarantineAction::Replace(tombstone) if context.shared.tokens(shard).is_some() => {
                 tracing::info!(%shard, "the records of a damaged replica are removed: its shard has replaced it");
                 self.replicas.remove(&shard);
@@ -157,10 +157,11 @@ impl Quarantine {
     /// Tells the other members of each shard that its replica here is lost. The node does not wait until they
     /// send a message, because a hibernating leader sends none.
     pub(super) fn notify_members(&mut self, context: &mut Context<'_>) {
-        for damaged in self.replicas.values_mut().filter(|damaged| damaged.notify_at <= context.now) {
+        let now = context.now;
+        for damaged in self.replicas.values_mut().filter(|damaged| damaged.notify_at <= now) {
             damaged.notify_at = context.now + context.shared.options.limits.engine.damage_told_every;
             for (to, message) in damaged.replica.iter().flat_map(QuarantinedReplica::reports) {
-                send(to, message, context.out);
+                send(to, message, context);
             }
         }
     }
@@ -171,9 +172,12 @@ impl Quarantine {
     }
 }
 
-/// Sends one Raft message.
-pub(super) fn send(to: NodeId, message: Vec<u8>, out: &mut Effects) {
-    out.extend(
-        LogMessages::frames(vec![message], false).map(|body| Effect::Send(Outbound::Consensus { to, body })),
+/// Sends one Raft message. Like every frame, it tells whether this node's disk is full: the receiver applies that to all
+/// shards.
+pub(super) fn send(to: NodeId, message: Vec<u8>, context: &mut Context<'_>) {
+    let is_full = !context.shared.options.disk.has_room();
+    context.out.extend(
+        LogMessages::frames(vec![message], is_full)
+            .map(|body| Effect::Send(Outbound::Consensus { to, body })),
     );
 }

@@ -148,7 +148,7 @@ impl Engine {
         };
         if !header.may_join(destroyed) {
             if let Some(answer) = destroyed.and_then(|destroyed| destroyed.answer(message)) {
-                send(from, answer, out);
+                send(from, answer, &mut Context { now, shared, out });
             }
             return false;
         }

@@ -98,6 +98,7 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("successor without type", successors::without_type),
     ("restarted clock", successors::after_restart),
     ("damage before change", damage::before_change),
+    ("damage on full disk", damage::on_full_disk),
     ("burst of messages", leaders::send_burst),
 ];
 

@@ -260,7 +260,11 @@ impl Bench {
             Effect::Send(Outbound::Consensus { to, body }) => {
                 self.sites[node].frames += 1;
                 let claims_full = LogMessages::read(&body).any(<[u8]>::is_empty);
-                assert!(!claims_full || !self.disk(node).has_room(), "node {node} reports a full disk");
+                assert_eq!(
+                    claims_full,
+                    !self.disk(node).has_room(),
+                    "whether node {node} reports a full disk"
+                );
                 let messages = LogMessages::read(&body).map(<[u8]>::to_vec).collect();
                 self.send(node, to, Queue::Log, Event::Consensus { from: node_id(node), messages });
             }

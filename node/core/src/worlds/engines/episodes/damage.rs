@@ -204,6 +204,21 @@ pub(super) fn before_change(bench: &mut Bench) {
     finish_replaced(bench, node, before);
 }
 
+/// The report of a damaged replica says that its disk is full. The bench checks that mark in every frame.
+pub(super) fn on_full_disk(bench: &mut Bench) {
+    bench.found(3);
+    fill(bench, 0, 1);
+    bench.advance(ms(300));
+    let node = pick(&mut bench.rng, &[1, 2]);
+    let (before, frames) = (bench.replica_id(node), bench.sites[node].frames);
+    bench.disk(node).set_full(true);
+    bench.tell_shard(node, ShardEvent::RecordsDamaged("a fault".to_owned()));
+    bench
+        .wait("a damaged replica with a full disk reports", 5_000, |bench| bench.sites[node].frames > frames);
+    bench.disk(node).set_full(false);
+    finish_replaced(bench, node, before);
+}
+
 /// A node whose tombstone is damaged still gets a new replica.
 pub(super) fn of_tombstone(bench: &mut Bench) {
     bench.found(3);
