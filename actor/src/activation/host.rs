@@ -14,10 +14,11 @@ use crate::activation::directory::Directory;
 use crate::activation::handler_watch::HandlerWatch;
 use crate::activation::host::objects::ObjectAccess;
 use crate::activation::host::persistence::{OnCommit, Persistence};
-use crate::activation::host::step::Outgoing;
+use crate::activation::host::step::{Draft, Outgoing};
 use crate::call::chain::Chain;
 use crate::call::envelope::Envelope;
 use crate::call::header::Header;
+use crate::call::invocation_source::InvocationSource;
 use crate::call::limits::ActorLimits;
 use crate::call::reply_to::ReplyTo;
 
@@ -34,21 +35,37 @@ pub struct DeadLetter<'a> {
     pub failure: &'a Failure,
 }
 
-impl DeadLetter<'_> {
-    /// Returns a callback for the commit that stores this letter. It reports the letter to `host`, unless the shard has
-    /// refused the commit, for example because the disks are full. The message is then tried again, and is no dead letter
-    /// yet. A commit in doubt counts, because the retry of a stored message is a duplicate, and reports nothing.
-    pub fn report_after_commit(self, host: &Arc<impl Host + ?Sized>) -> OnCommit {
+impl<'a> DeadLetter<'a> {
+    /// The letter that a step of the actor at `address` stores, if any. A step stores none for a message from outside:
+    /// the shard does that afterwards, in a commit of its own.
+    pub fn of_step(address: &'a ActorAddress, step: &'a Draft) -> Option<Self> {
+        let failure = step.dead_letter.as_ref()?;
+        let arguments = match &step.origin {
+            InvocationSource::Outside { .. } => return None,
+            InvocationSource::Message { arguments, .. } => arguments.as_deref(),
+            _ => None,
+        };
+        let arguments = arguments.filter(|_| failure.code.is_not_executed());
+        Some(Self { address, method: &step.method, arguments, failure })
+    }
+
+    /// Returns a callback for the commit that stores this letter. It reports the letter to `host`, and then calls `next`.
+    ///
+    /// It reports nothing if the shard has refused the commit, for example because the disks are full. The message is
+    /// then tried again, and is no dead letter yet. A commit in doubt counts, because the retry of a stored message is a
+    /// duplicate, and reports nothing.
+    pub fn report_after_commit(self, host: &Arc<impl Host + ?Sized>, next: OnCommit) -> OnCommit {
         // The host is weak, because it holds the callback.
         let host = Arc::downgrade(host);
         let (address, method, failure) = (self.address.clone(), self.method.to_owned(), self.failure.clone());
         let arguments = self.arguments.map(<[u8]>::to_vec);
         Box::new(move |committed| {
-            let is_refused = committed.is_err_and(|refusal| refusal.code.is_not_executed());
+            let is_refused = committed.as_ref().is_err_and(|refusal| refusal.code != FailureCode::Unknown);
             if let Some(host) = host.upgrade().filter(|_| !is_refused) {
                 let (address, method, arguments) = (&address, &*method, arguments.as_deref());
                 host.dead_letter(DeadLetter { address, method, arguments, failure: &failure });
             }
+            next(committed);
         })
     }
 }

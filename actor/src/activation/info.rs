@@ -6,7 +6,6 @@ use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
 
 use crate::activation::erased::AnyActivation;
 use crate::activation::handler_watch::HandlerWatch;
-use crate::activation::host::persistence::OnCommit;
 use crate::activation::host::{DeadLetter, Host};
 use crate::activation::panics::catch_panic;
 use crate::call::envelope::Envelope;
@@ -74,22 +73,6 @@ impl ActivationInfo {
     pub(crate) fn dead_letter(&self, method: &str, arguments: Option<&[u8]>, failure: &Failure) {
         let address = &self.address;
         self.host.dead_letter(DeadLetter { address, method, arguments, failure });
-    }
-
-    /// Reports the dead letter of a step when its commit ends, and then runs `reply`.
-    pub(crate) fn with_stored_letter(
-        &self,
-        reply: OnCommit,
-        method: &str,
-        arguments: Option<&[u8]>,
-        failure: &Failure,
-    ) -> OnCommit {
-        let report =
-            DeadLetter { address: &self.address, method, arguments, failure }.report_after_commit(&self.host);
-        Box::new(move |committed| {
-            report(committed.clone());
-            reply(committed);
-        })
     }
 
     /// Reports to the node that a handler refused a message that will be retried.

@@ -6,9 +6,10 @@ use gritmesh_runtime::sync::Mutex;
 use gritmesh_runtime::{Failure, FailureCode, Instant};
 
 use crate::activation::commit_deadlines::{CommitDeadlines, DeadlineKey, Expire};
+use crate::activation::host::DeadLetter;
 use crate::activation::host::persistence::{DedupResult, OnCommit};
 use crate::activation::host::step::Draft;
-use crate::activation::info::TurnOwner;
+use crate::activation::info::{ActivationInfo, TurnOwner};
 use crate::activation::pending_commits::{PendingCommit, PendingCommits};
 use crate::call::invocation_source::InvocationSource;
 use crate::call::replay::{answer_not_kept, mark_replay};
@@ -25,8 +26,13 @@ pub(crate) fn submit(
     deadline: Option<Instant>,
 ) {
     let (on_commit, pending) = PendingReply::new(activation, state.commits(), reply, step.is_some());
+    let ActivationInfo { address, host, .. } = activation.details();
+    // The report waits for the store even after the deadline, because only the store knows whether it keeps the letter.
+    let on_commit = match step.as_ref().and_then(|step| DeadLetter::of_step(address, step)) {
+        Some(letter) => letter.report_after_commit(host, on_commit),
+        None => on_commit,
+    };
     state.commit(step, on_commit);
-    let host = &activation.details().host;
     if let Some(deadline) = deadline
         && pending.expire_at(deadline, host.directory().deadlines())
     {

@@ -101,9 +101,6 @@ impl Responder {
         if self.one_way {
             reply = self.with_dead_letter(reply, refused);
         }
-        if let Some(refusal) = &step.dead_letter {
-            reply = self.info().with_stored_letter(reply, self.method.name, None, refusal);
-        }
         let silent = matches!(step.origin, InvocationSource::Call) && step.is_empty();
         if plain_query {
             let sends = std::mem::take(&mut step.sends);

@@ -122,17 +122,8 @@ fn process(activation: &Arc<dyn TurnOwner>, message: Envelope<UnhandledMessage>,
         None => match reason_of_letter(activation.details(), state, &header, payload.arguments(), reason) {
             Err(failure) => payload.answer(Err(failure)),
             Ok(dead_letter) => {
-                let arguments = payload.arguments().to_vec();
-                let mut reply: OnCommit =
+                let reply: OnCommit =
                     Box::new(move |committed| payload.answer(committed.map(|()| Vec::new())));
-                if let Some(failure) = &dead_letter {
-                    reply = activation.details().with_stored_letter(
-                        reply,
-                        &header.method,
-                        Some(&arguments),
-                        failure,
-                    );
-                }
                 let step = Draft { dead_letter, ..Draft::new(header.method, header.origin) };
                 submit(activation, state, reply, Some(step), deadline);
             }

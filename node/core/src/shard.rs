@@ -3,7 +3,8 @@
 //! **Problem.** The leadership, the log, the tables, the actors in memory and the waiting callers of a shard
 //! depend on each other. If any code could change all of them, no code could guarantee an invariant.
 //!
-//! **Design.** A [`Shard`] connects parts that own their state and do not depend on each other.
+//! **Design.** A [`Shard`] connects parts that own their state and do not depend on each other. Only `advance`,
+//! `event`, `expiry` and `rebalance` use a whole shard.
 //!
 //! | part | state |
 //! |---|---|
@@ -15,8 +16,6 @@
 //! | `outputs` | messages and reminders that the shard must still send |
 //! | `snapshots` | snapshots that followers fetch |
 //! | `time`, `expiry`, `letter_expiry` | the age of the answers for idempotency keys, and of dead letters |
-//!
-//! Only `advance`, `event`, `expiry` and `rebalance` use a whole shard.
 //!
 //! **Deliberately absent.** State that shards share. The engine owns it and passes it as a [`Context`].
 
@@ -185,13 +184,14 @@ impl Shard {
         context.shared.agenda.advance(self.id);
     }
 
-    /// Commits a change for which no caller waits. If it is refused, the code that made it tries again later.
-    pub(crate) fn commit_in_background(&mut self, commit: Commit, context: &mut Context<'_>) {
-        // The change needs hardly any space, so it may use the reserve that a full disk keeps.
-        if self.refusal(context).is_none() && !context.shared.writer.is_full() {
+    /// Commits a small change for which no caller waits, even on a full disk. If it returns false, try again later.
+    pub(crate) fn commit_in_background(&mut self, commit: Commit, context: &mut Context<'_>) -> bool {
+        let is_taken = self.refusal(context).is_none() && !context.shared.writer.is_full();
+        if is_taken {
             self.commits.queue(commit, None);
             context.shared.agenda.advance(self.id);
         }
+        is_taken
     }
 
     /// Calls `on_commit` when a linearizable read would be possible, like a ReadIndex request in Raft.

@@ -216,6 +216,27 @@ pub(super) fn total(sim: &Sim, metric: &str) -> u64 {
 }
 
 #[test]
+fn a_message_that_repeats_the_key_of_a_failed_call_is_reported_once() {
+    let mut sim = Sim::new(5).register::<Payment>().start();
+    let node = Arc::clone(sim.node(0).unwrap());
+    let charge = || DynamicCall {
+        address: ActorAddress::new("payment", "blocked").unwrap(),
+        method: "charge".to_owned(),
+        arguments: codec::encode(&(true,)).unwrap(),
+        timeout: None,
+        key: Some("order 1".to_owned()),
+        principal: None,
+    };
+    let letters =
+        "gritmesh_dead_letters_total{code=\"actor_error\",actor_type=\"payment\",method=\"charge\"}";
+    sim.block_on(node.send_durably(charge(), Duration::from_secs(5))).unwrap().unwrap();
+    sim.block_on(node.call_dynamic(charge())).unwrap().unwrap_err();
+    assert_eq!(total(&sim, letters), 0, "the caller has learned of the failure");
+    sim.advance(Duration::from_secs(20));
+    assert_eq!(total(&sim, letters), 1);
+}
+
+#[test]
 fn a_message_is_retried_up_to_its_age_and_a_terminal_error_ends_it_at_once() {
     let reports = Arc::new(Mutex::new(Vec::<FailedMessage>::new()));
     let mut types = Registry::new().with::<Payment>();

@@ -60,7 +60,7 @@ pub(super) fn fire(
             if result.is_err() {
                 other_builds::find_for_reminder(&node, shard, &reminder);
             }
-            let event = outside::fired(&node, reminder, streak, result);
+            let event = outside::fired(&node, shard, reminder, streak, result);
             node.machines.tell_shard(shard, event);
         }
     });
@@ -80,7 +80,7 @@ fn wait_for_durable_build(
     let failure = Failure::new(FailureCode::UnknownMethod, detail);
     node.dead_letters.note_waiting(header, &failure);
     other_builds::find_durable(node, shard, actor_type);
-    node.machines.tell_shard(shard, outside::fired(node, reminder, streak, Err(failure)));
+    node.machines.tell_shard(shard, outside::fired(node, shard, reminder, streak, Err(failure)));
 }
 
 /// Sends a message of a committed step to a volatile actor, at most once.

@@ -84,23 +84,20 @@ pub(super) fn skip_unloaded(
     if let Some(full) = history.why_no_letter(origin) {
         return Some((message, full));
     }
-    let (method, arguments) = (&message.header.method, message.payload.encode().ok());
-    let letter = DeadLetter { address, method, arguments: arguments.as_deref(), failure: &failure };
-    let report = letter.report_after_commit(node);
-    let Envelope { header: Header { method, mut origin, .. }, payload } = message;
+    let Envelope { header: Header { address, method, mut origin, .. }, payload } = message;
     if let InvocationSource::Message { arguments: kept @ None, .. } = &mut origin {
         // Normally the activation copies the arguments into `origin`. If no node hosts the actor's type, there is no
         // activation, so they are copied here.
-        *kept = arguments.map(Arc::from);
+        *kept = payload.encode().ok().map(Arc::from);
     }
     let step = Draft { dead_letter: Some(failure), ..Draft::new(method, origin) };
+    let letter =
+        DeadLetter::of_step(&address, &step).expect("the step has a failure, and an actor's message");
+    let reply: OnCommit = Box::new(move |committed| payload.answer(committed.map(|()| Vec::new())));
+    let on_commit = letter.report_after_commit(node, reply);
     // If the actor is loaded at the same moment, the shard refuses either the actor's first step or this one.
     // The refused step is tried again.
-    let on_commit = move |committed: Result<(), Failure>| {
-        report(committed.clone());
-        payload.answer(committed.map(|()| Vec::new()));
-    };
-    history.commit(Some(step), Box::new(on_commit));
+    history.commit(Some(step), on_commit);
     None
 }
 

@@ -132,6 +132,7 @@ pub(super) fn unix_ns(clock: &dyn Clock) -> u64 {
 /// once it is too old and keeps failing (see `is_given_up_after`).
 pub(super) fn fired(
     node: &Arc<Node>,
+    shard: ShardId,
     reminder: Arc<PendingReminder>,
     streak: Option<FailureStreak>,
     mut result: Result<Vec<u8>, Failure>,
@@ -151,11 +152,15 @@ pub(super) fn fired(
     if !reminder.is_from_outside() || !is_over {
         return ShardEvent::Fired { reminder, result: Err(failure) };
     }
-    // The actor reports a dead letter only if it stores the failure as an answer. Otherwise, this node reports it.
-    let on_commit = (!is_recorded).then(|| {
-        let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
-        DeadLetter { address, method, arguments, failure: &failure }.report_after_commit(node)
-    });
+    let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
+    let report = DeadLetter { address, method, arguments, failure: &failure };
+    let (weak, message) = (Arc::downgrade(node), Arc::clone(&reminder));
+    let retry = move |committed: Result<(), Failure>| {
+        if let Some(node) = weak.upgrade().filter(|_| committed.is_err()) {
+            node.machines.tell_shard(shard, ShardEvent::LetterRefused(message));
+        }
+    };
+    let on_commit = report.report_after_commit(node, Box::new(retry));
     let letter = reminder.to_dead_letter(&failure, now);
     ShardEvent::GivenUp { message: reminder, letter, on_commit }
 }

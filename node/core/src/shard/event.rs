@@ -49,8 +49,11 @@ pub(crate) enum ShardEvent {
     /// The delivery of a reminder has ended.
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
     /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
-    /// `on_commit` is dropped if the letter does not reach the queue of the log.
-    GivenUp { message: Arc<PendingReminder>, letter: Command, on_commit: Option<OnCommit> },
+    /// `on_commit` is dropped if the letter does not reach the queue of the log. Otherwise, the attempt lasts
+    /// until the commit ends, because a further attempt would commit and report a second letter.
+    GivenUp { message: Arc<PendingReminder>, letter: Command, on_commit: OnCommit },
+    /// The commit of a letter from [`Self::GivenUp`] has failed, so its message still waits.
+    LetterRefused(Arc<PendingReminder>),
     /// A reminder did not fire, because it is not due yet.
     ReminderNotDue(Arc<PendingReminder>),
     /// Begin to plan a cut: the deletion of an actor's oldest steps. `wall_ms` is the time of the wall clock. `on_full`
@@ -119,24 +122,10 @@ impl ShardEvent {
                 let removal = if waits { reminder.removal_of_outside_message() } else { None };
                 handle_fired(shard, &reminder, result, removal, context);
             }
-            Self::GivenUp { message, mut letter, on_commit } => {
-                // The message may have been delivered twice. If it already became a dead letter, the second
-                // attempt changes nothing.
-                let Some(outputs) = shard.outputs().filter(|outputs| outputs.is_waiting(&message)) else {
-                    return Ok(());
-                };
-                match outputs.has_room_for_letter(&message.actor) {
-                    true => {
-                        let disk = &*context.shared.options.disk;
-                        shard.time.date_letter(context.now, shard.id, &mut letter, disk);
-                        shard.commit_in_background(Commit::of(letter, on_commit), context);
-                        handle_fired(shard, &message, Ok(()), None, context);
-                    }
-                    // There is no room for another dead letter, so the message stays stored as a reminder and is
-                    // retried. This failure ends its streak, so an overdue message gets another hour.
-                    false => handle_fired(shard, &message, Err(letters_full(&message.actor)), None, context),
-                }
+            Self::GivenUp { message, letter, on_commit } => {
+                give_up(shard, &message, letter, on_commit, context)
             }
+            Self::LetterRefused(message) => handle_fired(shard, &message, Ok(()), None, context),
             Self::ReminderNotDue(reminder) => {
                 if let Some(outputs) = shard.outputs_mut() {
                     outputs.handle_not_due(&reminder, context);
@@ -218,6 +207,28 @@ pub(crate) fn log_persisted(shards: &mut Shards, numbers: Vec<(ShardId, u64)>, c
 /// Refuses the changes that are not proposed yet, because the disk has refused a batch.
 pub(crate) fn refuse_queued(shards: &mut Shards, out: &mut Effects) {
     shards.values_mut().for_each(|shard| shard.commits.refuse_queued(out));
+}
+
+/// Replaces a message from outside with its dead letter.
+fn give_up(
+    shard: &mut Shard,
+    message: &PendingReminder,
+    mut letter: Command,
+    on_commit: OnCommit,
+    context: &mut Context<'_>,
+) {
+    // The message may have been delivered twice. If it already became a dead letter, the second attempt changes nothing.
+    let Some(outputs) = shard.outputs().filter(|outputs| outputs.is_waiting(message)) else { return };
+    if !outputs.has_room_for_letter(&message.actor) {
+        // The message stays stored as a reminder and is retried. This failure ends its streak, so an overdue message
+        // gets another hour.
+        return handle_fired(shard, message, Err(letters_full(&message.actor)), None, context);
+    }
+    let disk = &*context.shared.options.disk;
+    shard.time.date_letter(context.now, shard.id, &mut letter, disk);
+    if !shard.commit_in_background(Commit::of(letter, Some(on_commit)), context) {
+        handle_fired(shard, message, Ok(()), None, context);
+    }
 }
 
 /// Handles the outcome of a reminder. `end` is the command that removes or replaces a message from outside.

@@ -75,7 +75,8 @@ impl Case {
             is_slow: rng.chance(0.1),
             ending: pick(rng, &[Ending::Reply, Ending::Refuse, rare]),
         };
-        let failures = [FailureCode::NotDelivered, FailureCode::Paused, FailureCode::TooLarge];
+        let failures =
+            [FailureCode::NotDelivered, FailureCode::Paused, FailureCode::TooLarge, FailureCode::Unknown];
         let plan = Plan {
             known: rng.chance(0.2).then_some(known),
             is_paused: rng.chance(0.05),
@@ -107,7 +108,7 @@ impl Case {
             _ => {
                 let step = Effect::Step { has_state: false, sends: 0, cost: 0 };
                 let answer = self.after_commit(Ok(Vec::new()), false);
-                let report = self.may_commit().then_some(Effect::ReportedLetter(reason));
+                let report = self.reports_letter().then_some(Effect::ReportedLetter(reason));
                 [step, Effect::StoredLetter(reason), answer].into_iter().chain(report).collect()
             }
         };
@@ -155,7 +156,7 @@ impl Case {
             _ if header.origin.is_delivery() => self.after_commit(Ok(Vec::new()), false),
             _ => self.after_commit(result.clone(), false),
         }];
-        let stored = letter.filter(|_| self.may_commit());
+        let stored = letter.filter(|_| self.reports_letter());
         let reported = if header.one_way { plan.commit_failure.or(refusal) } else { stored };
         effects.extend(reported.map(Effect::ReportedLetter));
         let has_state = refusal.is_none() && script.number > 0 && header.method != "look";
@@ -181,9 +182,10 @@ impl Case {
         if is_unknown { Effect::Answer(Err(FailureCode::Unknown), false, 0) } else { effect }
     }
 
-    /// Whether the step is committed, or its outcome is in doubt.
-    fn may_commit(&self) -> bool {
-        !self.plan.commit_failure.is_some_and(FailureCode::is_not_executed)
+    /// Whether the step itself stores its letter, and is committed or in doubt.
+    fn reports_letter(&self) -> bool {
+        let is_outside = matches!(self.header.origin, InvocationSource::Outside { .. });
+        !is_outside && self.plan.commit_failure.is_none_or(|code| code == FailureCode::Unknown)
     }
 
     fn after_commit(&self, result: Result<Vec<u8>, FailureCode>, is_marked: bool) -> Effect {

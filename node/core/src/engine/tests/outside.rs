@@ -36,7 +36,7 @@ fn send(world: &mut World, arrived_us: u64) {
 fn give_up(world: &mut World) {
     let [message] = <[PendingReminder; 1]>::try_from(waiting(world)).expect("one message waits");
     let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), 1_000);
-    let given_up = ShardEvent::GivenUp { message: message.into(), letter, on_commit: None };
+    let given_up = ShardEvent::GivenUp { message: message.into(), letter, on_commit: Box::new(drop) };
     world.feed(0, [Event::Shard(ZERO, given_up)]);
 }
 
@@ -65,6 +65,23 @@ fn a_dead_letter_is_not_fired_again_even_by_the_next_leader() {
     world.feed(0, [Event::WallClock(UnixTime(20_000))]);
     world.advance_ms(10_000);
     assert_eq!((fired(&mut world), world.sites[0].engine.letters_from_outside()), (0, 1));
+}
+
+#[test]
+fn a_message_is_not_fired_again_while_its_letter_is_being_committed() {
+    let mut world = World::alone(1);
+    world.feed(0, [Event::WallClock(UnixTime(1_000))]);
+    send(&mut world, 1);
+    assert_eq!(fired(&mut world), 1);
+    world.writes = false;
+    give_up(&mut world);
+    world.advance_ms(1_000);
+    assert_eq!((fired(&mut world), waiting(&world).len()), (0, 1));
+
+    let message = waiting(&world).remove(0).into();
+    world.feed(0, [Event::Shard(ZERO, ShardEvent::LetterRefused(message))]);
+    world.advance_ms(1_000);
+    assert_eq!(fired(&mut world), 1, "a refusal ends the attempt");
 }
 
 #[test]

@@ -67,7 +67,7 @@ pub(super) fn of_letters(bench: &mut Bench) {
         bench.wait("a message from outside is attempted", 5_000, |bench| firing(bench, 0).is_some());
         let message = firing(bench, 0).expect("the message is attempted");
         let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), unix_ms(bench.now));
-        bench.tell_shard(0, ShardEvent::GivenUp { message, letter, on_commit: None });
+        bench.tell_shard(0, ShardEvent::GivenUp { message, letter, on_commit: Box::new(drop) });
         bench.sites[0].effects.clear();
     }
     for (pause, expected) in [(early, 5), (60, if kept.is_some() { 0 } else { 5 })] {

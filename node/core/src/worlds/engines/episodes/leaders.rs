@@ -70,8 +70,11 @@ pub(super) fn run_outside_message(bench: &mut Bench) {
     }
     let (message, has_run) = (next_attempt(bench, leader), bench.rng.chance(0.5));
     let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), unix_ms(bench.now));
-    let given_up =
-        || ShardEvent::GivenUp { message: Arc::clone(&message), letter: letter.clone(), on_commit: None };
+    let given_up = || ShardEvent::GivenUp {
+        message: Arc::clone(&message),
+        letter: letter.clone(),
+        on_commit: Box::new(drop),
+    };
     let ran = || ShardEvent::Fired { reminder: Arc::clone(&message), result: Ok(()) };
     // The end of a message may use the reserve of a full disk.
     let is_full = bench.rng.chance(0.5);
