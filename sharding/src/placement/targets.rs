@@ -80,6 +80,7 @@ impl Targets {
     }
 
     /// The additional voters that a shard needs.
+    #[cfg(any(test, feature = "worlds"))]
     pub(super) fn needed(&self, shard: ShardId) -> impl Iterator<Item = NodeId> + '_ {
         self.needs.of(shard)
     }
