@@ -29,7 +29,7 @@ pub struct DeadLetter<'a> {
     pub address: &'a ActorAddress,
     /// The method that the message calls.
     pub method: &'a str,
-    /// The arguments, unless the handler has consumed them.
+    /// The arguments, unless a handler has consumed their only copy.
     pub arguments: Option<&'a [u8]>,
     /// Why the message failed.
     pub failure: &'a Failure,
@@ -45,7 +45,6 @@ impl<'a> DeadLetter<'a> {
             InvocationSource::Message { arguments, .. } => arguments.as_deref(),
             _ => None,
         };
-        let arguments = arguments.filter(|_| failure.code.is_not_executed());
         Some(Self { address, method: &step.method, arguments, failure })
     }
 

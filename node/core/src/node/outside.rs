@@ -152,8 +152,7 @@ pub(super) fn fired(
     if !reminder.is_from_outside() || !is_over {
         return ShardEvent::Fired { reminder, result: Err(failure) };
     }
-    let arguments = failure.code.is_not_executed().then_some(&*reminder.row.arguments);
-    let report = DeadLetter { address, method, arguments, failure: &failure };
+    let report = DeadLetter { address, method, arguments: Some(&reminder.row.arguments), failure: &failure };
     let (weak, message) = (Arc::downgrade(node), Arc::clone(&reminder));
     let retry = move |committed: Result<(), Failure>| {
         if let Some(node) = weak.upgrade().filter(|_| committed.is_err()) {

@@ -50,7 +50,7 @@ pub(crate) enum ShardEvent {
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
     /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
     /// `on_commit` is dropped if the letter does not reach the queue of the log. Otherwise, the attempt lasts
-    /// until the commit ends, because a further attempt would commit and report a second letter.
+    /// until the commit ends or the attempt times out, because a further attempt would report a second letter.
     GivenUp { message: Arc<PendingReminder>, letter: Command, on_commit: OnCommit },
     /// The commit of a letter from [`Self::GivenUp`] has failed, so its message still waits.
     LetterRefused(Arc<PendingReminder>),
