@@ -1,17 +1,22 @@
 //! What an operator learns about an actor through any node agrees with what the actor has done.
 
+use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::try_join_all;
+use gritmesh_actor::{
+    ActorOptions, GuestAccess, GuestCall, GuestProgram, GuestProgress, GuestReply, Registry, TypeDescription,
+    codec,
+};
 use gritmesh_core::admin::{ActorCommand, ActorQuery};
 use gritmesh_core::{
     DynamicCall, Expression, HistoryStatus, MessageStatus, NodeOptions, PausedStatus, ReminderQuery,
     StateStatus, StepStatus, StoredQuery,
 };
-use gritmesh_runtime::{ActorAddress, FailureCode};
+use gritmesh_runtime::{ActorAddress, BoxFuture, FailureCode};
 use gritmesh_store::ObjectId;
 use serde::de::DeserializeOwned;
 
@@ -19,6 +24,7 @@ use super::bounds::{choices, finish};
 use super::letter_cluster::{call_of, encoded};
 use super::worker::Worker;
 use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
+use crate::cluster::Sim;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -32,7 +38,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     send_from_outside(&mut cluster);
     list_crowd(&mut cluster);
     search_slowly(&mut cluster);
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    search_collections(seed)
 }
 
 fn try_ask<T: DeserializeOwned>(
@@ -276,4 +283,43 @@ fn search_slowly(cluster: &mut WorkerCluster) {
     let rest = StoredQuery { after: first.scanned_to, ..query.clone() };
     let rest = cluster.wait("a search", node.find(&rest, &expression, 1_000));
     assert_eq!(first.evaluated + rest.evaluated, stored, "the actors that two pages have evaluated");
+}
+
+const LEDGER_SCHEMA: &str =
+    r#"{"durable": true, "state": {"lines": {"entries": ["u8", "u8"]}}, "methods": {"write": {}}}"#;
+
+/// A guest that writes an entry and returns no plain fields. A native type would not do: its stored state has
+/// an empty field for each collection.
+struct Ledger;
+
+impl GuestProgram for Ledger {
+    fn start(&self, _: GuestCall, mut access: GuestAccess) -> BoxFuture<GuestProgress> {
+        let reply = GuestReply { answer: Ok(encoded(&())), fields: None, no_retry: false, deletes: false };
+        let result = access.put("lines", vec![1], encoded(&1_u8)).map(|()| reply);
+        Box::pin(ready(GuestProgress::Ended(result, access)))
+    }
+}
+
+/// An actor that has stored only collections matches version 0, although it is listed without a version.
+fn search_collections(seed: u64) -> Result<(), String> {
+    let schema = serde_json::from_str(LEDGER_SCHEMA).expect("the schema is valid");
+    let (name, mut types) = ("ledger".to_owned(), Registry::new());
+    let description = TypeDescription { name, options: ActorOptions::DEFAULT, schema, on_error: [].into() };
+    let of_type = description.into_type(Arc::new(Ledger)).expect("the description is valid");
+    types.add(of_type).expect("the name is free");
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let sim = Sim::new(seed).nodes(1).node_options(options).types(types).start();
+    let mut cluster = WorkerCluster { sim, rng: choices(seed), journal: Arc::default() };
+    let (node, ledger) = (cluster.node(0), ActorAddress::new("ledger", "a").expect("the id is valid"));
+    let write = call_of(&ledger, "write", codec::encode_no_arguments());
+    cluster.succeed("a call of `write`", node.call_dynamic(write));
+    let query = StoredQuery { actor_type: Some("ledger".into()), ..StoredQuery::default() };
+    let expression = Expression::parse("version == 0").expect("the expression is valid");
+    // A search reads the tables, which get the step a moment after its answer.
+    cluster.eventually("a search for version 0 finds an actor with only collections", |cluster| {
+        let page = cluster.wait("a search", node.find(&query, &expression, 9));
+        let is_found = matches!(&page.actors[..], [it] if it.version.is_none() && it.skipped.is_none());
+        if is_found { Ok(()) } else { Err(page.actors) }
+    });
+    finish(&cluster.sim)
 }

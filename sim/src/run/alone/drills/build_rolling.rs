@@ -7,7 +7,7 @@ use gritmesh_core::{DynamicCall, NodeOptions};
 use gritmesh_runtime::{FailureCode, Rng};
 
 use super::bounds::{choices, finish};
-use super::build_actors::rolled;
+use super::build_actors::{carts, rolled};
 use super::build_cluster::{SOON, ask, call, call_of, insist, leader, start_again, stop, tolerate_stalls};
 use crate::cluster::Sim;
 use crate::world::NodeIndex;
@@ -48,6 +48,35 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     if !keeps_long {
         drill.check_refused(call_of("cart/a", "run"), FailureCode::NewerState);
     }
+    finish(&drill.sim)?;
+    send_among_three_builds(seed)
+}
+
+/// A message from outside is due on a leader without its actor's type, and is routed to a host that lacks its
+/// method. That host only refuses it, so the leader itself must find the third build. No call helps it.
+fn send_among_three_builds(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    tolerate_stalls(&mut options);
+    options.limits.builds.hand_over_every = Duration::from_millis(200);
+    let [old, new] = rolled();
+    let builds = [carts(1).expect("the build exists"), old, new];
+    let sim = Sim::new(seed).nodes(3).node_options(options).builds(builds).start();
+    let preferred = leader(&sim, 0).expect("a ready cluster has leaders");
+    let (refusing, updated) = ((preferred + 1) % 3, (preferred + 2) % 3);
+    let mut drill = Drill { sim, rng: choices(seed), preferred, updated };
+    drill.roll(refusing, 1);
+    drill.roll(updated, 2);
+    let (node, name) = (drill.sim.node(preferred).expect("all nodes run"), format!("n{refusing}"));
+    let message = (0..100)
+        .map(|number| call_of(&format!("order/{number}"), "collect"))
+        .find(|message| node.locate(&message.address).is_some_and(|place| place.name == name));
+    let Some(message) = message else { return finish(&drill.sim) };
+    let order = message.address.to_string();
+    ask(&mut drill.sim, preferred, |node| async move { node.send_durably(message, Duration::ZERO).await })
+        .expect("a message that some build can run is accepted");
+    let moves = drill.sim.run_until(SOON, |sim| leader(sim, updated) == Some(updated));
+    assert!(moves, "a message from outside does not find the only one of three builds with its method");
+    drill.wait_until_paid(&order);
     finish(&drill.sim)
 }
 
@@ -135,20 +164,20 @@ impl Drill {
                     node.send_durably(message, Duration::ZERO).await
                 });
                 sent.expect("a message that some build can run is accepted");
-                self.wait_until_paid();
+                self.wait_until_paid("order/b");
             }
             _ => {
                 let arguments = codec::encode(&("b",)).expect("the arguments can be encoded");
                 self.check_runs(DynamicCall { arguments, ..call_of("order/a", "collect_from") });
-                self.wait_until_paid();
+                self.wait_until_paid("order/b");
             }
         }
     }
 
-    fn wait_until_paid(&mut self) {
+    fn wait_until_paid(&mut self, order: &str) {
         let until = self.sim.now() + SOON;
         loop {
-            let answer = insist(&mut self.sim, self.updated, &call_of("order/b", "is_paid"));
+            let answer = insist(&mut self.sim, self.updated, &call_of(order, "is_paid"));
             if codec::decode::<bool>(&answer).expect("the answer is a flag") {
                 return;
             }

@@ -39,7 +39,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     keep_order_across_deletion(&mut cluster);
     finish(&cluster.sim)?;
     forget_on_full_disk(seed)?;
-    purge_crowd(seed)
+    purge_crowd(seed)?;
+    purge_with_remembered_pair(seed)
 }
 
 /// While deleted actors pile up, the rounds hurry. That holds for their cuts, and then for their purges.
@@ -287,4 +288,35 @@ fn purge_lost_tombstone(cluster: &mut WorkerCluster) {
     assert_eq!(try_purge(&node, &actor).now_or_never(), Some(false), "the purge of a lost tombstone");
     let after = metric(&cluster.sim, 0, "gritmesh_damaged_records_total");
     assert!(after > before, "a purge does not report its lost tombstone");
+}
+
+/// A deleted actor has no rows in the outbox, but delivery still remembers the second of its two receivers. A purge
+/// would make the sequence numbers of that pair jump, and the next message would wait for one that never existed.
+fn purge_with_remembered_pair(seed: u64) -> Result<(), String> {
+    let mut options =
+        NodeOptions { shards: 1, tables_pause: Duration::from_millis(5), ..NodeOptions::default() };
+    // The drill runs the purge itself.
+    (options.limits.cut.look_every, options.limits.cut.purges) = (SECOND / 5, 0);
+    // Delivery forgets a pair after two messages, and remembers one with a single message.
+    let delivery = &mut options.limits.shard.delivery;
+    (delivery.prune_at, delivery.prune_after) = (2, 3_600 * SECOND);
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    for receiver in ["first", "first", "second"] {
+        cluster.forward("sender", receiver);
+    }
+    cluster.expect_total("a message arrives", "second", 1);
+    let (node, sender) = (cluster.node(0), address("sender"));
+    let row = keys::outbox(&ActorKey::of(&sender), &ActorKey::of(&address("second")), 1);
+    cluster.until("a message reaches the disk", |sim| {
+        let disk = sim.world().disk_contents(NodeIndex(0));
+        disk.get(disk_tables::OUTBOX, &row).expect("a disk is readable").is_some()
+    });
+    // A pair outlasts its rows only in rare races, for example if a read of them still waits. So the drill removes the
+    // row itself. Its message has run, so nothing is lost.
+    cluster.sim.world_mut().lose_record(NodeIndex(0), disk_tables::OUTBOX, &row);
+    leave_tombstone(&mut cluster, "sender");
+    cluster.wait("a purge", try_purge(&node, &sender));
+    cluster.forward("sender", "second");
+    cluster.expect_total("the message of an actor that was created again arrives", "second", 2);
+    finish(&cluster.sim)
 }

@@ -1,17 +1,39 @@
 //! What a turn leaves behind if it exceeds a limit or deletes its actor, and what queries see while a handler waits.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::join_all;
-use gritmesh_actor::{CallError, codec};
+use gritmesh_actor::{CallError, Context, actor, codec, handlers};
 use gritmesh_core::admin::ActorQuery;
 use gritmesh_core::{DynamicCall, LetterStatus, NodeOptions};
-use gritmesh_runtime::FailureCode;
+use gritmesh_runtime::{ActorAddress, FailureCode};
+use serde::{Deserialize, Serialize};
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{call_of, encoded};
-use super::worker::{DEACTIVATIONS, Excess, WATCHED, Worker};
-use super::worker_cluster::{SECOND, WorkerCluster, address, ids};
+use super::repair_cluster::metric;
+use super::worker::{Excess, Journal, Worker};
+use super::worker_cluster::{SECOND, WorkerCluster, address};
+use crate::cluster::Sim;
+
+/// A durable actor that counts its deactivations in a resource. Unlike a worker, it stays in memory for minutes.
+#[actor(crate = gritmesh_actor)]
+#[derive(Default, Serialize, Deserialize)]
+struct Lodger {
+    nights: u64,
+}
+
+#[handlers(crate = gritmesh_actor)]
+impl Lodger {
+    async fn stay(&mut self) {
+        self.nights += 1;
+    }
+
+    async fn deactivate(&mut self, ctx: &mut Context<'_>) {
+        ctx.resource::<AtomicU64>().expect("the drill provides a count").fetch_add(1, Ordering::Relaxed);
+    }
+}
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut rng = choices(seed);
@@ -31,7 +53,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     } else {
         leave_during_own_query(&mut cluster);
     }
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    lose_leadership_with_idle_actor(seed)
 }
 
 /// A turn that exceeds a limit is undone, even if its handler ignores the error.
@@ -154,17 +177,11 @@ fn query_while_handler_waits(cluster: &mut WorkerCluster) {
     cluster.expect_total("the messages of queries arrive without faults", "listener", 2);
 }
 
-/// A leader that is cut off answers no query with its outdated state, although its handler still waits. Nor does it
-/// call `deactivate` on such a state.
+/// A leader that is cut off answers no query with its outdated state, although its handler still waits.
 fn query_former_leader(cluster: &mut WorkerCluster) {
     let leader = cluster.host(&address("outdated"));
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let [old, new] = [leader, others[0]].map(|node| cluster.node(node).actor::<Worker>("outdated"));
-    let neighbour = ids(WATCHED, 100).into_iter().find(|id| cluster.host(&address(id)) == leader);
-    let watched = cluster.node(leader).actor::<Worker>(&neighbour.expect("a leader hosts many actors"));
-    // The handler outlasts the leadership, so the actor cannot leave memory as an idle one.
-    let awake = cluster.sim.now() + 5 * SECOND;
-    let _answer = cluster.spawn(leader, async move { watched.nap(5_000).await });
     old.nap(50_000).send().expect("the mailbox has room");
     cluster.sim.advance(SECOND / 2);
     assert_eq!(cluster.succeed("a query", async { old.total().deadline(SECOND).await }), 0);
@@ -175,8 +192,6 @@ fn query_former_leader(cluster: &mut WorkerCluster) {
     let stale = cluster.wait("a query", async { old.total().deadline(SECOND).await });
     assert!(stale.is_err(), "a leader that is cut off answers {stale:?}");
     assert_eq!(cluster.succeed("a query", async { new.total().await }), 1);
-    cluster.sim.advance(awake.saturating_since(cluster.sim.now()) + SECOND / 5);
-    assert_eq!(cluster.journal.runs(DEACTIVATIONS), 0, "the runs of `deactivate` on a former leader");
 }
 
 /// A node leaves while its handler waits for another actor, which queries the first one.
@@ -208,4 +223,29 @@ fn accept_recorded_refusal(cluster: &mut WorkerCluster) {
     let letters: Vec<LetterStatus> =
         cluster.succeed("the letters", node.ask_about(&actor, ActorQuery::Letters, None));
     assert_eq!((letters.len(), cluster.journal.runs(77)), (0, 1), "letters and runs of an accepted refusal");
+}
+
+/// A node that loses a shard does not call `deactivate`, because another node may have made newer steps. The actor
+/// must be idle: a turn would end with a refused commit, which drops the state even if the eviction does not.
+fn lose_leadership_with_idle_actor(seed: u64) -> Result<(), String> {
+    let (count, journal) = (Arc::new(AtomicU64::new(0)), Arc::new(Journal::default()));
+    let builder = Sim::new(seed).nodes(3).node_options(NodeOptions { shards: 1, ..NodeOptions::default() });
+    let builder = builder.provide(Arc::clone(&count)).provide(Arc::clone(&journal));
+    let sim = builder.register::<Lodger>().register::<Worker>().start();
+    let mut cluster = WorkerCluster { sim, rng: choices(seed), journal };
+    // A hand-over does call `deactivate`, so the shard must have stopped moving.
+    cluster.sim.advance(5 * SECOND);
+    let leader = cluster.host(&ActorAddress::new("lodger", "idle").expect("the id is valid"));
+    let node = cluster.node(leader);
+    let (lodger, worker) = (node.actor::<Lodger>("idle"), node.actor::<Worker>("waking"));
+    cluster.succeed("a call of `stay`", async { lodger.stay().await });
+    let losses = |sim: &Sim| metric(sim, leader, "gritmesh_leaderships_lost_total");
+    let before = losses(&cluster.sim);
+    cluster.sim.partition(&[&[leader], &[(leader + 1) % 3, (leader + 2) % 3]]);
+    // This step keeps the leader from hibernating, so it notices that it is cut off.
+    let _adding = cluster.spawn(leader, async move { worker.add(0).await });
+    cluster.until("a leader that is cut off steps down", |sim| losses(sim) > before);
+    cluster.sim.advance(SECOND / 5);
+    assert_eq!(count.load(Ordering::Relaxed), 0, "the runs of `deactivate` on a former leader");
+    finish(&cluster.sim)
 }

@@ -12,10 +12,6 @@ use serde::{Deserialize, Serialize};
 /// What a call of `add_many` adds to the count.
 pub(super) const MANY: u64 = 1_000;
 
-/// Workers whose id begins with this text note each run of `deactivate` in the journal, under [`DEACTIVATIONS`].
-pub(super) const WATCHED: &str = "watched";
-pub(super) const DEACTIVATIONS: u64 = u64::MAX;
-
 /// For each attempt of a handler, the workers that it calls. The flag chooses `add_many` instead of `add`.
 pub(super) type Attempts = Vec<Vec<(String, bool)>>;
 
@@ -74,12 +70,6 @@ impl Worker {
         note(number, ctx);
         self.count += 1;
         self.count
-    }
-
-    async fn deactivate(&mut self, ctx: &mut Context<'_>) {
-        if ctx.address().id().starts_with(WATCHED) {
-            note(DEACTIVATIONS, ctx);
-        }
     }
 
     async fn add_many(&mut self) -> u64 {
