@@ -57,13 +57,13 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
 
     assert_eq!(bench.wait(async { archive.burn().await }), Ok(()));
     await_all(&mut bench, &ids, "lost its attachment", DETACHED_WITHIN, |bench, id| {
-        bench.entry(&objects, id).is_none_or(|entry| !entry.is_kept())
+        // The query fails if it follows a step that is too large, and then the next one decides.
+        let listed = bench.wait(objects.list(id.to_string(), None, 1));
+        listed.is_ok_and(|entries| entries.iter().all(|(_, entry)| !entry.is_kept()))
     });
     expire_together(&mut bench);
     await_all(&mut bench, &ids, "expired", 4 * KEPT, |bench, id| bench.holders(id).is_empty());
-    let catalog = catalog(&bench);
-    let used_bytes = bench.wait(async { catalog.used_bytes().await });
-    assert_eq!(used_bytes, Ok(0), "the size of the objects after all have expired");
+    assert_eq!(used_bytes(&mut bench), 0, "the size of the objects after all have expired");
     finish(&bench.sim)
 }
 
@@ -71,12 +71,22 @@ fn catalog(bench: &ObjectCluster) -> CatalogRef {
     bench.sim.node(0).expect("the node runs").tenant(&bench.tenant).actor::<Catalog>(CATALOG_ID)
 }
 
+/// The size of all objects. A query that follows a step that is too large is refused with it, and is repeated.
+fn used_bytes(bench: &mut ObjectCluster) -> u64 {
+    let (catalog, until) = (catalog(bench), bench.sim.now() + Duration::from_secs(1));
+    loop {
+        match bench.wait(async { catalog.used_bytes().await }) {
+            Err(error) if error.is_retryable() && bench.sim.now() < until => {
+                bench.sim.advance(Duration::from_millis(10));
+            }
+            answer => return answer.expect("the catalog answers"),
+        }
+    }
+}
+
 /// A round that finds all objects due removes them all, although it must split its request to the catalog.
 fn expire_together(bench: &mut ObjectCluster) {
-    let (catalog, all_due) = (catalog(bench), bench.sim.now() + KEPT);
-    let used_bytes = |bench: &mut ObjectCluster| {
-        bench.wait(async { catalog.used_bytes().await }).expect("the catalog answers")
-    };
+    let all_due = bench.sim.now() + KEPT;
     let before = used_bytes(bench);
     while used_bytes(bench) == before {
         assert!(bench.sim.now() < all_due + 3 * KEPT, "no object of a deleted actor expires");
