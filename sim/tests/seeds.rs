@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gritmesh_core::{Mark, Sabotage};
+use gritmesh_runtime::Instant;
 use gritmesh_sim::{
     ChosenLimit, Classes, Intervention, LimitChoice, NodeIndex, Plan, PlannedIntervention, RunOptions,
     Verdict, parse_seed, run, run_cluster,
@@ -24,6 +25,20 @@ fn are_clean(seeds: std::ops::Range<u64>) {
         let report = run(RunOptions::drawn(seed.to_string()));
         assert_eq!(report.verdict(), Verdict::Clean, "\n{}\n{report}", report.plan);
     }
+}
+
+/// The last phase of a run waits for its own calls, and those moments are the ones of its findings.
+#[test]
+fn states_are_captured_at_their_moments_without_changing_the_run() {
+    let options = || RunOptions { nodes: 3, duration: Duration::from_secs(2), ..RunOptions::of_seed("3") };
+    let plain = run_cluster(options());
+    let every = Duration::from_millis(50);
+    let count = plain.virtual_time.div_duration_f64(every) as u32;
+    let moments: Vec<_> = (0..count).map(|number| Instant::ZERO + every * number).collect();
+    let moments: Vec<_> = moments.into_iter().filter(|at| *at > plain.faults_begin).collect();
+    let observed = run_cluster(RunOptions { capture_at: moments.clone(), ..options() });
+    assert_eq!(observed.captured_states.iter().map(|state| state.at).collect::<Vec<_>>(), moments);
+    assert_eq!(observed.trace_hash, plain.trace_hash);
 }
 
 #[test]

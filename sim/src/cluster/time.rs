@@ -101,7 +101,7 @@ impl Sim {
             self.do_duties();
             let boots = self.members.iter().any(Member::changes).then(|| self.now() + BOOT_POLL);
             let next = self.next_duty().into_iter().chain(boots).fold(deadline, Instant::min);
-            match self.world.block_on(future.as_mut(), next - self.now()) {
+            match self.block_world(future.as_mut(), next) {
                 // If the world has no event before the next planned fault or check, time advances to that
                 // fault or check.
                 Err(_) if next < deadline => self.world.run_until(next),
