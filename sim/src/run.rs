@@ -243,22 +243,7 @@ fn run_script(
     let small = options.limits.small(&parse_seed(&options.seed));
     let limits = limits_with(&small).unwrap_or_else(|error| panic!("{error}"));
     let node_options = node_options(&options, &plan, limits);
-    let history = History {
-        answers_kept: node_options.answers_kept,
-        objects_kept: node_options.limits.objects.kept,
-        quota_bytes: node_options.tenant_objects_bytes,
-        clocks_jump: plan.classes.clock_jumps || plan.classes.great_clock_jumps,
-        bits_flip: plan.classes.damages_data(),
-        limits_are_small: !small.is_empty(),
-        has_large_objects: load::has_large_objects(&parse_seed(&options.seed)),
-        has_unreadable_messages: plan.classes.unreadable_messages,
-        sessions: plan.classes.deletions.then(Sessions::default),
-        carts: plan.classes.deployments.then(DeployedCarts::default),
-        guests: (plan.classes.deployments && plan.classes.guests).then(Vec::new),
-        inventories: plan.classes.inventories.then(Inventories::default),
-        errands: plan.classes.errands.then(Errands::default),
-        ..History::new(options.nodes)
-    };
+    let history = empty_history(&options, &plan, &node_options, !small.is_empty());
     let history = Arc::new(Mutex::new(history));
     let of_node = {
         let history = Arc::clone(&history);
@@ -302,6 +287,27 @@ fn run_script(
     let history = history.lock();
     inspect(&history);
     Report::new(&options, (plan, small), (&sim, &aiming.lock(), states), &history)
+}
+
+/// The history at the start of a run. It tells the checkers what the run contains.
+fn empty_history(options: &RunOptions, plan: &Plan, node: &NodeOptions, limits_are_small: bool) -> History {
+    History {
+        answers_kept: node.answers_kept,
+        objects_kept: node.limits.objects.kept,
+        quota_bytes: node.tenant_objects_bytes,
+        clocks_jump: plan.classes.clock_jumps || plan.classes.great_clock_jumps,
+        bits_flip: plan.classes.damages_data(),
+        messages_vanish: plan.classes.vanish,
+        limits_are_small,
+        has_large_objects: load::has_large_objects(&parse_seed(&options.seed)),
+        has_unreadable_messages: plan.classes.unreadable_messages,
+        sessions: plan.classes.deletions.then(Sessions::default),
+        carts: plan.classes.deployments.then(DeployedCarts::default),
+        guests: (plan.classes.deployments && plan.classes.guests).then(Vec::new),
+        inventories: plan.classes.inventories.then(Inventories::default),
+        errands: plan.classes.errands.then(Errands::default),
+        ..History::new(options.nodes)
+    }
 }
 
 /// Writes the rest of the trace. A failure becomes a finding, because a run returns only its report.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_core::Mark;
+use gritmesh_core::{Mark, NodeOptions};
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed};
 use parking_lot::Mutex;
 
@@ -266,6 +266,7 @@ impl<'a> Phases<'a> {
             self.check();
             self.check_views();
         }
+        self.await_vanished_answers();
         for through in 0..self.sim.len() {
             for actor in 0..load::PROBES {
                 self.must_answer(through, &format!("p{actor}"));
@@ -278,6 +279,18 @@ impl<'a> Phases<'a> {
         self.quiesce(self.sim.now() - begin);
         self.check();
         self.check_leaks();
+    }
+
+    /// A handler whose call or answer has vanished waits until its deadline. If its actor must leave memory, the whole
+    /// shard waits with it. A real connection loses no message without breaking, which ends the call at once.
+    fn await_vanished_answers(&mut self) {
+        if self.history.lock().messages_vanish {
+            let deadline = self.fault_free_since + NodeOptions::default().call_timeout;
+            self.sim.run_until(deadline.saturating_since(self.sim.now()), |sim| {
+                let mut actors = sim.running().flat_map(|(_, node)| node.actors(None, usize::MAX).0);
+                actors.all(|actor| actor.phase != "closing")
+            });
+        }
     }
 
     fn must_answer(&mut self, through: u16, actor: &str) {
