@@ -90,8 +90,8 @@ pub struct History {
     pub refusals: BTreeMap<u64, u32>,
     /// Whether bits flip on disks in this run. If so, one intact copy of each chain of steps is enough.
     pub bits_flip: bool,
-    /// Whether the network drops single messages in this run, without breaking their connection.
-    pub messages_vanish: bool,
+    /// The nodes' timeout for calls, if the network drops single messages in this run without breaking their connection.
+    pub dropped_calls_end_after: Option<Duration>,
     /// The retention of answers under idempotency keys.
     pub answers_kept: Duration,
     /// Whether the limits of the nodes are smaller than in production, so that calls reach them.
@@ -285,7 +285,7 @@ impl History {
             seen_before: BTreeSet::new(),
             refusals: BTreeMap::new(),
             bits_flip: false,
-            messages_vanish: false,
+            dropped_calls_end_after: None,
             answers_kept: Duration::ZERO,
             limits_are_small: false,
             clocks_jump: false,

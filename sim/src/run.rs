@@ -51,6 +51,7 @@ mod report;
 mod sessions;
 mod short_stalls;
 mod storms;
+mod stuck_handlers;
 mod timings;
 mod unreachable_packs;
 mod unreadable;
@@ -297,7 +298,7 @@ fn empty_history(options: &RunOptions, plan: &Plan, node: &NodeOptions, limits_a
         quota_bytes: node.tenant_objects_bytes,
         clocks_jump: plan.classes.clock_jumps || plan.classes.great_clock_jumps,
         bits_flip: plan.classes.damages_data(),
-        messages_vanish: plan.classes.vanish,
+        dropped_calls_end_after: plan.classes.vanish.then_some(node.call_timeout),
         limits_are_small,
         has_large_objects: load::has_large_objects(&parse_seed(&options.seed)),
         has_unreadable_messages: plan.classes.unreadable_messages,

@@ -42,7 +42,7 @@ impl Sim {
 
     /// Lets time pass until a condition holds, checked every few milliseconds, or until `limit` has passed.
     /// Returns whether the condition holds.
-    pub fn run_until(&mut self, limit: Duration, condition: impl Fn(&Self) -> bool) -> bool {
+    pub fn run_until(&mut self, limit: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
         const CHECK_EVERY: Duration = Duration::from_millis(10);
         let until = self.now() + limit;
         while !condition(self) {

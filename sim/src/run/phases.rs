@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use gritmesh_core::{Mark, NodeOptions};
+use gritmesh_core::Mark;
 use gritmesh_runtime::{Instant, NodeId, Rng, Seed};
 use parking_lot::Mutex;
 
@@ -15,6 +15,7 @@ use super::extras::Extras;
 use super::load::{self, NewCall};
 use super::partitions::{self, Voters};
 use super::storms::Storms;
+use super::stuck_handlers::StuckHandlers;
 use crate::cluster::Sim;
 use crate::cluster::describe::describe;
 use crate::faults::{Intervention, Plan};
@@ -70,6 +71,7 @@ pub(super) struct Phases<'a> {
     voters: Voters,
     storms: Storms,
     clocks: Clocks,
+    stuck_handlers: StuckHandlers,
     /// The nodes whose disks have flipped bits.
     flipped: BTreeSet<NodeIndex>,
     /// The instant since which no fault is active.
@@ -101,6 +103,7 @@ impl<'a> Phases<'a> {
             voters,
             storms,
             clocks,
+            stuck_handlers: StuckHandlers::default(),
             flipped: BTreeSet::new(),
             fault_free_since,
             hot_until: fault_free_since,
@@ -214,6 +217,10 @@ impl<'a> Phases<'a> {
         partitions::end(&mut self.history.lock(), self.sim);
         self.sim.world_mut().end_faults();
         self.fault_free_since = now;
+        let dropped_calls_end_after = self.history.lock().dropped_calls_end_after;
+        if let Some(call_timeout) = dropped_calls_end_after {
+            self.stuck_handlers = StuckHandlers::new(self.sim, call_timeout);
+        }
         for node in 0..self.sim.len() {
             if !self.sim.world().is_running(NodeIndex(node)) || self.flipped.contains(&NodeIndex(node)) {
                 self.sim.restart(node);
@@ -266,7 +273,7 @@ impl<'a> Phases<'a> {
             self.check();
             self.check_views();
         }
-        self.await_vanished_answers();
+        self.stuck_handlers.await_evictions(self.sim);
         for through in 0..self.sim.len() {
             for actor in 0..load::PROBES {
                 self.must_answer(through, &format!("p{actor}"));
@@ -279,18 +286,6 @@ impl<'a> Phases<'a> {
         self.quiesce(self.sim.now() - begin);
         self.check();
         self.check_leaks();
-    }
-
-    /// A handler whose call or answer has vanished waits until its deadline. If its actor must leave memory, the whole
-    /// shard waits with it. A real connection loses no message without breaking, which ends the call at once.
-    fn await_vanished_answers(&mut self) {
-        if self.history.lock().messages_vanish {
-            let deadline = self.fault_free_since + NodeOptions::default().call_timeout;
-            self.sim.run_until(deadline.saturating_since(self.sim.now()), |sim| {
-                let mut actors = sim.running().flat_map(|(_, node)| node.actors(None, usize::MAX).0);
-                actors.all(|actor| actor.phase != "closing")
-            });
-        }
     }
 
     fn must_answer(&mut self, through: u16, actor: &str) {
