@@ -48,9 +48,10 @@ pub trait Actor: Sized + Send + 'static {
     fn activate(ctx: &mut Context<'_>) -> impl Future<Output = Result<Self, ActivationError>> + Send;
 
     /// Called before the state leaves memory. Not called after a crash or a panic. Also not called if a
-    /// durable actor is deleted, if its step is refused, or if another node leads its shard now. Never called in
-    /// a WebAssembly module, because a node may drop a module between any two calls. Changes that this function
-    /// makes to a durable state are not stored.
+    /// durable actor is deleted, if its step is refused, or if its node has lost the leadership of its shard. A node
+    /// that has not noticed this loss yet may still call it, with an outdated state. Never called in a WebAssembly
+    /// module, because a node may drop a module between any two calls. Changes that this function makes to a durable
+    /// state are not stored.
     ///
     /// If the actor must leave its node, this function does not wait for pending commits. So the state may contain
     /// steps that are refused later. Do not pass it on as if it were committed.

@@ -23,7 +23,7 @@ pub(crate) enum Deferred {
     Run(Run),
     /// Answer a request about pieces of large objects that this node has sent to itself.
     AskSelf { number: u64, question: Question },
-    /// Remove actors from memory if these routes assign them to another node.
+    /// Remove volatile actors from memory if these routes assign them to another node.
     Reconcile(Arc<Routes>),
 }
 

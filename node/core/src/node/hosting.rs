@@ -195,11 +195,14 @@ impl Hosting {
         }
     }
 
-    /// Removes the actors that now belong to another node from memory.
+    /// Removes the volatile actors that now belong to another node from memory.
+    ///
+    /// Durable actors are left to [`Self::evict`], which follows every end of a leadership. The routes may name the
+    /// next leader before that eviction runs, and closing an actor here would call `deactivate` on an outdated state.
     pub(super) fn evict_foreign(&self, me: NodeId, routes: &Routes) {
         self.close_all(|activation| {
             let route = routes.routing.route(activation.token(), activation.info().name);
-            !matches!(route, Route::Node { node, .. } if node == me)
+            !activation.info().durable && !matches!(route, Route::Node { node, .. } if node == me)
         });
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::join_all;
 use gritmesh_actor::{CallError, Context, actor, codec, handlers};
 use gritmesh_core::admin::ActorQuery;
+use gritmesh_core::worlds::{evict_all_as_foreign, has_in_memory};
 use gritmesh_core::{DynamicCall, LetterStatus, NodeOptions};
 use gritmesh_runtime::{ActorAddress, FailureCode};
 use serde::{Deserialize, Serialize};
@@ -235,10 +236,14 @@ fn lose_leadership_with_idle_actor(seed: u64) -> Result<(), String> {
     let mut cluster = WorkerCluster { sim, rng: choices(seed), journal };
     // A hand-over does call `deactivate`, so the shard must have stopped moving.
     cluster.sim.advance(5 * SECOND);
-    let leader = cluster.host(&ActorAddress::new("lodger", "idle").expect("the id is valid"));
+    let idle = ActorAddress::new("lodger", "idle").expect("the id is valid");
+    let leader = cluster.host(&idle);
     let node = cluster.node(leader);
     let (lodger, worker) = (node.actor::<Lodger>("idle"), node.actor::<Worker>("waking"));
     cluster.succeed("a call of `stay`", async { lodger.stay().await });
+    // New routes come before the shard's eviction only if gossip is faster than the next leader, so this is forced.
+    evict_all_as_foreign(&node);
+    assert!(has_in_memory(&node, &idle), "new routes have closed a durable actor");
     let losses = |sim: &Sim| metric(sim, leader, "gritmesh_leaderships_lost_total");
     let before = losses(&cluster.sim);
     cluster.sim.partition(&[&[leader], &[(leader + 1) % 3, (leader + 2) % 3]]);
@@ -247,5 +252,6 @@ fn lose_leadership_with_idle_actor(seed: u64) -> Result<(), String> {
     cluster.until("a leader that is cut off steps down", |sim| losses(sim) > before);
     cluster.sim.advance(SECOND / 5);
     assert_eq!(count.load(Ordering::Relaxed), 0, "the runs of `deactivate` on a former leader");
+    assert!(!has_in_memory(&node, &idle), "a former leader keeps a durable actor");
     finish(&cluster.sim)
 }

@@ -69,6 +69,21 @@ pub fn disturb_volatile(node: &Arc<Node>, actor: &ActorAddress) {
     node.hosting.evict_type((Token(0), Token(u64::MAX)), actor.actor_type());
 }
 
+/// Evicts as a node of a cluster with different types does when its routes assign all actors to other nodes.
+///
+/// # Panics
+/// If the node has no routes yet.
+pub fn evict_all_as_foreign(node: &Node) {
+    let routes = node.cluster.routes();
+    // No route names this id.
+    node.hosting.evict_foreign(NodeId([0; 32]), routes.as_ref().expect("the node has routes"));
+}
+
+/// Whether an actor is in the memory of this node, wherever the routes place it.
+pub fn has_in_memory(node: &Node, actor: &ActorAddress) -> bool {
+    node.hosting.directory().get(actor).is_some()
+}
+
 /// A lease holds until just before its end, and only for its own shard.
 ///
 /// # Panics
@@ -107,7 +122,7 @@ pub async fn check_waits_for_build(node: &Arc<Node>) {
 
 /// Whether the deployment actor is in the memory of this node.
 pub fn has_decider_in_memory(node: &Node) -> bool {
-    node.hosting.directory().get(&decider()).is_some()
+    has_in_memory(node, &decider())
 }
 
 /// The voters that this node keeps for the first shard because of their builds.
