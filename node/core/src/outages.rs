@@ -14,6 +14,7 @@
 mod condition;
 mod members;
 mod record;
+mod sole_voters;
 #[cfg(any(test, feature = "worlds"))]
 pub(crate) mod world;
 
@@ -26,6 +27,7 @@ use gritmesh_runtime::{Instant, NodeId, ShardId};
 use condition::{Condition, Notice};
 use members::Members;
 pub(crate) use record::Record;
+use sole_voters::SoleVoters;
 
 /// How long a starting node waits before it counts a shard that lacks a majority, or is unserved, as an outage. A node
 /// is starting until it is ready for the first time.
@@ -84,6 +86,8 @@ pub(crate) struct Observation {
 pub(crate) struct ShardObservation {
     pub(crate) shard: ShardId,
     pub(crate) leader: Option<NodeId>,
+    /// The number of the shard's voters. 0 if this node does not know them.
+    pub(crate) voters: usize,
     /// Whether a majority of the shard's replicas is missing.
     pub(crate) cut_off: bool,
     /// Whether this node runs the shard's actors. Only meaningful if it leads the shard.
@@ -104,6 +108,7 @@ pub(crate) struct Outages {
     unready: Condition,
     majority: Condition,
     stuck: Condition,
+    sole_voters: SoleVoters,
     /// Shards that have a majority but are not served, and since when.
     unserved: BTreeMap<ShardId, Instant>,
     last_leaders: BTreeMap<ShardId, LastLeader>,
@@ -136,6 +141,7 @@ impl Outages {
         }
         self.was_ready |= observation.waits_for.is_none();
         self.check_majorities(now, observation, out);
+        self.sole_voters.update(now, &observation.shards, out);
         self.check_unserved(now, observation, out);
         self.check_leaders(now, observation, out);
         self.check_readiness(now, observation, out);

@@ -19,6 +19,7 @@ fn observation(node: &Node) -> Observation {
     let observation = |shard: &Shard| ShardObservation {
         shard: shard.id,
         leader: shard.leader,
+        voters: shard.replicas.len(),
         cut_off: routes.as_ref().is_some_and(|routes| routes.cut_off.contains(&shard.id)),
         serves: here.get(&shard.id).is_some_and(|here| here.serves),
     };

@@ -155,6 +155,15 @@ fn note_members(node: &Node, routes: &Routes, notes: &mut Vec<String>) {
         2 => notes.push("only two nodes are up: if one more node fails, changes are refused".to_owned()),
         _ => {}
     }
+    // The number of members does not show this: the others may be drained, or may not have their replicas yet.
+    let shards = routes.table.shards();
+    let sole = shards.iter().filter(|shard| shard.replicas.len() == 1).count();
+    if sole > 0 && view.active().count() > 1 {
+        notes.push(format!(
+            "{sole} of {} shards have only one voter: new steps are on one disk",
+            shards.len()
+        ));
+    }
     let detours = routes.detours.iter().take(DETOURS_NOTED_MAX);
     notes.extend(detours.map(|(peer, relays)| {
         let (peer, over) = (node.cluster.name_of(*peer), node.cluster.names_of(relays));

@@ -25,6 +25,16 @@ pub(crate) enum Record {
         of: usize,
         lasted: Duration,
     },
+    /// Shards have only one voter.
+    SoleVoters {
+        shards: usize,
+        of: usize,
+        lasted: Duration,
+    },
+    ReplicatedAgain {
+        shards: usize,
+        lasted: Duration,
+    },
     LeadershipLost {
         shards: usize,
         of: usize,
@@ -94,6 +104,13 @@ impl Record {
             Self::MajorityRegained { shards, of, lasted } => {
                 let lasted_s = lasted.as_secs();
                 tracing::warn!(shards, of, lasted_s, "all shards have a majority of their replicas again");
+            }
+            Self::SoleVoters { shards, of, lasted } => {
+                let lasted_s = lasted.as_secs();
+                tracing::warn!(shards, of, lasted_s, "shards have only one voter: new steps are on one disk");
+            }
+            Self::ReplicatedAgain { shards, lasted } => {
+                tracing::warn!(shards, lasted_s = lasted.as_secs(), "all shards have more than one voter");
             }
             Self::LeadershipLost { shards, of } => {
                 tracing::warn!(shards, of, "leadership of shards was lost, and no other node leads them");

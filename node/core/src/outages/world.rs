@@ -38,6 +38,8 @@ pub(crate) fn check_outages(rng: &mut Rng) {
     let episode = pick(rng, episodes);
     episode(rng);
     short_outages_do_not_add_up(rng);
+    shards_that_shrink_to_one_voter_are_logged(rng);
+    a_node_that_has_always_been_alone_warns_once(rng);
     levels::check();
 }
 
@@ -55,6 +57,7 @@ impl Watch {
         let shard = |shard| ShardObservation {
             shard: ShardId(shard),
             leader: Some(leader(shard)),
+            voters: 3,
             cut_off: false,
             serves: leader(shard) == ME,
         };
@@ -89,6 +92,12 @@ impl Watch {
         for shard in self.observation.shards.iter_mut().filter(|shard| shard.leader == Some(from)) {
             shard.leader = to;
             shard.serves = to == Some(ME);
+        }
+    }
+
+    fn set_voters(&mut self, voters: usize) {
+        for shard in &mut self.observation.shards {
+            shard.voters = voters;
         }
     }
 
@@ -181,6 +190,24 @@ fn short_outages_do_not_add_up(rng: &mut Rng) {
         watch.observation.waits_for = None;
         assert_eq!(watch.seconds(1 + rng.below(5)), []);
     }
+}
+
+fn shards_that_shrink_to_one_voter_are_logged(rng: &mut Rng) {
+    let (mut watch, of) = (Watch::new(rng), SHARDS as usize);
+    watch.set_voters(2);
+    assert_eq!(watch.seconds(5), [], "two voters write each step to two disks");
+    watch.set_voters(1);
+    let warnings = [0, 60].map(|seconds| Record::SoleVoters { shards: of, of, lasted: secs(seconds) });
+    assert_eq!(watch.seconds(61), warnings);
+    watch.set_voters(3);
+    assert_eq!(watch.seconds(5), [Record::ReplicatedAgain { shards: of, lasted: secs(61) }]);
+}
+
+fn a_node_that_has_always_been_alone_warns_once(rng: &mut Rng) {
+    let (mut watch, of) = (Watch::new(rng), SHARDS as usize);
+    watch.set_voters(1);
+    assert_eq!(watch.seconds(30), [], "other nodes may still join a new cluster");
+    assert_eq!(watch.seconds(70), [Record::SoleVoters { shards: of, of, lasted: STARTING_TIME }]);
 }
 
 fn a_leaving_node_logs_no_outages(rng: &mut Rng) {

@@ -20,6 +20,8 @@ pub(super) fn check() {
         (Record::MajorityRegained { shards, of, lasted }, warn),
         (Record::Unserved { shards, of, named: Vec::new(), lasted }, error),
         (Record::ServedAgain { shards, lasted }, warn),
+        (Record::SoleVoters { shards, of, lasted }, warn),
+        (Record::ReplicatedAgain { shards, lasted }, warn),
         (Record::NotReady { waits_for: String::new(), lasted }, warn),
         (Record::ReadyAgain { lasted }, warn),
         (Record::LeadershipLost { shards, of }, warn),

@@ -42,6 +42,7 @@ fn check(node: &Node) {
     let cut_off =
         known.filter(|replicas| 2 * replicas.iter().filter(is_up).count() <= replicas.len()).count();
     let accepting = view.active().filter(|(_, member)| member.info.weight > 0).count();
+    let sole = shards.iter().filter(|shard| shard.replicas.len() == 1).count();
     let waits = |part: &str| mentions(&readiness.waits_for, part);
     let notes = |part: &str| mentions(&readiness.notes, part);
     let rules = [
@@ -54,6 +55,10 @@ fn check(node: &Node) {
         ("waits for the end of its drain", waits("the node is draining") == node.is_winding_down()),
         ("warns that it is alone", notes("is alone") == (total > 0 && active == 1)),
         ("warns of only two nodes", notes("only two nodes") == (total > 0 && active == 2)),
+        (
+            "warns of sole voters",
+            notes(&format!("{sole} of {total} shards have")) == (sole > 0 && active > 1),
+        ),
         ("warns of drained nodes", notes("accept no shards") == (total > 0 && active > 2 && accepting < 3)),
     ];
     for (rule, holds) in rules {
