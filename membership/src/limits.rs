@@ -13,7 +13,7 @@ limits! {
         /// immediately, and exchanges whole member lists at any difference. A larger cluster would send too much.
         small_members: usize = 16, small ["0", "2"];
         /// Maximum number of members that this node notifies directly when it declares a member down or
-        /// leaves. Gossip informs the others, so the cost does not grow with the cluster.
+        /// changes its weight. Gossip informs the others, so the cost does not grow with the cluster.
         told: usize = 16, small ["0", "1"];
         /// Maximum number of members in one message. Longer member lists are split.
         listed: usize = LISTED_MAX, small ["1", "2"];

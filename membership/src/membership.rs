@@ -285,7 +285,7 @@ impl Membership {
             self.context.swim.leave();
             self.process_requests();
             let gone = SwimMember::new(self.context.swim.own().clone(), 0, State::Down);
-            self.members.broadcast_observation(gone, &mut self.context);
+            self.members.announce_leave(gone, &mut self.context);
         }
         self.cluster.leave();
         self.members.leave(&self.context);

@@ -126,7 +126,7 @@ impl Detours {
     }
 
     /// The members to which there is a detour, with their relays. A relay that `stays` rejects counts only if there is
-    /// no other: it may end before this node learns of its departure, and the outcome of its last calls is then unknown.
+    /// no other: it waits only some seconds for the answers to its last calls, whose outcome is otherwise unknown.
     pub(super) fn all(&self, stays: impl Fn(&NodeId) -> bool) -> BTreeMap<NodeId, Vec<NodeId>> {
         let best = |relays: &[NodeId]| match relays.iter().any(&stays) {
             true => relays.iter().copied().filter(&stays).collect(),

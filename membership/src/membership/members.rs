@@ -264,6 +264,13 @@ impl Members {
         self.broadcast(&[Message::Observation { members: vec![member] }], context);
     }
 
+    /// Sends the news that this node leaves directly to all members. Any of them may relay its calls through this node,
+    /// and gossip may arrive only after this node has ended. The outcome of the last calls would then be unknown.
+    pub(super) fn announce_leave(&self, gone: SwimMember, context: &mut Context) {
+        let targets = self.other_active(usize::MAX, context);
+        send_to_each(&targets, &[Message::Observation { members: vec![gone] }], context);
+    }
+
     /// Sends messages directly to a limited number of other members. Each receiver gets all of them.
     fn broadcast(&self, messages: &[Message<'_>], context: &mut Context) {
         let targets = self.other_active(context.options.limits.told, context);

@@ -17,7 +17,7 @@ use crate::{BROADCAST_BYTES_MAX, Broadcast, Effect, Event, MemberState, Options,
 cases! {
     a_weight_and_a_stop_reach_every_member_at_once,
     a_stop_goes_directly_to_all_active_members_of_a_large_cluster,
-    the_news_of_a_leave_goes_directly_to_a_limited_number_of_active_members,
+    a_weight_goes_directly_to_a_limited_number_of_active_members_and_a_leave_to_all,
     a_packet_to_a_former_identity_still_brings_the_new_identity_of_its_sender,
     all_information_about_a_member_arrives_unchanged,
     a_member_keeps_its_types_until_its_next_list_arrives_however_often_it_deploys,
@@ -66,17 +66,23 @@ fn a_stop_goes_directly_to_all_active_members_of_a_large_cluster(seed: &Seed) {
     }
 }
 
-fn the_news_of_a_leave_goes_directly_to_a_limited_number_of_active_members(seed: &Seed) {
+fn a_weight_goes_directly_to_a_limited_number_of_active_members_and_a_leave_to_all(seed: &Seed) {
     let (mut rng, mut options) = (seed.rng(), quiet());
     let (others, told, linger) = (draw(&mut rng, 3, 8), draw(&mut rng, 1, 8), options.leave_linger);
     options.limits.told = usize::from(told);
     let mut bench = Bench::member_with_options(seed, others, options);
     bench.kill(3);
-    let news = observation(SwimMember::down(bench.identity().leaving()));
-    let effects = bench.handle(Event::Leave);
-    let all: BTreeSet<NodeId> =
-        sent(&effects).into_iter().filter(|(_, it)| *it == news).map(|(to, _)| to).collect();
-    assert!(all.len() == usize::from(told.min(others - 1)) && !all.contains(&info(3).node_id), "{all:?}");
+    let active: BTreeSet<NodeId> =
+        (2..2 + others).filter(|number| *number != 3).map(|number| info(number).node_id).collect();
+    let receivers = |effects: &[Effect], member: SwimMember| -> BTreeSet<NodeId> {
+        let news = observation(member);
+        sent(effects).into_iter().filter(|(_, it)| *it == news).map(|(to, _)| to).collect()
+    };
+    let effects = bench.handle(Event::SetWeight(7));
+    let some = receivers(&effects, SwimMember::alive(bench.identity()));
+    assert!(some.len() == usize::from(told.min(others - 1)) && some.is_subset(&active), "{some:?}");
+    let gone = SwimMember::down(bench.identity().leaving());
+    assert_eq!(receivers(&bench.handle(Event::Leave), gone), active);
     let took = bench.time_until(Duration::from_secs(1), |effects| effects.contains(&Effect::Left));
     assert_eq!(took, Some(linger));
 }
