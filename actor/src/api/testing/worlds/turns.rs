@@ -46,6 +46,7 @@ pub fn play_turns(seed: u64) {
     }
     world.repeat_attempts();
     world.commit_late();
+    world.commit_letter_late();
     world.hang_migrations();
     world.fill_directory();
     world.lose_answers();
@@ -123,6 +124,8 @@ impl World {
         self.run(&second, &Case { header: header("look"), script, plan: Plan::default() });
         let on_commit = self.host.held.lock().take().expect("the first turn has reached the store");
         on_commit(Ok(()));
+        let effects = std::mem::take(&mut *self.host.effects.lock());
+        assert!(matches!(effects[..], [Effect::Answer(Ok(_), ..)]), "{effects:?} after a late commit");
         assert_eq!(self.host.directory().deadlines().waiting(), 0, "the deadlines of answered callers");
         assert_eq!(
             self.host.directory().is_empty(),
@@ -131,6 +134,32 @@ impl World {
         );
         second.close(None);
         self.host.pass(1);
+    }
+
+    /// A deadline that passes during the commit of a letter ends only the sender's wait. The store decides the report.
+    fn commit_letter_late(&mut self) {
+        let is_skipped = self.rng.chance(0.5);
+        let reason = if is_skipped { FailureCode::NotDelivered } else { FailureCode::ActorError };
+        let case = Case {
+            header: header("discard").with_origin(message(1, 0)),
+            script: Script { ending: Ending::Refuse, ..Script::default() },
+            plan: Plan { is_skipped, holds_commit: true, ..Plan::default() },
+        };
+        let take_effects = || std::mem::take(&mut *self.host.effects.lock());
+        for failure in [None, Some(FailureCode::Unknown), Some(FailureCode::DiskFull)] {
+            let effects = self.run(&self.activation(&address(0)), &case);
+            let is_held = matches!(effects[..], [Effect::Step { .. }, Effect::StoredLetter(_)]);
+            assert!(is_held, "{effects:?} before the commit of {case:?}");
+            self.host.pass(2);
+            let expired = Effect::Answer(Err(FailureCode::Unknown), false, 0);
+            assert_eq!(take_effects(), [expired], "the deadline of {case:?}");
+            let on_commit = self.host.held.lock().take().expect("the turn has reached the store");
+            on_commit(failure.map_or(Ok(()), |code| Err(Failure::new(code, FAULT))));
+            let report = (failure != Some(FailureCode::DiskFull)).then_some(Effect::ReportedLetter(reason));
+            assert_eq!(take_effects(), report.as_slice(), "a late commit with {failure:?} of {case:?}");
+            self.activation(&address(0)).close(None);
+            self.host.pass(1);
+        }
     }
 
     /// The outcome of a request survives the loss of its answer or error, so its message is no dead letter.
