@@ -23,7 +23,7 @@ use crate::engine::effect::{Effect, Effects, Run};
 use crate::options::Sabotage;
 pub(crate) use entry::Commit;
 pub(super) use entry::Proposed;
-use entry::{Entry, ProposedEntry, messages_of, stepping};
+use entry::{Entry, ProposedEntry, are_of_same_message, messages_of, stepping};
 
 /// Tracks the commands of one shard, from when they are queued until their changes are on the disk.
 pub(super) struct Commits {
@@ -301,6 +301,15 @@ impl Commits {
     /// Whether an actor has steps that are not on the disk yet.
     pub(super) fn has_unpersisted(&self, actor: impl FnOnce() -> ActorKey) -> bool {
         !self.unpersisted.is_empty() && self.unpersisted.contains_key(&actor())
+    }
+
+    /// Whether a queued or proposed command changes the same message from outside as `command`.
+    pub(super) fn changes_same_message(&self, command: &Command) -> bool {
+        let is_same = |other: &Command| are_of_same_message(command, other);
+        let is_queued = |it: &Queued| matches!(it, Queued::Commit(commit, _) if is_same(&commit.command));
+        let is_proposed =
+            |it: &Waiting| matches!(it, Waiting::Proposed(entry) if entry.commands().any(is_same));
+        self.queued.iter().any(is_queued) || self.waiting.iter().any(is_proposed)
     }
 
     pub(super) const fn has_queued(&self) -> bool {

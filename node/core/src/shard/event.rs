@@ -50,7 +50,7 @@ pub(crate) enum ShardEvent {
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
     /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
     /// `on_commit` is dropped if the letter does not reach the queue of the log. Otherwise, the attempt lasts
-    /// until the commit ends or the attempt times out, because a further attempt would report a second letter.
+    /// until the commit ends or the attempt times out.
     GivenUp { message: Arc<PendingReminder>, letter: Command, on_commit: OnCommit },
     /// The commit of a letter from [`Self::GivenUp`] has failed, so its message still waits.
     LetterRefused(Arc<PendingReminder>),
@@ -219,6 +219,11 @@ fn give_up(
 ) {
     // The message may have been delivered twice. If it already became a dead letter, the second attempt changes nothing.
     let Some(outputs) = shard.outputs().filter(|outputs| outputs.is_waiting(message)) else { return };
+    // An earlier attempt has timed out while its letter is being committed. That commit reports the letter, and its end
+    // also ends this attempt.
+    if shard.commits.changes_same_message(&letter) {
+        return;
+    }
     if !outputs.has_room_for_letter(&message.actor) {
         // The message stays stored as a reminder and is retried. This failure ends its streak, so an overdue message
         // gets another hour.

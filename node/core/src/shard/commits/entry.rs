@@ -88,6 +88,11 @@ impl ProposedEntry {
         Self { position, commands: Some(commands), waiting }
     }
 
+    /// The commands, until the entry is applied.
+    pub(super) fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.commands.iter().flatten()
+    }
+
     /// Returns the commands if this is the entry with this index and term.
     pub(super) fn take_commands(&mut self, position: (u64, u64)) -> Option<Vec<Command>> {
         if self.position == position { self.commands.take() } else { None }
@@ -116,6 +121,12 @@ pub(super) fn stepping(command: &Command) -> Option<&ActorKey> {
 fn may_change_letter(message: &ReminderEntry) -> bool {
     let is_letter = |row| ReminderRow::decode(row).is_ok_and(|row| row.is_dead_letter(&message.name));
     message.row.clone().is_none_or(is_letter)
+}
+
+/// Whether both commands change the row of one message from outside.
+pub(super) fn are_of_same_message(one: &Command, other: &Command) -> bool {
+    let Command::OutsideMessage { actor, message } = one else { return false };
+    matches!(other, Command::OutsideMessage { actor: to, message: row } if to == actor && row.name == message.name)
 }
 
 /// The number of messages that a command adds to the outbox.

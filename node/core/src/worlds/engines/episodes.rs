@@ -100,6 +100,7 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("damage before change", damage::before_change),
     ("damage on full disk", damage::on_full_disk),
     ("burst of messages", leaders::send_burst),
+    ("given up twice", leaders::give_up_twice),
 ];
 
 /// Runs the episodes of one seed.

@@ -12,7 +12,7 @@ use super::super::conditions::{node_id, unix_ms};
 use super::bench::{Bench, ms};
 use super::ending::finish;
 use super::site::Queue;
-use super::steps::{Actor, call, delivered, new_address, observe, propose, try_step};
+use super::steps::{Actor, Outcome, call, delivered, new_address, observe, propose, try_step};
 use super::transfers::leave_behind;
 use crate::disk_tables;
 use crate::engine::{Effect, Event, Run};
@@ -90,6 +90,29 @@ pub(super) fn run_outside_message(bench: &mut Bench) {
         usize::from(!has_run),
         "the dead letters of a message"
     );
+}
+
+/// Two attempts give up on a message while the disk stalls. Only the first commits a letter, so there is one report.
+pub(super) fn give_up_twice(bench: &mut Bench) {
+    bench.found(1);
+    keep_outside_message(bench);
+    bench.wait("a message from outside is attempted", 5_000, |bench| firing(bench, 0).is_some());
+    let message = firing(bench, 0).expect("the message is attempted");
+    bench.hold(0, Queue::Batch);
+    if bench.rng.chance(0.5) {
+        // The disk is then busy, so the first letter is not even proposed.
+        try_step(bench, 0);
+    }
+    let outcomes = [Outcome::default(), Outcome::default()];
+    for outcome in &outcomes {
+        let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), unix_ms(bench.now));
+        let (message, on_commit) = (Arc::clone(&message), outcome.callback());
+        bench.tell_shard(0, ShardEvent::GivenUp { message, letter, on_commit });
+    }
+    assert_eq!(outcomes[0].get(), None, "a letter is committed while the disk stalls");
+    finish(bench, &[0]);
+    assert_eq!(outcomes.map(|it| it.get()), [Some(Ok(())), None], "the commits of one letter");
+    assert_eq!(bench.engine(0).letters_from_outside(), 1, "the dead letters of a message");
 }
 
 /// The limit of an outbox counts the messages of all earlier steps, whether or not these are committed yet.
