@@ -155,9 +155,12 @@ pub(super) fn fired(
     let report = DeadLetter { address, method, arguments: Some(&reminder.row.arguments), failure: &failure };
     let (weak, message) = (Arc::downgrade(node), Arc::clone(&reminder));
     let retry = move |committed: Result<(), Failure>| {
-        if let Some(node) = weak.upgrade().filter(|_| committed.is_err()) {
-            node.machines.tell_shard(shard, ShardEvent::LetterRefused(message));
+        let (Some(node), Err(refusal)) = (weak.upgrade(), committed) else { return };
+        // The actor leaves the report of its last refusal to the letter. Without room, that may not come for days.
+        if is_recorded && refusal.code == FailureCode::Overloaded {
+            node.dead_letters.note_refusal(&message.actor, &message.row.method, &refusal);
         }
+        node.machines.tell_shard(shard, ShardEvent::LetterRefused(message));
     };
     let on_commit = report.report_after_commit(node, Box::new(retry));
     let letter = reminder.to_dead_letter(&failure, now);

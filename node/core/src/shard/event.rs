@@ -49,8 +49,8 @@ pub(crate) enum ShardEvent {
     /// The delivery of a reminder has ended.
     Fired { reminder: Arc<PendingReminder>, result: Result<(), Failure> },
     /// A message from outside is no longer retried. The command `letter` replaces it with a dead letter.
-    /// `on_commit` is dropped if the letter does not reach the queue of the log. Otherwise, the attempt lasts
-    /// until the commit ends or the attempt times out.
+    /// `on_commit` gets a refusal if there is no room for the letter. It is dropped if the letter does not reach the
+    /// queue of the log for another reason. Otherwise, the attempt lasts until the commit ends or the attempt times out.
     GivenUp { message: Arc<PendingReminder>, letter: Command, on_commit: OnCommit },
     /// The commit of a letter from [`Self::GivenUp`] has failed, so its message still waits.
     LetterRefused(Arc<PendingReminder>),
@@ -227,7 +227,9 @@ fn give_up(
     if !outputs.has_room_for_letter(&message.actor) {
         // The message stays stored as a reminder and is retried. This failure ends its streak, so an overdue message
         // gets another hour.
-        return handle_fired(shard, message, Err(letters_full(&message.actor)), None, context);
+        let full = letters_full(&message.actor);
+        notify(Some(on_commit), Err(full.clone()), context.out);
+        return handle_fired(shard, message, Err(full), None, context);
     }
     let disk = &*context.shared.options.disk;
     shard.time.date_letter(context.now, shard.id, &mut letter, disk);

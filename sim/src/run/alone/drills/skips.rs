@@ -40,6 +40,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         skip_on_full_disks(&mut offices, &mut rng)?;
     } else {
         overfill_from_outside(&mut offices)?;
+        refuse_without_room(&mut offices)?;
     }
     finish(&offices.sim)
 }
@@ -278,6 +279,29 @@ fn overfill_from_outside(offices: &mut LetterCluster) -> Result<(), String> {
         Ok((offices.reported(&to, Consequence::DeadLetter) == letters).then_some(letters))
     })?;
     same("whether the letters fit into their shard", &(letters <= OUTSIDE_ROOM), &true)
+}
+
+/// A handler refuses a client's message for good, but its shard has no room for the letter. The application learns that
+/// the message is retried.
+fn refuse_without_room(offices: &mut LetterCluster) -> Result<(), String> {
+    // An actor without letters accepts a message even in a full shard. Both shards together have room for fewer.
+    for number in 0..3 * OUTSIDE_ROOM {
+        let to = office(&format!("shut{number}"));
+        offices.send(call_of(&to, "file", encoded(&("form",))), "form")?;
+        let (consequence, code) =
+            offices.until("the application learns of a refused message", |offices| {
+                Ok(offices
+                    .reports
+                    .lock()
+                    .iter()
+                    .find(|it| it.actor == to)
+                    .map(|it| (it.consequence, it.code)))
+            })?;
+        if consequence == Consequence::Retry {
+            return same("the reason for the retry of a refused message", &code, &FailureCode::Overloaded);
+        }
+    }
+    Err("the shards have room for any number of letters from outside".to_owned())
 }
 
 fn set_free_space(offices: &mut LetterCluster, free_mib: u64) {
