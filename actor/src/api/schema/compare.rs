@@ -1,6 +1,7 @@
 //! Compares the schemas of two builds: whether the new build can read the data of the old build and, while
 //! both run, whether the old build can read the data of the new build.
 
+mod aliases;
 pub(super) mod findings;
 mod methods;
 mod migrations;

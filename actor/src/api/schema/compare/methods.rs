@@ -25,6 +25,15 @@ pub(super) fn of_methods(found: &mut Findings<'_>, old: &TypeSchema, new: &TypeS
             );
             found.add(Impact::Note, name, detail);
         }
+        for alias in &was.aliases {
+            if let Some((other, _)) = find(new, alias).filter(|(other, _)| *other != new_name) {
+                let detail = format!(
+                    "the alias `{alias}` now names the method `{other}`, so each build runs another method under this \
+                     name: make sure that no caller, stored message or reminder uses it before the update has ended"
+                );
+                found.add(Impact::Note, name, detail);
+            }
+        }
     }
     for name in new.methods.keys().filter(|name| find(old, name).is_none()) {
         let detail = "the old build has no method of this name: its messages and reminders wait for a node with the \

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::aliases::{is_renamed_without_default, misnamed, new_required_names};
 use crate::call::codec::Shape;
 
 /// Returns why a type with the shape `is` may fail to read data with the shape `was`. `None` if no reason is found.
@@ -44,12 +45,13 @@ pub(super) fn incompatibility(was: &Shape, is: &Shape) -> Option<String> {
 }
 
 fn of_fields(old: &BTreeMap<String, Shape>, new: &BTreeMap<String, Shape>) -> Option<String> {
-    new.iter().find_map(|(name, is)| match old.get(name) {
+    let reason = new.iter().find_map(|(name, is)| match old.get(name) {
         Some(was) => incompatibility(was, is).map(|reason| format!("in `{name}`, {reason}")),
         None => {
             is_needed(name, new, old).then(|| format!("`{name}` is missing and has no `#[serde(default)]`"))
         }
-    })
+    });
+    reason.or_else(|| new.keys().find_map(|name| misnamed(name, new, old)))
 }
 
 /// Whether a build with the fields `reader` needs the field `name`, which a build with the fields `writer` lacks. It
@@ -69,6 +71,10 @@ pub(super) fn is_needed(
         .filter(|(other, shape)| **shape == alias && parent_of(other, reader) == parent_of(name, reader))
         .map(|(other, _)| writer.get(other))
         .collect();
+    // An alias belongs to only one field. If there are too few for all that need one, each of them is reported.
+    if written.iter().flatten().count() < new_required_names(name, reader, writer) {
+        return true;
+    }
     // Shapes do not say to which field an alias belongs. One that is the same in both builds is taken for another
     // field's, unless the writer knows them all: at least one belongs to this field.
     let knows_all = !written.is_empty() && written.iter().all(Option::is_some);
@@ -143,7 +149,7 @@ fn missing_field(was: &Shape, is: &Shape, counts: fn(&Shape) -> bool) -> Option<
 }
 
 /// Finds a field that has a default in the old shape `was`, but none in the new shape `is`. This is the part `name`
-/// itself, or a field inside it.
+/// itself, or a field inside it. A renamed field is returned under its former name.
 pub(super) fn lost_default<'a>(name: &'a str, was: &'a Shape, is: &Shape) -> Option<&'a str> {
     // An entry of a field with aliases may lack `Required`, although the field has no default.
     if is.is_required() && !matches!(was, Shape::Required(_) | Shape::Aliased(_)) {
@@ -160,7 +166,12 @@ pub(super) fn lost_default<'a>(name: &'a str, was: &'a Shape, is: &Shape) -> Opt
             old.iter().zip(new).find_map(|(was, is)| lost_default(name, was, is))
         }
         (Shape::Struct(old), Shape::Struct(new)) | (Shape::Enum(old), Shape::Enum(new)) => {
-            old.iter().find_map(|(name, was)| lost_default(name, was, new.get(name)?))
+            old.iter().find_map(|(name, was)| {
+                if is_renamed_without_default(name, old, new) {
+                    return Some(name.as_str());
+                }
+                lost_default(name, was, new.get(name)?)
+            })
         }
         _ => None,
     }

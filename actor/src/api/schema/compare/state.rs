@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::aliases::{is_renamed_without_default, misnamed, repeated};
 use super::findings::{Findings, Impact};
 use super::migrations::of_migrations;
 use super::shapes::{
@@ -58,6 +59,7 @@ impl Findings<'_> {
         }
         of_migrations(self, builds);
         self.of_stored_names(builds);
+        self.of_aliases(builds);
         if old.older_form.is_some()
             && new.older_form.is_none()
             && (1..=old.readable_from).contains(&new.readable_from)
@@ -94,6 +96,28 @@ impl Findings<'_> {
                      it adds others, the new build cannot load the actor: remove the alias"
                 );
                 self.add(Impact::Breaks, field, detail);
+            }
+        }
+    }
+
+    /// Finds what aliases hide from a comparison of the fields by name.
+    fn of_aliases(&mut self, builds: Builds<'_>) {
+        let (old, new) = (&builds.old.state, &builds.new.state);
+        for name in new.keys().filter(|name| !builds.migrates(name)) {
+            if let Some(reason) = misnamed(name, new, old) {
+                let detail = format!("{reason}: such data does not load. Keep the names of the old build");
+                self.add(Impact::Breaks, name, detail);
+            }
+            if is_renamed_without_default(name, old, new) {
+                let detail = format!("`{name}` has lost its default: make sure that no stored data lacks it");
+                self.add(Impact::Note, name, detail);
+            }
+        }
+        for name in old.keys().filter(|name| builds.share_form(name)) {
+            if let Some(reason) = repeated(name, old, new) {
+                let detail =
+                    format!("for the old build, {reason}: it cannot load such data. Use another name");
+                self.add(Impact::Waits, name, detail);
             }
         }
     }

@@ -209,13 +209,13 @@ fn change_argument(rng: &mut Rng) {
     assert_eq!(name_waits, is_renamed && !knows_new_name, "messages under a new name wait: {findings:?}");
 }
 
-/// An inner field gains or loses its default, or is renamed with an alias. Its struct may also become optional. All
+/// An inner field may gain or lose its default, and be renamed with an alias. Its struct may also become optional. All
 /// stored data still loads, unless it lacks a field that has lost its default.
 fn change_inner_field(rng: &mut Rng) {
     let [was_required, is_required, is_renamed, becomes_optional] = [(); 4].map(|()| rng.chance(0.5));
     let field = |is_required: bool| if is_required { Shape::Required(Shape::U8.into()) } else { Shape::U8 };
     let mut was = Shape::Struct([("a".to_owned(), field(was_required))].into());
-    let mut is = Shape::Struct(if is_renamed && was_required {
+    let mut is = Shape::Struct(if is_renamed {
         let names = [("a", Shape::U8), ("b", field(is_required))];
         names.map(|(name, shape)| (name.to_owned(), Shape::Aliased(shape.into()))).into()
     } else {
