@@ -159,8 +159,8 @@ pub trait Disk: Reads {
 
     /// Bulk-loads rows, such as those of a snapshot transfer. The load is not ordered relative to written
     /// batches. Calls `done` when the rows are durable and readable. If the process crashes before that, any
-    /// subset of the rows may be on the disk. Accepts only [`Change::Put`]. By default, the rows are written
-    /// as one batch.
+    /// subset of the rows may be on the disk. The same holds if the load fails, even with [`DiskError::Full`].
+    /// Accepts only [`Change::Put`]. By default, the rows are written as one batch.
     fn load(&self, rows: Arc<[Change]>, done: OnPersisted) {
         self.write(Batch::synced(rows.to_vec()).into(), done);
     }
@@ -213,7 +213,7 @@ pub enum DiskError {
         #[source]
         source: Arc<std::io::Error>,
     },
-    /// No space is left. Nothing was changed.
+    /// No space is left. A batch has changed nothing, but a bulk load may have stored some of its rows.
     #[error("the disk is full")]
     Full,
     /// Too many batches are pending. Nothing was changed.

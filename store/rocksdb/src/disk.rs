@@ -84,7 +84,7 @@ impl RocksDisk {
         );
         let Opened { database, options: database_options, path, synced } = open(directory, tables, &options)?;
         let space = Space::new(&path, options.reserve_bytes);
-        let writer = Writer::start(&database, tables, &space, &synced)
+        let writer = Writer::start(&database, &database_options, tables, &space, &synced)
             .map_err(|source| OpenError::directory(directory, source))?;
         let ingester = Ingester::start(Arc::clone(&database), space.clone(), &path)
             .map_err(|source| OpenError::directory(directory, source))?;

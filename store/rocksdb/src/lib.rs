@@ -20,6 +20,8 @@
 //!   of the rest. So RocksDB can flush, reads continue, and nothing needs repair when there is space again.
 //!   The reserve does not cover compactions. If one does not fit, RocksDB slows writes down and finally stops them.
 //!   They then fail with [`Full`](gritmesh_runtime::DiskError::Full), and the reserve grows until one is accepted.
+//!   If space runs out when a write is already in the write-ahead log, that write and all later ones fail with
+//!   [`Io`](gritmesh_runtime::DiskError::Io), because the next start may apply it.
 //! * **A crash** is recovered when the database is opened. The write-ahead log is read up to its first torn
 //!   record, which gives a prefix of the writes that includes all synced writes. If synced writes are
 //!   missing, the log is damaged, and the directory is refused.

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use gritmesh_runtime::DiskError;
 use rocksdb::properties::BACKGROUND_ERRORS;
+use rocksdb::statistics::Ticker;
 use rocksdb::{DB, ErrorKind, WriteBatch, WriteOptions};
 
-use crate::failure::translate;
+use crate::failure::{translate, translate_begun};
 use crate::space::Space;
 
 /// The pause between two tries. Even at RocksDB's lowest rate, an empty batch adds less than this to the delay.
@@ -33,6 +34,8 @@ const WRITE_STALL: &str = "Write stall";
 /// What the writer knows about a stall. It outlasts a write, so that the queued writes of a full disk fail at once.
 pub(crate) struct Stall {
     space: Space,
+    /// The options of the database. RocksDB stores its statistics counters in them.
+    options: rocksdb::Options,
     /// Whether the last write had to wait. Then the next begins with an empty batch, which adds little to the delay.
     is_likely: bool,
     /// RocksDB's count of background errors when the stall began.
@@ -40,8 +43,8 @@ pub(crate) struct Stall {
 }
 
 impl Stall {
-    pub(crate) const fn new(space: Space) -> Self {
-        Self { space, is_likely: false, errors_before: None }
+    pub(crate) const fn new(space: Space, options: rocksdb::Options) -> Self {
+        Self { space, options, is_likely: false, errors_before: None }
     }
 
     /// Waits until RocksDB is likely to accept a write. Fails with `Full` if that needs more free space.
@@ -82,6 +85,7 @@ impl Stall {
         let mut options = WriteOptions::default();
         options.set_sync(sync);
         options.set_no_slowdown(true);
+        let begun_before = self.begun_changes();
         match database.write_opt(write, &options) {
             Ok(()) => {
                 self.errors_before = None;
@@ -94,8 +98,17 @@ impl Stall {
                 self.is_likely = true;
                 Ok(false)
             }
+            // The text is not enough: until RocksDB resumes, it refuses all writes with the text of the first error.
+            Err(error) if self.begun_changes() > begun_before => {
+                Err(translate_begun(&error, "writing to", database.path()))
+            }
             Err(error) => Err(translate(&error, "writing to", database.path())),
         }
+    }
+
+    /// RocksDB counts the changes of a write after it has accepted the write, and before it adds them to its log.
+    fn begun_changes(&self) -> u64 {
+        self.options.get_ticker_count(Ticker::NumberKeysWritten)
     }
 }
 

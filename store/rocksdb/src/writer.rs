@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use gritmesh_runtime::{Batch, Change, DiskError, OnPersisted, Table};
@@ -87,6 +87,10 @@ struct Shared {
     completing: Mutex<()>,
     /// Locked by the thread that writes.
     stall: Mutex<Stall>,
+    /// The first I/O error of a write. All later batches fail with it, so that the node stops even if the first caller
+    /// ignores it. The failed write may be in the log. RocksDB's recovery from a lack of space would discard it table
+    /// by table, and a crash during that would leave a part of it. A start applies all of it.
+    failure: OnceLock<DiskError>,
 }
 
 /// The queue of batches, and the two threads that write them.
@@ -100,6 +104,7 @@ impl Writer {
     /// in its context, because they may run handlers that need the runtime.
     pub(crate) fn start(
         database: &Arc<DB>,
+        options: &rocksdb::Options,
         tables: &'static [Table],
         space: &Space,
         synced: &SyncedNumber,
@@ -108,7 +113,8 @@ impl Writer {
             queue: Mutex::default(),
             ready: Condvar::new(),
             completing: Mutex::default(),
-            stall: Mutex::new(Stall::new(space.clone())),
+            stall: Mutex::new(Stall::new(space.clone(), options.clone())),
+            failure: OnceLock::new(),
         };
         let writer = Self { shared: Arc::new(shared), threads: Mutex::default() };
         for _ in 0..THREADS {
@@ -119,8 +125,8 @@ impl Writer {
                 let _entered = runtime.as_ref().map(tokio::runtime::Handle::enter);
                 let _closes = CloseAtEnd(&shared);
                 let families = families(&database, tables);
-                let committer =
-                    Committer { database: &database, families, space, synced, stall: &shared.stall };
+                let (stall, failure) = (&shared.stall, &shared.failure);
+                let committer = Committer { database: &database, families, space, synced, stall, failure };
                 while shared.take_turn(&committer) {}
             })?;
             writer.threads.lock().push(thread);
@@ -250,11 +256,15 @@ struct Committer<'a> {
     space: Space,
     synced: SyncedNumber,
     stall: &'a Mutex<Stall>,
+    failure: &'a OnceLock<DiskError>,
 }
 
 impl Committer<'_> {
     /// Writes a group of batches in one RocksDB write. Returns the completions with their results.
     fn commit(&self, group: Vec<QueuedBatch>) -> Vec<(OnPersisted, Result<(), DiskError>)> {
+        if let Some(error) = self.failure.get() {
+            return group.into_iter().map(|waiting| (waiting.done, Err(error.clone()))).collect();
+        }
         let mut room = self.space.measure();
         let mut batches = Vec::with_capacity(group.len());
         let mut bytes = 0;
@@ -268,6 +278,9 @@ impl Committer<'_> {
             completions.push((waiting.done, admitted));
         }
         let written = self.write(&batches, bytes);
+        if let Err(error @ DiskError::Io { .. }) = &written {
+            self.failure.get_or_init(|| error.clone());
+        }
         completions
             .into_iter()
             .map(|(done, admitted)| (done, admitted.and_then(|()| written.clone())))

@@ -1,5 +1,7 @@
 //! The disk on a full file system. The tests mount a small file system, which requires root.
 
+mod manifest;
+
 use std::fs;
 use std::mem::ManuallyDrop;
 use std::ops::Range;
