@@ -108,21 +108,16 @@ impl Detours {
     /// Removes members and relays that are no longer active, if the view has changed. Returns whether a
     /// detour may have changed.
     pub(super) fn handle_view(&mut self, version: u64, is_active: impl Fn(&NodeId) -> bool) -> bool {
-        let is_new = std::mem::replace(&mut self.version, version) != version;
-        // A relay may also have begun to stop.
-        is_new && (self.retain(is_active) || self.members.values().any(|reach| reach.is_detour))
-    }
-
-    fn retain(&mut self, is_active: impl Fn(&NodeId) -> bool) -> bool {
-        let mut changed = false;
+        if std::mem::replace(&mut self.version, version) == version {
+            return false;
+        }
+        // A detour may change even if nothing is removed, because a relay may have begun to stop.
+        let has_detour = self.members.values().any(|reach| reach.is_detour);
         self.members.retain(|member, reach| {
-            let before = reach.relays.len();
             reach.relays.retain(&is_active);
-            let stays = is_active(member);
-            changed |= reach.is_detour && (!stays || reach.relays.len() < before);
-            stays
+            is_active(member)
         });
-        changed
+        has_detour
     }
 
     /// The members to which there is a detour, with their relays. A relay that `stays` rejects counts only if there is
@@ -199,11 +194,13 @@ mod tests {
         detours.handle_forwarded_answer(at(3_200), A, C);
         assert!(detours.is_missing(at(3_600), A));
         assert_eq!(detours.all(|_| true), [(A, vec![C, B])].into());
-        assert!(detours.retain(|member| *member != C));
+        assert!(detours.handle_view(1, |member| *member != C));
+        assert!(!detours.handle_view(1, |_| false), "the same view");
         assert_eq!(detours.all(|_| true), [(A, vec![B])].into());
-        assert!(detours.retain(|member| *member == A), "the last relay is gone");
+        assert!(detours.handle_view(2, |member| *member == A), "the last relay is gone");
         assert!(detours.all(|_| true).is_empty());
-        assert!(detours.retain(|_| false));
+        assert!(detours.handle_view(3, |_| false));
+        assert!(!detours.handle_view(4, |_| false), "no detour is left");
         assert!(detours.members.is_empty() && !detours.is_missing(at(9_000), A));
     }
 }
