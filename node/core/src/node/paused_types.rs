@@ -71,7 +71,7 @@ pub(super) struct PausedTypes {
     changed: Mutex<BTreeSet<String>>,
     /// A command holds this lock from its read of the pauses to its last write. It writes all pauses of the type, so it
     /// would undo a command that ran in between.
-    pub(super) command: futures::lock::Mutex<()>,
+    pub(super) command: Arc<futures::lock::Mutex<()>>,
 }
 
 impl PausedTypes {

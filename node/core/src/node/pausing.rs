@@ -1,6 +1,9 @@
 //! Pauses types and methods in the whole cluster, and applies these pauses to the actors of this node.
 //! [`paused_types`](super::paused_types) explains how they are stored.
 
+use std::sync::Arc;
+
+use futures::channel::oneshot;
 use futures::future::join_all;
 use gritmesh_actor::{ActorType, Persistence};
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode};
@@ -80,7 +83,30 @@ pub(super) async fn change(
     if reason.is_some() {
         check_exists(node, actor_type, method)?;
     }
-    let _command = node.hosting.paused_types.command.lock().await;
+    // The caller waits for the lock itself, so a command that is given up before its turn never runs.
+    let lock = Arc::clone(&node.hosting.paused_types.command).lock_owned().await;
+    let (changing, actor_type) = (node.machines.node(), actor_type.to_owned());
+    let (method, reason) = (method.map(str::to_owned), reason.map(str::to_owned));
+    let (done, outcome) = oneshot::channel();
+    // Calls go on if their caller stops waiting, and a later call can overtake one that is redirected. So a task holds
+    // the lock until all calls have ended. Otherwise one of them could undo the next command in its shard.
+    let task = Box::pin(async move {
+        let result = change_in_all_shards(&changing, &actor_type, method.as_deref(), reason.as_deref()).await;
+        drop(lock);
+        drop(done.send(result));
+    });
+    node.environment.spawn.spawn(task);
+    let stopped = || Failure::new(FailureCode::Unknown, "the node stopped during the command");
+    outcome.await.unwrap_or_else(|oneshot::Canceled| Err(stopped()))
+}
+
+/// Reads the pauses of a type from the first shard, changes them, and stores them in all shards.
+async fn change_in_all_shards(
+    node: &Node,
+    actor_type: &str,
+    method: Option<&str>,
+    reason: Option<&str>,
+) -> Result<bool, Failure> {
     let markers = markers(actor_type, shards(&node.cluster.routes()));
     let Some(first) = markers.first() else {
         return Err(Failure::new(FailureCode::NotDelivered, "this node has no shard table yet"));

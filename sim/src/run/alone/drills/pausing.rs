@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::FutureExt;
 use futures::future::{join, join_all};
 use gritmesh_actor::{CallError, Context, actor, handlers};
 use gritmesh_core::admin::ActorCommand;
@@ -60,6 +61,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         pause_and_resume(&mut cluster, *scope);
     }
     pause_writing_actor(&mut cluster);
+    interrupt_command(&mut cluster);
     lose_command(&mut cluster, true);
     if cluster.rng.chance(0.5) {
         lose_command(&mut cluster, false);
@@ -110,6 +112,16 @@ fn pause_writing_actor(cluster: &mut WorkerCluster) {
     cluster.succeed("the pause of an actor that keeps writing", node.administer(&hot, pause));
     cluster.wait("the writers of a paused actor", join_all(writers));
     cluster.set_paused("hot", false);
+}
+
+/// An operator stops waiting for a command. The next command still runs after it, so no late call of the first one can
+/// undo the second one.
+fn interrupt_command(cluster: &mut WorkerCluster) {
+    let node = cluster.node(0);
+    let interrupted = node.pause_type("worker", None, "a drill").now_or_never();
+    assert!(interrupted.is_none(), "a pause ends before its shards have answered");
+    let was_paused = cluster.succeed("a resumption", node.resume_type("worker", None));
+    assert!(was_paused, "a command has not waited for the end of an interrupted one");
 }
 
 /// A leader fails with the command that pauses or resumes its shard. The operator repeats the command only if it has
