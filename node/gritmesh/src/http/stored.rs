@@ -11,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::actor::Subject;
 use super::api::{ActorPath, Refusal, TenantHeader};
 use super::authorization::Operator;
-use super::cluster::{OTHERS_TIME_MAX, ask_others};
+use super::cluster::{OTHERS_TIME_MAX, ask_others, leaderless};
 use super::problem::{Problem, bad_request};
 use super::request::{QueryParameters, check_names};
 use super::state::SharedState;
@@ -56,7 +56,7 @@ pub(super) struct Stored {
     type_version: Option<u32>,
     /// The names of nodes that did not answer. Actors that these nodes lead are missing.
     unreachable: Vec<String>,
-    /// The number of shards that have no leader now, or that their leader cannot read. Their actors are missing, too: ask again soon.
+    /// The number of shards that had no leader, changed it meanwhile, or cannot be read. Actors may be missing: ask again soon.
     shards_without_leader: usize,
 }
 
@@ -85,20 +85,22 @@ pub(super) async fn stored(
     }
     let (core, limit) = (&state.core, limit.unwrap_or(SHOWN).clamp(1, SHOWN_MAX));
     let query = StoredQuery { tenant, actor_type, prefix, after };
-    let leaderless = core.shards_without_leader();
-    let (page, unreachable) = match &expression {
-        None => list(core, &query, limit).await,
-        Some(expression) => find(core, &query, expression, limit).await,
+    let listing = async {
+        match &expression {
+            None => list(core, &query, limit).await,
+            Some(expression) => find(core, &query, expression, limit).await,
+        }
     };
+    let ((page, unreachable), missed) = core.with_missed_shards(listing).await;
     let FoundPage { actors, scanned_to: next, evaluated, type_version, shards } = page;
-    // While a shard changes its leader, it can happen that no node lists the shard's actors. The answers then
-    // cover fewer shards than the cluster has.
+    // The pages do not count a shard that its leader cannot read. This count cannot replace `missed`, because a shard
+    // that two nodes have listed hides one that none has listed.
     let missing = match unreachable.is_empty() {
         true => core.shard_count().saturating_sub(shards as usize),
         false => 0,
     };
     let evaluated = expression.map(|_| evaluated);
-    let shards_without_leader = leaderless.max(core.shards_without_leader()).max(missing);
+    let shards_without_leader = leaderless(core, missed, &unreachable).max(missing);
     Ok(Json(Stored { actors, next, evaluated, type_version, unreachable, shards_without_leader }))
 }
 
