@@ -170,7 +170,7 @@ impl SnapshotReceivers {
             return Ok(());
         }
         if let Some(request) = request {
-            self.ask(shard, &request, context);
+            self.ask(shard, request, context);
         } else {
             self.ask_more(shard, context);
             if let Some(receiver) = self.shards.get_mut(&shard) {
@@ -206,17 +206,23 @@ impl SnapshotReceivers {
         held >= context.shared.options.limits.pulls.held_bytes
     }
 
-    /// Requests a new stream of chunks.
-    fn ask(&mut self, shard: ShardId, request: &TransferRequest, context: &mut Context<'_>) {
+    /// Requests a new stream of chunks, or defers the request until a write of the transfer has ended.
+    fn ask(&mut self, shard: ShardId, request: TransferRequest, context: &mut Context<'_>) {
+        let is_full = self.is_full(context);
         let Some(receiver) = self.shards.get_mut(&shard) else { return };
         if receiver.waits_for_newer(context) {
             return;
+        }
+        // A replica that has many actors needs many streams, and each may end within its first chunks. So new streams
+        // must wait for memory, too. A transfer without writes goes on, so that the others cannot starve it.
+        if is_full && receiver.is_writing() {
+            return receiver.defer(request);
         }
         self.streams += 1;
         // A chunk for the process before a restart may still arrive. With the same id, it would replace a chunk of this
         // stream, and the snapshot could lack rows.
         let first = context.shared.options.incarnation.0 << STREAM_COUNT_BITS;
-        receiver.ask(first | self.streams, request, context);
+        receiver.ask(first | self.streams, &request, context);
     }
 
     /// Requests as many more chunks as there is room for.
@@ -254,6 +260,9 @@ impl SnapshotReceivers {
             (Ok(()), Some(receiver)) => {
                 receiver.handle_loaded();
                 receiver.begin_newer(context);
+                if let Some(request) = receiver.take_deferred() {
+                    self.ask(shard, request, context);
+                }
                 Ok(Loaded::Fetching(shard))
             }
             (Ok(()) | Err(DiskError::Full | DiskError::Overloaded), None) => Ok(Loaded::Abandoned(shard)),

@@ -74,6 +74,8 @@ struct Stream {
     up_to: u32,
     /// Chunks that wait to be checked.
     waiting: VecDeque<Vec<u8>>,
+    /// The request for the stream, while it waits for memory.
+    deferred: Option<TransferRequest>,
 }
 
 /// The result of checking a chunk of a snapshot.
@@ -218,6 +220,21 @@ impl SnapshotReceiver {
         context.out.push(Outbound::Bulk { to: self.from, bulk });
     }
 
+    /// Ends the last stream, and keeps the request for the next one.
+    pub(super) fn defer(&mut self, request: TransferRequest) {
+        self.stream = Stream { deferred: Some(request), ..Stream::default() };
+    }
+
+    /// Takes the deferred request, unless the snapshot is gone or a later one was offered since.
+    pub(super) const fn take_deferred(&mut self) -> Option<TransferRequest> {
+        self.stream.deferred.take()
+    }
+
+    /// Whether a write of this transfer is in flight, or waits to be retried.
+    pub(super) const fn is_writing(&self) -> bool {
+        self.loading > 0
+    }
+
     /// Requests as many more chunks as can be in flight.
     pub(super) fn ask_more(&mut self, context: &mut Context<'_>) {
         if self.stream.number == 0 || self.gone {
@@ -276,6 +293,7 @@ impl SnapshotReceiver {
     fn end_stream(&mut self) {
         self.stream.number = 0;
         self.stream.waiting.clear();
+        self.stream.deferred = None;
     }
 
     const fn has_objects(&self) -> bool {

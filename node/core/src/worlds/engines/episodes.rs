@@ -92,6 +92,7 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("no reserve", disks::leader_without_reserve),
     ("deposed", leaders::deposed_while_committing),
     ("overtaken", transfers::overtaken),
+    ("short streams", transfers::in_short_streams),
     ("slow batch", disks::slow_batch),
     ("backlog", successors::with_backlog),
     ("unwritten tables", successors::with_unwritten_tables),

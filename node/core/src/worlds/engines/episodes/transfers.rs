@@ -231,6 +231,31 @@ pub(super) fn onto_slow_disk(bench: &mut Bench) {
     (bench.limits.pulls.held_bytes, bench.limits.pulls.parts) = (4_000, 2);
     bench.limits.shard.transfer.chunk_bytes = 2_000;
     let follower = leave_behind(bench, 16);
+    fetch_while_writes_wait(bench, follower);
+}
+
+/// The limit of the memory also holds if each stream is so short that the follower never has to ask for more chunks.
+pub(super) fn in_short_streams(bench: &mut Bench) {
+    (bench.limits.replica.kept_entries, bench.limits.replica.cut_entries) = (2, 1);
+    (bench.limits.pulls.held_bytes, bench.limits.pulls.parts) = (4_000, 4);
+    (bench.limits.shard.transfer.chunk_bytes, bench.limits.shard.transfer.window_heads) = (4_000, 2);
+    bench.found(3);
+    let follower = pick(&mut bench.rng, &[1, 2]);
+    let mut actors: Vec<Actor> = (0..40).map(|_| Actor::create(bench, 0)).collect();
+    for actor in &mut actors {
+        actor.write(bench, 1);
+    }
+    bench.advance(ms(300));
+    bench.crash(follower);
+    for actor in &mut actors {
+        actor.write(bench, 1);
+    }
+    fill(bench, 0, 1);
+    fetch_while_writes_wait(bench, follower);
+}
+
+/// Starts a follower whose disk writes no objects for a while. Its limit is 4,000 bytes.
+fn fetch_while_writes_wait(bench: &mut Bench, follower: usize) {
     bench.hold(follower, Queue::Load);
     fetch(bench, follower, 1);
     bench.advance(ms(500));
