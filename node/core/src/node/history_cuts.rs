@@ -298,20 +298,20 @@ pub(super) async fn cut(
         error.damage().into_iter().for_each(|damage| node.damaged(damage));
         None
     });
-    let may_begin = |cut: &PlannedCut| disk.has_room() || cut.is_worth_the_reserve();
-    let Some(PlannedCut { command, bytes, has_more }) = planned.filter(may_begin) else {
+    let Some(planned) = planned else {
         return node.machines.tell_shard(shard, no_cut);
     };
     let as_long = DueCut { actor: actor.clone(), steps: u64::MAX, kept, due_unix_ms: 0 };
     // A shard cuts many short histories concurrently, but only a few long ones, because many large commands would fill
     // the log. So if a short history yields a large command, its cut starts again as the cut of a long history.
-    if steps <= limits.short_steps && command.size_hint() > limits.short_bytes {
+    if steps <= limits.short_steps && planned.command.size_hint() > limits.short_bytes {
         node.machines.tell_shard(shard, no_cut);
         drop(node);
         return begin(&weak, as_long).await;
     }
-    let (steps, (on_commit, committed)) = (command.steps.len() as u64, callback());
-    let cut = Some((Box::new(command), on_commit));
+    let (steps, bytes, has_more) = (planned.command.steps.len() as u64, planned.bytes, planned.has_more);
+    let (on_commit, committed) = callback();
+    let cut = Some((Box::new(planned), on_commit));
     node.machines.tell_shard(shard, ShardEvent::CutPlanned { actor, plan: number, cut });
     drop(node);
     let is_committed = matches!(committed.await, Ok(Ok(())));

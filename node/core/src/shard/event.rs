@@ -6,12 +6,12 @@ use futures::channel::oneshot;
 use gritmesh_actor::{KeptHistory, OnCommit};
 use gritmesh_runtime::{Change, Failure, FailureCode, NodeId, ShardId};
 use gritmesh_shard::{
-    ActorKey, Command, Cursor, CutCommand, Damage, PendingMessage, PendingReminder, TransferRequest,
+    ActorKey, Command, Cursor, Damage, PendingMessage, PendingReminder, PlannedCut, TransferRequest,
     letters_full,
 };
 
 use super::snapshots::followers_in_need;
-use super::{Commit, Outputs, Shard, ShardError, Shards, not_led, notify};
+use super::{Commit, Outputs, Shard, ShardError, Shards, full_disks, not_led, notify};
 use crate::engine::context::Context;
 use crate::engine::effect::{BulkTask, Effect, Effects, Metric, Outbound, Run, StreamId};
 use crate::wire::Bulk;
@@ -63,7 +63,7 @@ pub(crate) enum ShardEvent {
     /// new fences. Report when done.
     FlushForCut(OnCommit),
     /// The planning of a cut of an actor's history has ended. `cut` is `None` if nothing is to be deleted.
-    CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<CutCommand>, OnCommit)> },
+    CutPlanned { actor: ActorKey, plan: u64, cut: Option<(Box<PlannedCut>, OnCommit)> },
 }
 
 /// An actor's history whose oldest steps may be due for deletion.
@@ -290,14 +290,18 @@ fn flush_for_cut(shard: &mut Shard, on_written: OnCommit, context: &mut Context<
 fn handle_planned_cut(
     shard: &mut Shard,
     (actor, plan): (&ActorKey, u64),
-    mut cut: Option<(Box<CutCommand>, OnCommit)>,
+    mut cut: Option<(Box<PlannedCut>, OnCommit)>,
     context: &mut Context<'_>,
 ) {
-    let command = cut.as_mut().map(|(command, _)| &mut **command);
+    // Only the shard knows whether the entry would need the full disk of a follower.
+    let needs_reserve = full_disks::needs_reserve(&shard.replica, &shard.config, context);
+    cut.take_if(|(planned, _)| needs_reserve && !planned.is_worth_the_reserve());
+    let command = cut.as_mut().map(|(planned, _)| &mut planned.command);
     let is_known =
         shard.outputs.as_mut().map(Outputs::cuts).is_some_and(|cuts| cuts.end(actor, plan, command));
-    if let Some((command, on_commit)) = cut.filter(|_| is_known) {
-        shard.commit_in_background(Commit::of(Command::CutHistory(command), Some(on_commit)), context);
+    if let Some((planned, on_commit)) = cut.filter(|_| is_known) {
+        let command = Command::CutHistory(Box::new(planned.command));
+        shard.commit_in_background(Commit::of(command, Some(on_commit)), context);
     }
 }
 

@@ -30,6 +30,11 @@ pub(super) fn refusal(
     })
 }
 
+/// Whether a change would use the reserve of a full disk, on this node or on a follower that the shard needs.
+pub(super) fn needs_reserve(replica: &Replica, config: &Config, context: &Context<'_>) -> bool {
+    context.shared.lacks_room(context.now, config, false).is_some() || replica.needs_full_followers()
+}
+
 /// The voter that should take over the shard now, because this node's disk is full.
 pub(super) fn successor(
     replica: &mut Replica,

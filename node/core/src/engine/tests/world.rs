@@ -512,7 +512,7 @@ impl World {
                 let cut = planner.expect("the history can be read").map(|mut planner| {
                     while planner.search(disk).expect("the history can be read") {}
                     let planned = planner.finish(disk).expect("the history can be read");
-                    (Box::new(planned.command), on_commit().0)
+                    (Box::new(planned), on_commit().0)
                 });
                 next.push(Event::Shard(shard, ShardEvent::CutPlanned { actor, plan, cut }));
             }

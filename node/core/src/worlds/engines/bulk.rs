@@ -104,7 +104,7 @@ impl BulkWork {
         let begin = || CutPlanner::begin(&self.disk, &actor, &kept, unix_ms(scene.now()), limits);
         if is_written && let Some(mut planner) = begin().map_err(unreadable)? {
             while planner.search(&self.disk).map_err(unreadable)? {}
-            cut = Some((Box::new(planner.finish(&self.disk).map_err(unreadable)?.command), callback().0));
+            cut = Some((Box::new(planner.finish(&self.disk).map_err(unreadable)?), callback().0));
         }
         scene.tell_shard(50, self.process, shard, ShardEvent::CutPlanned { actor, plan, cut });
         Ok(())

@@ -90,6 +90,7 @@ const EPISODES: &[Episode] = &[
 const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("hibernation", hand_overs::after_hibernation),
     ("no reserve", disks::leader_without_reserve),
+    ("cut on full disks", cuts::on_full_disks),
     ("deposed", leaders::deposed_while_committing),
     ("overtaken", transfers::overtaken),
     ("short streams", transfers::in_short_streams),

@@ -52,8 +52,7 @@ fn make(bench: &mut Bench, plan: Plan) -> (ShardEvent, Outcome) {
     let planner = CutPlanner::begin(disk, &plan.actor, &plan.kept, plan.now_unix_ms, &bench.limits.cut);
     let mut planner = planner.expect("the history is intact").expect("the history has steps to cut");
     while planner.search(disk).expect("the history is intact") {}
-    let command = planner.finish(disk).expect("the history is intact").command;
-    let cut = Some((Box::new(command), outcome.callback()));
+    let cut = Some((Box::new(planner.finish(disk).expect("the history is intact")), outcome.callback()));
     (ShardEvent::CutPlanned { actor: plan.actor, plan: plan.number, cut }, outcome)
 }
 
@@ -122,6 +121,40 @@ pub(super) fn with_late_plan(bench: &mut Bench) {
         "a cut after {steps} steps"
     );
     assert!(begin(bench, &other, &Outcome::default()).is_some(), "an ended plan keeps its room");
+    finish(bench, &[0, 1, 2]);
+}
+
+/// A cut that frees little uses no reserve: neither the leader's, nor that of a follower which the shard needs.
+pub(super) fn on_full_disks(bench: &mut Bench) {
+    bench.found(3);
+    let mut actor = Actor::create(bench, 0);
+    actor.write(bench, 5);
+    let plan = begin(bench, &actor.address, &Outcome::default()).expect("a due cut is planned");
+    let (mut event, outcome) = make(bench, plan);
+    let frees_much = bench.rng.chance(0.3);
+    if let ShardEvent::CutPlanned { cut: Some((cut, _)), .. } = &mut event {
+        cut.bytes = if frees_much { 1 << 20 } else { 1 };
+    }
+    let (first, last, needs_reserve) =
+        pick(&mut bench.rng, &[(0, 0, true), (1, 1, false), (1, 2, true), (1, 2, true)]);
+    let full = first..=last;
+    for node in full.clone() {
+        bench.disk(node).set_full(true);
+    }
+    // The followers report their disks with their answers.
+    bench.tell_shard(0, ShardEvent::CheckLeadership);
+    bench.advance(ms(300));
+    bench.tell_shard(0, event);
+    bench.advance(ms(300));
+    assert_eq!(
+        outcome.is_ok(),
+        frees_much || !needs_reserve,
+        "whether a cut is made with the full disks {full:?}"
+    );
+    for node in full {
+        bench.disk(node).set_full(false);
+    }
+    bench.advance(bench.limits.engine.full_heard_for + ms(1_000));
     finish(bench, &[0, 1, 2]);
 }
 
