@@ -9,6 +9,8 @@ use crate::options::{DiskFaults, NetworkFaults};
 pub(super) fn restrict_disk(disk: &mut DiskFaults, classes: Classes) {
     let healthy = DiskFaults::default();
     if !classes.slow_disks {
+        disk.latency_micros_min = healthy.latency_micros_min;
+        disk.latency_micros_max = healthy.latency_micros_max;
         (disk.slow, disk.slow_micros_max) = (healthy.slow, healthy.slow_micros_max);
     }
     if !classes.disk_errors {

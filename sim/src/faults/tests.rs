@@ -165,6 +165,14 @@ fn a_class_draws_the_same_whatever_else_is_on() {
 }
 
 #[test]
+fn classes_that_are_switched_off_leave_nothing_behind() {
+    for number in 0..50 {
+        let of = |classes| Plan::of_classes(&Seed::from_number(number), classes, 5, MINUTE);
+        assert_eq!(of(Classes::ALL).restricted_to(Classes::NONE), of(Classes::NONE), "seed {number}");
+    }
+}
+
+#[test]
 fn faults_aim_at_every_mark_and_newer_marks_change_no_older_aim() {
     let mut marks = BTreeSet::new();
     for number in 0..1000 {
