@@ -145,6 +145,7 @@ fn a_change_at_the_end_does_not_excuse_a_lost_majority() {
     let (one, other) = (NodeIndex(1), NodeIndex(2));
     let cut = (2, Intervention::CutPair { one, other, one_way: true });
     assert!(check(&[crash(1, 0), cut.clone()]).is_err_and(since_2_s));
+    assert_eq!(check(&[crash(1, 0), cut.clone(), (3, Intervention::Heal)]), Ok(()), "a heal ends cuts, too");
     assert_eq!(check(&[crash(1, 0), cut, (3, Intervention::MendPair { one: other, other: one })]), Ok(()));
     let partition = |second, groups| (second, Intervention::Partition(crate::Partition::Groups(groups)));
     let twice = [crash(1, 0), partition(2, vec![vec![one], vec![other]]), partition(3, Vec::new())];

@@ -267,7 +267,10 @@ impl Outages {
             Intervention::Stall(node) => self.stalled.extend([*node]),
             Intervention::Resume(node) => self.stalled.retain(|other| other != node),
             Intervention::Partition(partition) => self.blocked.extend(partition.links()),
-            Intervention::Heal => self.blocked.clear(),
+            Intervention::Heal => {
+                self.blocked.clear();
+                self.cut.clear();
+            }
             Intervention::CutPair { one, other, .. } => self.cut.extend([(*one, *other)]),
             Intervention::MendPair { one, other } => {
                 self.cut.retain(|link| ![(*one, *other), (*other, *one)].contains(link));
