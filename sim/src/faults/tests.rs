@@ -153,6 +153,23 @@ fn a_change_at_the_end_does_not_excuse_a_lost_majority() {
 }
 
 #[test]
+fn a_plan_may_damage_only_one_disk() {
+    let check = |faults: [Intervention; 2]| {
+        let schedule = faults.map(|intervention| PlannedIntervention { at_micros: 1, intervention }).into();
+        let plan = Plan::of_classes(&Seed::from_number(1), Classes::NONE, 3, MINUTE);
+        Plan { schedule, ..plan }.check(3)
+    };
+    let (one, other) = (NodeIndex(0), NodeIndex(1));
+    let flips = |node, per_million| Intervention::FlipBits { node, per_million };
+    let rot = |node| Intervention::Rot { node, pick: 7 };
+    for second in [flips(other, 1), rot(other), Intervention::ReplaceDisk(other)] {
+        assert_eq!(check([flips(one, 1), second]), Err(PlanError::SecondDamagedDisk { one, other }));
+    }
+    assert_eq!(check([flips(one, 1), rot(one)]), Ok(()));
+    assert_eq!(check([flips(one, 1), flips(other, 0)]), Ok(()), "the end of flips damages nothing");
+}
+
+#[test]
 fn a_class_draws_the_same_whatever_else_is_on() {
     let seed = Seed::from_number(9);
     let crashes = |classes| -> Vec<PlannedIntervention> {

@@ -105,6 +105,17 @@ pub enum PlanError {
     /// The plan replaces more than one disk. A shard may not have replaced its first lost replica by then.
     #[error("the plan replaces more than one disk, which could destroy a majority: keep one `ReplaceDisk`")]
     SecondReplacement,
+    /// The plan damages the data of more than one disk. No intact copy of a record may be left then.
+    #[error(
+        "the plan damages the disks of {one} and {other}, which could destroy a majority: keep `FlipBits`, `Rot` and \
+         `ReplaceDisk` on one node, or switch on only one of `flipped_bits`, `rotting_disks` and `replaced_disks`"
+    )]
+    SecondDamagedDisk {
+        /// The node whose disk is damaged first.
+        one: NodeIndex,
+        /// The next node whose disk is damaged.
+        other: NodeIndex,
+    },
     /// The least latency is greater than the greatest latency.
     #[error("`{name}.latency_micros_min` is more than `{name}.latency_micros_max`")]
     Latency {
@@ -132,11 +143,7 @@ impl Plan {
         for planned in &self.schedule {
             self.check_fault(planned, nodes)?;
         }
-        let replaces =
-            |planned: &&PlannedIntervention| matches!(planned.intervention, Intervention::ReplaceDisk(_));
-        if self.schedule.iter().filter(replaces).count() > 1 {
-            return Err(PlanError::SecondReplacement);
-        }
+        self.check_disks()?;
         let shown = self.schedule.iter().rev().find_map(|planned| match &planned.intervention {
             Intervention::Name(shown) => Some(shown.iter().collect::<BTreeSet<_>>().len()),
             _ => None,
@@ -219,6 +226,26 @@ impl Plan {
         let mut seen = BTreeSet::new();
         match fault.nodes().into_iter().find(|node| !seen.insert(*node)) {
             Some(node) => Err(PlanError::Twice { at, fault: fault.clone(), node }),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that at most one disk loses data. Otherwise a run would blame the nodes for a loss that nothing can repair.
+    fn check_disks(&self) -> Result<(), PlanError> {
+        let replaces =
+            |planned: &&PlannedIntervention| matches!(planned.intervention, Intervention::ReplaceDisk(_));
+        if self.schedule.iter().filter(replaces).count() > 1 {
+            return Err(PlanError::SecondReplacement);
+        }
+        let mut damaged = self.schedule.iter().filter_map(|planned| match planned.intervention {
+            Intervention::FlipBits { node, per_million: 1.. }
+            | Intervention::Rot { node, .. }
+            | Intervention::ReplaceDisk(node) => Some(node),
+            _ => None,
+        });
+        let Some(one) = damaged.next() else { return Ok(()) };
+        match damaged.find(|node| *node != one) {
+            Some(other) => Err(PlanError::SecondDamagedDisk { one, other }),
             None => Ok(()),
         }
     }
