@@ -170,7 +170,11 @@ impl Swept {
         {
             let report = match ended {
                 Ok(report) => report,
-                Err(panic) => resume_unwind(panic),
+                Err(panic) => {
+                    let error = format!("error: the simulator itself has panicked in seed {}", self.turn);
+                    self.progress.suspend(|| writeln!(context.log, "{error}"))?;
+                    resume_unwind(panic)
+                }
             };
             self.virtual_time += report.virtual_time;
             self.marks.add(&report.marks.in_nodes);
@@ -229,6 +233,19 @@ mod tests {
         };
         assert_eq!(receive(&reports, Duration::from_millis(1), warn).unwrap(), "late");
         assert_eq!(warnings, 2);
+    }
+
+    #[test]
+    fn a_panic_of_the_simulator_names_its_seed() {
+        use clap::{Command, FromArgMatches};
+        let matches = Shape::augment_args(Command::new("sweep")).get_matches_from(["sweep"]);
+        let shape = Shape::from_arg_matches(&matches).unwrap();
+        let (mut input, mut out, mut log) = (io::empty(), Vec::new(), Vec::new());
+        let mut context =
+            CliContext { input: &mut input, out: &mut out, log: &mut log, elapsed: &|| Duration::ZERO };
+        let take = || Swept::new(7..9, 1).take(7, Err(Box::new("a fault")), &shape, &mut context);
+        assert!(catch_unwind(AssertUnwindSafe(take)).is_err());
+        assert_eq!(log, b"error: the simulator itself has panicked in seed 7\n");
     }
 
     #[test]

@@ -115,6 +115,13 @@ impl<'a> Steps<'a> {
         let report = run(options.again(trace));
         let finding = report.findings.first().map(|finding| (finding.at, finding.to_string()));
         let mut lines = report.last_lines;
+        let note = match lines.first().filter(|_| lines.len() >= LINES_MAX) {
+            Some(first) => format!(
+                "note: the run is too long, so the events before {} are left out; `--trace` writes all events\n",
+                first.record.at
+            ),
+            None => String::new(),
+        };
         lines.retain(|line| {
             // Events of tasks are left out, because there may be a thousand of them between two other events.
             let is_of_task =
@@ -132,7 +139,7 @@ impl<'a> Steps<'a> {
             Some(text) if !steps.lines[at].to_string().contains(text) => steps.go_to(text)?,
             _ => steps.current(),
         };
-        Ok((steps, first))
+        Ok((steps, note + &first))
     }
 
     /// Performs a command. Returns the text to show.
