@@ -54,6 +54,19 @@ fn stored_elsewhere(name: &str, reader: &Names, writer: &Names) -> Option<String
     Some(format!("`{name}` has no default, and is stored under the unknown name `{stored}`"))
 }
 
+/// Finds a name that `reader` lacks, and under which `writer` may store the field that both know as `name`.
+pub(super) fn unknown_stored_name<'a>(name: &str, reader: &Names, writer: &'a Names) -> Option<&'a str> {
+    let stored = own_name(name, writer).map_or_else(|| possible_names(name, writer), |own| vec![own]);
+    stored.into_iter().find(|stored| !reader.contains_key(*stored))
+}
+
+/// Whether `writer` has the field `name` of `reader` under one of its names. False if there are enough names for a
+/// second field, because `writer` may then have only that one.
+pub(super) fn has_any_name_of(name: &str, reader: &Names, writer: &Names) -> bool {
+    let names = possible_names(name, reader);
+    names.len() < 4 && names.into_iter().any(|other| writer.contains_key(other))
+}
+
 /// The name under which the field with the alias `alias` is written, if the shapes show it. They do for a required
 /// field, unless there are enough names for a second field.
 fn own_name<'a>(alias: &str, fields: &'a Names) -> Option<&'a str> {

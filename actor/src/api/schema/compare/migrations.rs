@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::aliases::{has_any_name_of, repeated, unknown_stored_name};
 use super::findings::{Findings, Impact};
 use super::shapes::{are_same_keys, ignored_field, incompatibility, is_needed, lost_field, parent_of};
 use super::state::{Builds, collection_of, lists_fields_of};
@@ -65,11 +66,21 @@ fn of_older_form(
         |name: &str| parent_of(name, &old.state).is_none() && collection_of(name, &old.state).is_none();
     for (name, was) in old.state.iter().filter(|(name, _)| is_plain(name)) {
         let Some(is) = older_form.get(name) else {
-            let detail = "the result of `migrate_back` lacks the field, so the old build loses its value";
-            found.add(Impact::Breaks, name, detail);
+            if !has_any_name_of(name, &old.state, older_form) {
+                let detail = "the result of `migrate_back` lacks the field, so the old build loses its value";
+                found.add(Impact::Breaks, name, detail);
+            }
             continue;
         };
-        if let Some(reason) = incompatibility(is, was) {
+        if let Some(stored) = unknown_stored_name(name, &old.state, older_form) {
+            let detail = format!(
+                "the result of `migrate_back` may have the field under the name `{stored}`, where the old build does \
+                 not find it: use the name of the old build, without an alias"
+            );
+            found.add(Impact::Breaks, name, detail);
+        } else if let Some(reason) =
+            incompatibility(is, was).or_else(|| repeated(name, &old.state, older_form))
+        {
             let detail = format!("for the old build, {reason}: it cannot load the result of `migrate_back`");
             found.add(Impact::Waits, name, detail);
         } else if let Some(field) = lost_field(is, was).filter(|_| !lists_fields_of(name, &old.state)) {
