@@ -18,13 +18,14 @@
 mod ddmin;
 mod smaller;
 
+use std::collections::BTreeSet;
 use std::num::NonZero;
 use std::thread;
 
 use crate::options::TraceOptions;
 use crate::run::{Report, RunOptions, alone, run, run_cluster};
 
-/// Number of seeds with which a smaller run is tried, including the seed that the run already has.
+/// Maximum number of seeds with which a smaller run is tried, including the seed that the run already has.
 const SEEDS_TRIED: u64 = 3;
 
 /// The progress of a search, reported after every few runs.
@@ -69,6 +70,7 @@ pub(crate) fn smallest_failing(
         fails,
         jobs: jobs.get(),
         runs: 1,
+        tried: BTreeSet::new(),
         is_over: false,
         on_progress,
     };
@@ -105,6 +107,8 @@ struct Search<'a, 'b> {
     fails: &'a Fails<'a>,
     jobs: usize,
     runs: u64,
+    /// The runs that have been tried, as TOML. Passes and rounds often propose a run again, and it would end the same way.
+    tried: BTreeSet<String>,
     is_over: bool,
     on_progress: &'a mut OnProgress<'b>,
 }
@@ -133,22 +137,28 @@ impl Search<'_, '_> {
                 0 => self.smallest.seed.clone(),
                 _ => format!("{}-{number}", self.first_seed),
             };
-            for (batch, candidates) in candidates.chunks(self.jobs).enumerate() {
-                if self.is_over {
-                    return None;
+            let seeded = |candidate: &RunOptions| RunOptions { seed: seed.clone(), ..quiet(candidate) };
+            let mut remaining = candidates.iter().map(seeded).enumerate();
+            while !self.is_over {
+                let jobs = self.jobs;
+                let untried =
+                    remaining.by_ref().filter(|(_, candidate)| self.tried.insert(candidate.to_toml()));
+                let (places, batch): (Vec<usize>, Vec<RunOptions>) = untried.take(jobs).unzip();
+                if batch.is_empty() {
+                    break;
                 }
-                let candidates: Vec<RunOptions> = candidates
-                    .iter()
-                    .map(|candidate| RunOptions { seed: seed.clone(), ..quiet(candidate) })
-                    .collect();
-                self.runs += candidates.len() as u64;
-                let failing = (self.fails)(&candidates);
+                self.runs += batch.len() as u64;
+                let failing = (self.fails)(&batch);
                 if let Some(at) = failing {
-                    self.smallest = quiet(&candidates[at]);
+                    self.smallest = quiet(&batch[at]);
+                    // Only the first failure is reported, so the results of the later runs are unknown.
+                    for unknown in &batch[at + 1..] {
+                        self.tried.remove(&unknown.to_toml());
+                    }
                 }
                 self.report_progress(failing.is_some());
                 if let Some(at) = failing {
-                    return Some(batch * self.jobs + at);
+                    return Some(places[at]);
                 }
             }
         }
@@ -158,5 +168,29 @@ impl Search<'_, '_> {
     fn report_progress(&mut self, is_new: bool) {
         let Self { smallest, runs, .. } = self;
         self.is_over |= !(self.on_progress)(&ShrinkProgress { smallest, is_new, runs: *runs });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[test]
+    fn no_run_is_tried_twice() {
+        for jobs in [1, 3] {
+            let tried = RefCell::new(BTreeSet::new());
+            let fails = |batch: &[RunOptions]| {
+                batch.iter().position(|options| {
+                    let text = options.to_toml();
+                    assert!(tried.borrow_mut().insert(text.clone()), "this run is repeated:\n{text}");
+                    options.seed == "3-1" && options.nodes >= 3
+                })
+            };
+            let jobs = NonZero::new(jobs).unwrap();
+            let smallest = smallest_failing(&RunOptions::of_seed("3"), jobs, &fails, &mut |_| true);
+            assert_eq!((smallest.seed.as_str(), smallest.nodes), ("3-1", 3));
+        }
     }
 }
