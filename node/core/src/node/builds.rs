@@ -13,8 +13,9 @@
 //! shard, even if placement prefers another node, until that node's build can run the same call or
 //! [`BuildLimits::kept`] has passed. Otherwise two builds would take the shard from each other again and
 //! again. During this time, the new leader does not hand the shard over to a node with a lower version of the
-//! application. So if both builds are needed, the higher version leads. Messages and reminders stay queued,
-//! and the leader searches for another build for them too.
+//! application. So if both builds are needed, the higher version leads. Builds with equal versions take turns, and each
+//! turn lasts [`BuildLimits::hand_over_every`]. Messages and reminders stay queued, and the leader searches for another
+//! build for them too.
 //!
 //! This module stores the answers of other nodes. [`other_builds`](super::other_builds) sends the requests.
 //!
@@ -46,6 +47,8 @@ struct Known {
     answers: BTreeMap<(ShardId, Work, bool), (Instant, Option<NodeId>)>,
     /// When each shard last began to move to another build, and to which node. At most one entry for each shard.
     handed_over: BTreeMap<ShardId, (Instant, NodeId)>,
+    /// The last term in which this node has led each shard, and when it began to lead in that term.
+    led: BTreeMap<ShardId, (u64, Instant)>,
     /// Shards that this node keeps leading because only its build can run some work. Each entry says
     /// until when, and for which work.
     kept: BTreeMap<ShardId, (Instant, Work)>,
@@ -134,6 +137,21 @@ impl Builds {
         is_due
     }
 
+    /// Records that this node leads a shard in a term. Only the first report of a term counts.
+    pub(super) fn note_lead(&self, now: Instant, shard: ShardId, term: u64) {
+        let mut known = self.known.lock();
+        if known.led.get(&shard).is_none_or(|(last, _)| *last != term) {
+            known.led.insert(shard, (term, now));
+        }
+    }
+
+    /// Whether this node has only just begun to lead the shard. The turn does not count from the request that announces
+    /// the shard, because such requests are repeated and may come long before the transfer.
+    pub(super) fn is_in_turn(&self, now: Instant, shard: ShardId) -> bool {
+        let known = self.known.lock();
+        known.led.get(&shard).is_some_and(|(_, since)| now < *since + self.limits.hand_over_every)
+    }
+
     /// Keeps a shard on this node because only this build can run the work.
     pub(super) fn keep(&self, now: Instant, shard: ShardId, work: Work) {
         let mut known = self.known.lock();
@@ -212,6 +230,18 @@ mod tests {
             now += builds.limits().hand_over_every;
         }
         assert_eq!(builds.order_to_ask(ShardId(1), replicas.to_vec()), replicas);
+    }
+
+    #[test]
+    fn a_turn_begins_with_the_first_report_of_a_term() {
+        let (builds, shard) = (Builds::new(BuildLimits::PRODUCTION), ShardId(0));
+        let later = Instant::ZERO + builds.limits().hand_over_every;
+        builds.note_lead(Instant::ZERO, shard, 3);
+        assert!(builds.is_in_turn(Instant::ZERO, shard) && !builds.is_in_turn(Instant::ZERO, ShardId(1)));
+        builds.note_lead(later, shard, 3);
+        assert!(!builds.is_in_turn(later, shard), "a repeated report does not extend the turn");
+        builds.note_lead(later, shard, 5);
+        assert!(builds.is_in_turn(later, shard));
     }
 
     /// The next build may make the type durable.

@@ -282,11 +282,14 @@ async fn hand_over(node: &Node, shard: ShardId, work: &Work, deadline: Instant) 
 }
 
 /// Whether this node can now hand the shard over to `to`, a node with another build. That node must have a replica.
-/// While the shard needs both builds, the node with the higher version of the application leads.
+/// While the shard needs both builds, the node with the higher version of the application leads. Equal versions take
+/// turns.
 fn may_lead(node: &Node, shard: ShardId, to: NodeId) -> bool {
     let now = node.environment.clock.now();
     let is_needed = node.builds.kept_for(now, shard).is_some();
-    let stays = is_needed && announced_builds::is_newer(&node.cluster.members(), node.info.node_id, to);
+    let (view, me) = (node.cluster.members(), node.info.node_id);
+    let has_turn = node.builds.is_in_turn(now, shard) && !announced_builds::is_newer(&view, to, me);
+    let stays = is_needed && (has_turn || announced_builds::is_newer(&view, me, to));
     !stays && node.cluster.replicas_of(shard).contains(&to) && node.builds.hand_over(now, shard, to)
 }
 

@@ -10,7 +10,7 @@ use super::deferred::Deferred;
 use super::{Node, counts, leaving, other_builds, outbound};
 use crate::control::Control;
 use crate::driver::{Perform, Performer};
-use crate::engine::{Engine, Outbound, Persist, Routes};
+use crate::engine::{Engine, Outbound, Persist, Report, Routes};
 use crate::objects::Objects;
 use crate::shard::ShardEvent;
 use crate::wire::Bulk;
@@ -149,6 +149,9 @@ impl Perform<Engine> for Node {
             Effect::Fatal(reason) => self.lifecycle.fail(reason),
             Effect::Report(news) => {
                 counts::leadership(self, &news);
+                if let Report::Own(own) = &news {
+                    self.builds.note_lead(self.environment.clock.now(), own.shard, own.version.term);
+                }
                 self.machines.tell_control(control::Event::Report(news));
             }
             Effect::Count(counted) => counts::count(self, counted),

@@ -49,7 +49,32 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         drill.check_refused(call_of("cart/a", "run"), FailureCode::NewerState);
     }
     finish(&drill.sim)?;
-    send_among_three_builds(seed)
+    send_among_three_builds(seed)?;
+    take_turns(seed)
+}
+
+/// Each of two builds with equal versions has a method that the other lacks. The one that receives the shard has a
+/// whole turn.
+fn take_turns(seed: u64) -> Result<(), String> {
+    let (mut options, turn) = (NodeOptions { shards: 1, ..NodeOptions::default() }, Duration::from_secs(3));
+    tolerate_stalls(&mut options);
+    options.limits.builds.hand_over_every = turn;
+    let mut builds = rolled();
+    for build in &mut builds {
+        build.set_version("1.9").expect("the version is valid");
+    }
+    let sim = Sim::new(seed).nodes(3).node_options(options).builds(builds).start();
+    let preferred = leader(&sim, 0).expect("a ready cluster has leaders");
+    let updated = (preferred + 1) % 3;
+    let mut drill = Drill { sim, rng: choices(seed), preferred, updated };
+    drill.roll(updated, 1);
+    drill.describe_methods();
+    let begun = drill.sim.now();
+    drill.check_runs(call_of("order/a", "collect"));
+    drill.check_runs(call_of("order/b", "charge"));
+    let took = drill.sim.now() - begun;
+    assert!(took >= turn, "a shard has moved to another build and back within {took:?}");
+    finish(&drill.sim)
 }
 
 /// A message from outside is due on a leader without its actor's type, and is routed to a host that lacks its
