@@ -18,13 +18,23 @@ pub(super) fn refusal(
     frees_space: bool,
     context: &mut Context<'_>,
 ) -> Option<Failure> {
-    let failure = context.shared.lacks_room(context.now, config, frees_space);
+    let failure = lacks_room(replica, config, frees_space, context);
     if failure.is_some() && replica.keeps_lead() && !context.shared.options.disk.has_room() {
         rebalancer.seek_room(context.now + context.shared.options.limits.engine.hand_over);
         context.shared.agenda.advance(replica.shard());
     }
+    failure
+}
+
+/// Like [`refusal`], but does not begin to hand the shard over.
+fn lacks_room(
+    replica: &Replica,
+    config: &Config,
+    frees_space: bool,
+    context: &Context<'_>,
+) -> Option<Failure> {
     let needs_full_follower = !frees_space && replica.needs_full_followers();
-    failure.or_else(|| {
+    context.shared.lacks_room(context.now, config, frees_space).or_else(|| {
         needs_full_follower
             .then(|| disk_full("a replica of the shard has a full disk, and too few of the others keep up"))
     })
@@ -32,7 +42,7 @@ pub(super) fn refusal(
 
 /// Whether a change would use the reserve of a full disk, on this node or on a follower that the shard needs.
 pub(super) fn needs_reserve(replica: &Replica, config: &Config, context: &Context<'_>) -> bool {
-    context.shared.lacks_room(context.now, config, false).is_some() || replica.needs_full_followers()
+    lacks_room(replica, config, false, context).is_some()
 }
 
 /// The voter that should take over the shard now, because this node's disk is full.
