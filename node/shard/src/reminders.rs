@@ -218,8 +218,15 @@ impl Reminders {
     /// Whether the actor may get another dead letter from outside. There is one limit for each actor, and one
     /// for the whole shard.
     pub fn has_room_for_letter(&self, actor: &ActorAddress) -> bool {
+        self.has_room_for_letter_after(actor, 0, 0)
+    }
+
+    /// Like [`Self::has_room_for_letter`], but also counts letters that are not committed yet: `own` of the actor, and
+    /// `all` of the whole shard.
+    pub fn has_room_for_letter_after(&self, actor: &ActorAddress, own: usize, all: usize) -> bool {
         let letters = self.index.outside_messages(actor).filter(|message| message.is_dead_letter());
-        self.index.has_room_for_letter() && letters.take(OUTSIDE_LETTERS_MAX).count() < OUTSIDE_LETTERS_MAX
+        self.index.has_room_for_letter(all)
+            && letters.take(OUTSIDE_LETTERS_MAX).count() + own < OUTSIDE_LETTERS_MAX
     }
 
     /// The dead letters from outside.

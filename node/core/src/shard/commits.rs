@@ -23,7 +23,9 @@ use crate::engine::effect::{Effect, Effects, Run};
 use crate::options::Sabotage;
 pub(crate) use entry::Commit;
 pub(super) use entry::Proposed;
-use entry::{Entry, ProposedEntry, are_of_same_message, messages_of, stepping};
+use entry::{
+    Entry, ProposedEntry, Queued, Waiting, are_of_same_message, messages_of, receiver_of_letter, stepping,
+};
 
 /// Tracks the commands of one shard, from when they are queued until their changes are on the disk.
 pub(super) struct Commits {
@@ -44,24 +46,6 @@ pub(super) struct Commits {
     refused_order: VecDeque<(ActorKey, ObjectId)>,
     /// The maximum size of `refused` between two proposals.
     refused_max: usize,
-}
-
-/// A command that is not proposed yet, or a linearizable read that waits behind such a command.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most are commands, and a box would cost each step an allocation"
-)]
-enum Queued {
-    /// A command. The failure is set if the outbox has no room for the messages of the command's step.
-    Commit(Commit, Option<Failure>),
-    Observer(OnCommit),
-}
-
-/// Proposed commands, or a linearizable read behind them.
-enum Waiting {
-    /// Commands proposed in one entry.
-    Proposed(ProposedEntry),
-    Observer(OnCommit),
 }
 
 /// Steps of one actor that are not on the disk yet.
@@ -305,11 +289,19 @@ impl Commits {
 
     /// Whether a queued or proposed command changes the same message from outside as `command`.
     pub(super) fn changes_same_message(&self, command: &Command) -> bool {
-        let is_same = |other: &Command| are_of_same_message(command, other);
-        let is_queued = |it: &Queued| matches!(it, Queued::Commit(commit, _) if is_same(&commit.command));
-        let is_proposed =
-            |it: &Waiting| matches!(it, Waiting::Proposed(entry) if entry.commands().any(is_same));
-        self.queued.iter().any(is_queued) || self.waiting.iter().any(is_proposed)
+        self.commands().any(|other| are_of_same_message(command, other))
+    }
+
+    /// Counts the queued and proposed dead letters from outside: those of the actor, and those of the whole shard.
+    pub(super) fn uncommitted_letters(&self, actor: &ActorKey) -> (usize, usize) {
+        let receivers = self.commands().filter_map(receiver_of_letter);
+        receivers.fold((0, 0), |(own, all), receiver| (own + usize::from(receiver == actor), all + 1))
+    }
+
+    /// The commands that are queued or proposed.
+    fn commands(&self) -> impl Iterator<Item = &Command> {
+        let queued = self.queued.iter().filter_map(Queued::command);
+        queued.chain(self.waiting.iter().filter_map(Waiting::entry).flat_map(ProposedEntry::commands))
     }
 
     pub(super) const fn has_queued(&self) -> bool {

@@ -224,7 +224,8 @@ fn give_up(
     if shard.commits.changes_same_message(&letter) {
         return;
     }
-    if !outputs.has_room_for_letter(&message.actor) {
+    let (own, all) = shard.commits.uncommitted_letters(&ActorKey::of(&message.actor));
+    if !outputs.has_room_for_letter_after(&message.actor, own, all) {
         // The message stays stored as a reminder and is retried. This failure ends its streak, so an overdue message
         // gets another hour.
         let full = letters_full(&message.actor);

@@ -327,9 +327,9 @@ impl Outputs {
         self.reminders.has_room_for_outside(actor)
     }
 
-    /// See [`Reminders::has_room_for_letter`].
-    pub(super) fn has_room_for_letter(&self, actor: &ActorAddress) -> bool {
-        self.reminders.has_room_for_letter(actor)
+    /// See [`Reminders::has_room_for_letter_after`].
+    pub(super) fn has_room_for_letter_after(&self, actor: &ActorAddress, own: usize, all: usize) -> bool {
+        self.reminders.has_room_for_letter_after(actor, own, all)
     }
 
     /// The dead letters of messages from outside. They are kept in memory, unlike all other dead letters.

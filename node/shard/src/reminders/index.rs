@@ -382,9 +382,9 @@ impl ReminderIndex {
         self.letters.len()
     }
 
-    /// Whether the shard may get another dead letter from outside.
-    pub(super) fn has_room_for_letter(&self) -> bool {
-        self.letters.len() < self.limits.letters_per_shard
+    /// Whether the shard may get another dead letter from outside, after `uncommitted` others.
+    pub(super) fn has_room_for_letter(&self, uncommitted: usize) -> bool {
+        self.letters.len() + uncommitted < self.limits.letters_per_shard
     }
 
     /// Whether the shard has room for another message from outside, if those of its actor have `own_bytes`.

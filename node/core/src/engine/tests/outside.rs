@@ -35,6 +35,10 @@ fn send(world: &mut World, arrived_us: u64) {
 /// Reports a permanent failure of the only waiting message.
 fn give_up(world: &mut World) {
     let [message] = <[PendingReminder; 1]>::try_from(waiting(world)).expect("one message waits");
+    give_up_on(world, message);
+}
+
+fn give_up_on(world: &mut World, message: PendingReminder) {
     let letter = message.to_dead_letter(&Failure::new(FailureCode::ActorError, "no"), 1_000);
     let given_up = ShardEvent::GivenUp { message: message.into(), letter, on_commit: Box::new(drop) };
     world.feed(0, [Event::Shard(ZERO, given_up)]);
@@ -108,4 +112,23 @@ fn a_message_waits_while_its_actor_has_no_room_for_another_dead_letter() {
     give_up(&mut world);
     assert_eq!(waiting(&world), []);
     assert_eq!(world.sites[0].engine.letters_from_outside(), OUTSIDE_LETTERS_MAX);
+}
+
+#[test]
+fn letters_that_are_not_committed_yet_count_towards_the_limit() {
+    let (mut world, last) = (World::alone(1), OUTSIDE_LETTERS_MAX as u64);
+    for arrived_us in 0..last - 2 {
+        send(&mut world, arrived_us);
+        give_up(&mut world);
+    }
+    (last..last + 4).for_each(|arrived_us| send(&mut world, arrived_us));
+    world.writes = false;
+    for message in waiting(&world) {
+        give_up_on(&mut world, message);
+    }
+    assert_eq!(waiting(&world).len(), 4, "no letter is committed while the disk stalls");
+    world.writes = true;
+    world.advance_ms(1_000);
+    assert_eq!(world.sites[0].engine.letters_from_outside(), OUTSIDE_LETTERS_MAX);
+    assert_eq!(waiting(&world).len(), 2);
 }

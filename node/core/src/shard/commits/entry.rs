@@ -11,6 +11,7 @@
 
 use bytes::Bytes;
 use gritmesh_actor::{OnCommit, Outgoing};
+use gritmesh_runtime::Failure;
 use gritmesh_shard::{ActorKey, Command, ReminderEntry, ReminderRow};
 use gritmesh_store::ObjectId;
 
@@ -32,6 +33,36 @@ impl Commit {
     /// Creates the commit of a command that is not a step of an actor.
     pub(crate) fn of(command: Command, on_commit: Option<OnCommit>) -> Self {
         Self { command, caused_by: None, volatile: Vec::new(), frees_space: false, on_commit }
+    }
+}
+
+/// A command that is not proposed yet, or a linearizable read that waits behind such a command.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most are commands, and a box would cost each step an allocation"
+)]
+pub(super) enum Queued {
+    /// A command. The failure is set if the outbox has no room for the messages of the command's step.
+    Commit(Commit, Option<Failure>),
+    Observer(OnCommit),
+}
+
+/// Proposed commands, or a linearizable read behind them.
+pub(super) enum Waiting {
+    /// Commands proposed in one entry.
+    Proposed(ProposedEntry),
+    Observer(OnCommit),
+}
+
+impl Queued {
+    pub(super) const fn command(&self) -> Option<&Command> {
+        if let Self::Commit(commit, _) = self { Some(&commit.command) } else { None }
+    }
+}
+
+impl Waiting {
+    pub(super) const fn entry(&self) -> Option<&ProposedEntry> {
+        if let Self::Proposed(entry) = self { Some(entry) } else { None }
     }
 }
 
@@ -123,6 +154,12 @@ fn may_change_letter(message: &ReminderEntry) -> bool {
     message.row.clone().is_none_or(is_letter)
 }
 
+/// The actor for which a command stores a dead letter from outside.
+pub(super) fn receiver_of_letter(command: &Command) -> Option<&ActorKey> {
+    let Command::OutsideMessage { actor, message } = command else { return None };
+    (message.row.is_some() && may_change_letter(message)).then_some(actor)
+}
+
 /// Whether both commands change the row of one message from outside.
 pub(super) fn are_of_same_message(one: &Command, other: &Command) -> bool {
     let Command::OutsideMessage { actor, message } = one else { return false };
@@ -136,7 +173,7 @@ pub(super) fn messages_of(command: &Command) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use gritmesh_runtime::{Failure, FailureCode};
+    use gritmesh_runtime::FailureCode;
     use gritmesh_shard::OutsideMessage;
 
     use super::*;
