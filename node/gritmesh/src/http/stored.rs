@@ -93,15 +93,17 @@ pub(super) async fn stored(
     };
     let ((page, unreachable), missed) = core.with_missed_shards(listing).await;
     let FoundPage { actors, scanned_to: next, evaluated, type_version, shards } = page;
-    // The pages do not count a shard that its leader cannot read. This count cannot replace `missed`, because a shard
-    // that two nodes have listed hides one that none has listed.
-    let missing = match unreachable.is_empty() {
-        true => core.shard_count().saturating_sub(shards as usize),
-        false => 0,
-    };
+    let missed = missed_shards(core.shard_count(), shards, missed);
     let evaluated = expression.map(|_| evaluated);
-    let shards_without_leader = leaderless(core, missed, &unreachable).max(missing);
+    let shards_without_leader = leaderless(core, missed, &unreachable);
     Ok(Json(Stored { actors, next, evaluated, type_version, unreachable, shards_without_leader }))
+}
+
+/// How many of `all` shards a page may lack. The nodes have `listed` some, and `unsteady` ones did not keep one leader
+/// meanwhile. Only the first number shows a shard that its leader cannot read. It does not suffice, because a shard that
+/// two nodes have listed hides one that none has listed.
+fn missed_shards(all: usize, listed: u32, unsteady: usize) -> usize {
+    all.saturating_sub(listed as usize).max(unsteady)
 }
 
 /// Returns a page of all stored actors, and the names of the nodes that did not answer.
@@ -157,4 +159,18 @@ pub(super) async fn migrate(
 ) -> Result<Json<Migrated>, Problem> {
     let (migrated, version) = state.core.migrate(&actor).await?;
     Ok(Json(Migrated { migrated, version }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missed_shard_is_reported_even_if_another_is_listed_twice() {
+        assert_eq!(missed_shards(8, 8, 0), 0);
+        assert_eq!(missed_shards(8, 8, 2), 2, "two shards have moved in opposite directions");
+        assert_eq!(missed_shards(8, 9, 1), 1, "a shard has moved, and both of its leaders have listed it");
+        assert_eq!(missed_shards(8, 7, 0), 1, "a leader cannot read its shard");
+        assert_eq!(missed_shards(8, 7, 1), 1, "a shard without a leader counts once");
+    }
 }
