@@ -41,7 +41,7 @@ enum Command {
 
 /// Shows the event that the arguments select, and performs commands until the input ends.
 pub(super) fn step(options: &RunOptions, moments: &Moments, context: &mut CliContext<'_>) -> io::Result<u8> {
-    let (mut steps, first) = match Steps::new(options, moments) {
+    let (mut steps, first) = match Steps::new(options, moments, LINES_MAX) {
         Ok(begun) => begun,
         Err(error) => return refused(error, context),
     };
@@ -109,13 +109,14 @@ struct Steps<'a> {
 
 impl<'a> Steps<'a> {
     /// Performs the run, and goes to the event that the arguments select. Also returns the text that shows this event.
-    fn new(options: &'a RunOptions, moments: &Moments) -> Result<(Self, String), String> {
+    /// Keeps only the last `lines_kept` lines of the trace.
+    fn new(options: &'a RunOptions, moments: &Moments, lines_kept: usize) -> Result<(Self, String), String> {
         let node = moments.node(options)?;
-        let trace = TraceOptions { lines_kept: LINES_MAX, ..TraceOptions::default() };
+        let trace = TraceOptions { lines_kept, ..TraceOptions::default() };
         let report = run(options.again(trace));
         let finding = report.findings.first().map(|finding| (finding.at, finding.to_string()));
         let mut lines = report.last_lines;
-        let note = match lines.first().filter(|_| lines.len() >= LINES_MAX) {
+        let note = match lines.first().filter(|_| lines.len() >= lines_kept) {
             Some(first) => format!(
                 "note: the run is too long, so the events before {} are left out; `--trace` writes all events\n",
                 first.record.at
@@ -217,7 +218,33 @@ fn with_text(state: &ClusterState, text: &str) -> ClusterState {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use clap::{Args, FromArgMatches};
+
     use super::*;
+
+    #[test]
+    fn a_note_says_which_events_are_left_out() {
+        let matches = Moments::augment_args(clap::Command::new("replay")).get_matches_from(["replay"]);
+        let moments = Moments::from_arg_matches(&matches).unwrap();
+        let duration = Duration::from_secs(1);
+        let options = RunOptions { nodes: 1, duration, only_cluster: true, ..RunOptions::of_seed("9") };
+        let all =
+            run(options.again(TraceOptions { lines_kept: LINES_MAX, ..TraceOptions::default() })).last_lines;
+
+        let (steps, shown) = Steps::new(&options, &moments, LINES_MAX).unwrap();
+        assert_eq!(shown, steps.current());
+
+        let left_out = all.len() / 2;
+        let (steps, shown) = Steps::new(&options, &moments, all.len() - left_out).unwrap();
+        let (note, event) = shown.split_once('\n').unwrap();
+        assert!(
+            note.contains(&format!("the events before {} are left out", all[left_out].record.at)),
+            "{note}"
+        );
+        assert_eq!(event, steps.current());
+    }
 
     #[test]
     fn commands_are_parsed_with_their_arguments() {
