@@ -71,6 +71,13 @@ impl SnapshotMeta {
 }
 
 impl Tombstone {
+    /// The tombstone to store if the node has had the `previous` one. A replica without data leaves no id. The previous
+    /// tombstone then stays, because late messages must not create its replica again.
+    #[must_use]
+    pub fn after(self, previous: Option<Self>) -> Self {
+        previous.filter(|_| self.replica.0 == 0).unwrap_or(self)
+    }
+
     /// Reads the tombstone of the node's last destroyed replica of a shard.
     /// [`may_join`](super::MessageHeader::may_join) needs it.
     ///

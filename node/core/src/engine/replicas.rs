@@ -189,7 +189,8 @@ impl Engine {
             Err(ShardError::Removed) => {
                 if let Some(shard) = self.remove(id) {
                     // The replica's records are deleted, and only its tombstone remains.
-                    self.shared.delete_replica(id, shard.replica().tombstone());
+                    let previous = Tombstone::read(&*self.shared.options.disk, id).ok().flatten();
+                    self.shared.delete_replica(id, shard.replica().tombstone().after(previous));
                     out.push(Effect::Report(Report::Holds { shard: id, holds: false }));
                 }
             }

@@ -75,6 +75,9 @@ pub(super) fn before_late_messages(bench: &mut Bench) {
         bench.start(follower);
     }
     let heard = std::mem::take(&mut bench.sites[follower].heard);
+    if bench.rng.chance(0.5) {
+        add_and_remove_without_data(bench, follower);
+    }
     for (from, messages) in heard.clone() {
         if bench.rng.chance(0.3) {
             bench.sites[follower].disk.fail(Access::AnyRead, 0, DiskError::Closed);
@@ -99,6 +102,16 @@ pub(super) fn before_late_messages(bench: &mut Bench) {
         assert_eq!(bench.replica_id(follower), successor, "a late message ends a new replica");
     }
     finish(bench, &[0, 1, 2]);
+}
+
+/// Gives a node a new replica, and removes it before its snapshot is on the disk.
+fn add_and_remove_without_data(bench: &mut Bench, follower: usize) {
+    bench.hold(follower, Queue::Load);
+    bench.set_target(&[0, 1, 2]);
+    bench.wait("objects are being written", 30_000, |bench| bench.sites[follower].waiting(Queue::Load) > 0);
+    remove(bench, follower);
+    bench.release(follower, Queue::Load);
+    bench.advance(ms(500));
 }
 
 /// A replica that has missed its removal learns of it from a node in the routes, although all members that it knows
