@@ -16,11 +16,10 @@
 //! Each part owns its state: [`consensus`] wraps the library and knows the members. [`outbox`] holds messages
 //! back until the writes that they depend on are durable. [`lease`] manages leader leases. [`offers`] and
 //! [`installation`] are the two ends of a snapshot transfer. [`hibernation`] stops the heartbeats of idle
-//! shards. [`full_followers`] keeps entries away from full disks. [`removal`] detects the end of membership.
-//! [`voting`] applies promises to elections. [`message`] and [`record`] are the encodings.
+//! shards. [`full_followers`] keeps entries away from full disks, and [`lost_entries`] refills old copies. [`removal`]
+//! detects the end of membership. [`voting`] applies promises to elections. [`message`] and [`record`] are the encodings.
 //!
-//! The caller must read the clock for `now` *after* the event that it reports: a follower's promise to a leader
-//! begins when the leader's message arrives, not earlier.
+//! The caller reads the clock for `now` *after* an event: a follower's promise begins when the leader's message arrives.
 //!
 //! **Deliberately absent.** Raft's read index: a leader with a lease can answer reads alone. Forwarded
 //! proposals: callers contact the leader. The data of snapshots: nodes transfer it separately.
@@ -36,6 +35,7 @@ mod installation;
 mod lease;
 mod limits;
 mod log;
+mod lost_entries;
 mod member;
 mod members;
 mod message;

@@ -9,7 +9,7 @@ pub(crate) mod world;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use gritmesh_runtime::{Incarnation, NodeId};
+use gritmesh_runtime::{Incarnation, NodeId, UnixTime};
 
 use crate::limits::CallLimits;
 
@@ -21,6 +21,15 @@ const WORDS: usize = (NUMBERS_REMEMBERED / 64) as usize;
 /// The number of incarnations of one peer whose windows are kept. A connection to a peer's old process can complete
 /// after its new process has connected. The late connection must not displace the windows of the new process.
 const INCARNATIONS_REMEMBERED: usize = 4;
+
+/// The number after which a process that starts at `start` numbers its calls.
+///
+/// A process on an old copy of a data directory repeats an incarnation. If it repeated the numbers too, its peers would
+/// drop its calls. So the numbers leave room for a million calls in each millisecond since an earlier start. A wrong
+/// clock matters only in this case.
+pub(crate) fn numbers_after(start: UnixTime) -> u64 {
+    start.0.saturating_mul(1_000_000).min(u64::MAX / 2)
+}
 
 /// Remembers the numbers of the last calls from all connected peers, and from some disconnected ones.
 #[derive(Debug)]

@@ -49,7 +49,7 @@ use gritmesh_sharding::{Config, Replica, ReplicaId, ReplicaStatus, Stored};
 
 pub(crate) use commits::{Commit, not_led, notify};
 pub(crate) use error::ShardError;
-pub(crate) use event::{DueCut, ShardEvent, callback, log_persisted, refuse_queued};
+pub(crate) use event::{DueCut, ShardEvent, callback, handle_log_message, log_persisted, refuse_queued};
 pub(crate) use outputs::Outputs;
 pub(crate) use serving::Admission;
 pub(crate) use snapshots::Follower;
@@ -136,15 +136,6 @@ impl Shard {
             expiry: ExpiryScan::default(),
             letter_expiry: ExpiryScan::default(),
         }
-    }
-
-    /// Handles a Raft message.
-    pub(crate) fn handle_message(&mut self, from: NodeId, message: &[u8], context: &mut Context<'_>) {
-        self.replica.set_disk_full(from, context.shared.full_peers.contains(context.now, from));
-        if self.replica.handle_message(context.now, from, message).is_err() {
-            context.out.push(Effect::Count(Metric::MalformedConsensus));
-        }
-        context.shared.agenda.advance(self.id);
     }
 
     /// Decides whether a call is delivered, waits or goes elsewhere.

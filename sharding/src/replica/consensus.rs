@@ -291,11 +291,6 @@ impl Consensus {
             }
         }
         match &message.body {
-            Body::Heartbeat { commit, .. }
-                if message.term >= raft.term && *commit > raft.raft_log.last_index() =>
-            {
-                contradiction("it commits an entry that this replica does not have")
-            }
             Body::AppendAnswer { index, reject: false, .. }
                 if message.term == raft.term
                     && raft.state == StateRole::Leader

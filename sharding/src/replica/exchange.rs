@@ -9,6 +9,7 @@ use gritmesh_runtime::{Instant, NodeId};
 use raft::prelude::{Message as RaftMessage, MessageType};
 
 use super::hibernation::{Hibernation, tick_after};
+use super::lost_entries::{check_heartbeat, handle_append_answer};
 use super::message::{Body, Message, MessageError, Outgoing};
 use super::outbox::commit_with_change;
 use super::reconfigure::possible_transferees;
@@ -23,7 +24,7 @@ impl Replica {
     /// If the message is not for this replica, or contradicts its log or election. The replica is then
     /// unchanged.
     pub fn handle_message(&mut self, now: Instant, from: NodeId, bytes: &[u8]) -> Result<(), MessageError> {
-        let message = Message::decode(bytes)?;
+        let mut message = Message::decode(bytes)?;
         if message.header.shard != self.shard() {
             return Err(MessageError::Misdirected);
         }
@@ -42,6 +43,7 @@ impl Replica {
             return Ok(());
         }
         self.consensus.check(from, &message)?;
+        check_heartbeat(&self.consensus, &mut self.outbox, from, &mut message)?;
         if self.hibernation.is_hibernating() && Hibernation::wakes(&message.body) {
             self.wake(self.now);
         }
@@ -64,7 +66,7 @@ impl Replica {
                 self.handle_leader_message(from, message);
             }
             Body::VoteAnswer { .. } => self.consensus.handle_vote_answer(message),
-            Body::AppendAnswer { .. } => self.consensus.step(message, false),
+            Body::AppendAnswer { .. } => handle_append_answer(&mut self.consensus, message),
         }
         Ok(())
     }

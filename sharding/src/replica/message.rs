@@ -150,7 +150,7 @@ impl Tombstone {
 /// Size of an encoded [`MessageHeader`] and of the sender's term, in bytes.
 const HEADER_BYTES: usize = 1 + 1 + 4 + 8 + 8 + 8 + 8;
 
-/// Why a replica refused a message. The message then had no effect.
+/// Why a replica refused a message. The message has then changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The bytes are not a message.
@@ -172,6 +172,18 @@ pub enum MessageError {
         node: NodeId,
         /// A description of the contradiction.
         what: &'static str,
+    },
+    /// The leader's heartbeat proves that this replica has lost entries that it acknowledged. The replica only
+    /// asks the leader to send them again.
+    #[error(
+        "the replica has acknowledged entry {acknowledged}, but its log ends at entry {last}; the data directory is an \
+         old copy, or the disk has lost synced writes"
+    )]
+    EntriesLost {
+        /// An index up to which the replica has acknowledged the log.
+        acknowledged: u64,
+        /// The index of the last entry in the replica's log.
+        last: u64,
     },
 }
 

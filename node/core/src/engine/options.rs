@@ -14,6 +14,8 @@ use crate::options::Sabotage;
 pub(crate) struct Options {
     pub(crate) me: NodeId,
     pub(crate) incarnation: Incarnation,
+    /// The engine's calls to each peer get the numbers after this one.
+    pub(crate) call_numbers_after: u64,
     pub(crate) index: u8,
     /// How many engines share the node's shards.
     pub(crate) engines: usize,

@@ -16,7 +16,7 @@ use super::receivers::SnapshotReceivers;
 use super::router::Sent;
 use super::stored_shards::stored_shards;
 use super::{Engine, Event};
-use crate::shard::{Commit, Follower, Outputs, Shard, ShardError, ShardEvent, notify};
+use crate::shard::{Commit, Follower, Outputs, Shard, ShardError, ShardEvent, handle_log_message, notify};
 use crate::watcher::Mark;
 
 const STOPPED: &str = "the node has stopped";
@@ -98,7 +98,7 @@ impl Engine {
             }
             if let Some(shard) = self.shards.get_mut(&id) {
                 let late_answers = shard.replica().late_answers();
-                shard.handle_message(from, message, &mut Context { now, shared: &mut self.shared, out });
+                handle_log_message(shard, from, message, &mut Context { now, shared: &mut self.shared, out });
                 if shard.replica().late_answers() > late_answers {
                     out.push(Effect::Reach(id, Mark::GetsLateAnswer));
                 }

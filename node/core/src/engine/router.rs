@@ -48,7 +48,7 @@ pub(super) struct Router {
     pending: Pending,
     /// Calls that cannot be delivered or sent yet, for example because their shard has no leader.
     parked: Parked,
-    /// The number of calls sent to each peer so far. Peers use the numbers to detect duplicates.
+    /// The number of the last call to each peer. Peers use the numbers to detect duplicates.
     numbers: BTreeMap<NodeId, u64>,
 }
 

@@ -32,6 +32,7 @@ use super::{
     objects, outside, parameters, pausing, scrubber,
 };
 use crate::control::{self, Control};
+use crate::duplicate_filter;
 use crate::engine::{self, Engine};
 use crate::events::ClusterEvents;
 use crate::metrics::Metrics;
@@ -344,6 +345,7 @@ fn engines(
         Engine::new(engine::Options {
             me: info.node_id,
             incarnation: info.incarnation,
+            call_numbers_after: duplicate_filter::numbers_after(environment.clock.unix_time()),
             index: index as u8,
             engines: options.engines,
             disk: Arc::clone(&environment.disk),

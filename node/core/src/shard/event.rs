@@ -9,6 +9,7 @@ use gritmesh_shard::{
     ActorKey, Command, Cursor, Damage, PendingMessage, PendingReminder, PlannedCut, TransferRequest,
     letters_full,
 };
+use gritmesh_sharding::MessageError;
 
 use super::snapshots::followers_in_need;
 use super::{Commit, Outputs, Shard, ShardError, Shards, full_disks, not_led, notify};
@@ -150,6 +151,20 @@ impl ShardEvent {
             _ => {}
         }
     }
+}
+
+/// Handles a Raft message.
+pub(crate) fn handle_log_message(shard: &mut Shard, from: NodeId, message: &[u8], context: &mut Context<'_>) {
+    shard.replica.set_disk_full(from, context.shared.full_peers.contains(context.now, from));
+    match shard.replica.handle_message(context.now, from, message) {
+        Ok(()) => {}
+        Err(error @ MessageError::EntriesLost { .. }) => {
+            tracing::warn!(shard = %shard.id, %error, "a replica has lost entries, and fetches them again");
+            context.out.push(Effect::Count(Metric::Damaged));
+        }
+        Err(_) => context.out.push(Effect::Count(Metric::MalformedConsensus)),
+    }
+    context.shared.agenda.advance(shard.id);
 }
 
 /// Begins to send a snapshot to the follower that has requested it.

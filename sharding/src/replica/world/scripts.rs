@@ -9,6 +9,7 @@ mod following;
 mod leading;
 mod leaving;
 mod moving;
+mod old_copies;
 mod peers;
 mod records;
 mod refusing;
@@ -17,7 +18,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 41] = [
+const SCRIPTS: [fn(Rng); 43] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -59,6 +60,8 @@ const SCRIPTS: [fn(Rng); 41] = [
     leaving::removal_notices,
     electing::commit_in_refusal,
     electing::grants_of_each_round,
+    old_copies::follower,
+    old_copies::leader,
 ];
 
 /// Plays each script once.

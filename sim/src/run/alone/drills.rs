@@ -49,6 +49,7 @@ mod object_downloads;
 mod object_lifetimes;
 mod object_quotas;
 mod object_uploads;
+mod old_copies;
 mod pausing;
 mod piece_moves;
 mod piece_repairs;
@@ -111,6 +112,7 @@ pub(super) const DRILLS: &[SmallWorld] = &[
     drill("object-lifetimes", object_lifetimes::play),
     drill("object-quotas", object_quotas::play),
     drill("object-uploads", object_uploads::play),
+    drill("old-copies", old_copies::play),
     drill("pausing", pausing::play),
     drill("piece-moves", piece_moves::play),
     drill("piece-repairs", piece_repairs::play),

@@ -9,7 +9,25 @@ use super::tables::Records;
 use crate::world::state::State;
 use crate::world::{NodeIndex, World};
 
+/// The contents of a node's disk at one moment, like a snapshot of its volume.
+pub(crate) struct DiskCopy {
+    node: NodeIndex,
+    records: Arc<Records>,
+}
+
 impl World {
+    /// Copies a node's disk. The node may be running.
+    pub(crate) fn copy_disk(&self, node: NodeIndex) -> DiskCopy {
+        DiskCopy { node, records: Arc::clone(self.shared.lock().host(node).disk.tables.now()) }
+    }
+
+    /// Kills the process of the copied node, and puts the copy in the place of its disk.
+    pub(crate) fn restore_disk(&mut self, DiskCopy { node, records }: DiskCopy) {
+        self.kill(node);
+        self.shared.lock().host_mut(node).disk.tables.restore(records);
+        self.note(Some(node), "the disk is replaced by an old copy");
+    }
+
     /// The current contents of a node's disk, synced or not.
     pub fn disk_contents(&self, node: NodeIndex) -> Snapshot {
         Arc::<Records>::clone(self.shared.lock().host(node).disk.tables.now())

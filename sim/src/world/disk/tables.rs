@@ -186,6 +186,13 @@ impl Tables {
         Arc::make_mut(&mut self.now).table(table).insert(key.to_vec(), Value::Damaged);
     }
 
+    /// Replaces the contents of all tables, durably.
+    pub(super) fn restore(&mut self, records: Arc<Records>) {
+        self.versions.iter_mut().for_each(|version| *version += 1);
+        self.now = records;
+        self.sync();
+    }
+
     /// Makes all written batches durable.
     pub(super) fn sync(&mut self) {
         self.unsynced.clear();

@@ -1,9 +1,10 @@
-//! Tests of a disk with flipped bits. The node starts, replaces its damaged replicas by new ones from other
+//! Tests of a disk that has flipped bits, or is an old copy. The node starts, gets intact replicas from other
 //! nodes, and votes again.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -80,6 +81,40 @@ fn a_node_with_damaged_logs_comes_up_heals_and_votes_again() {
         let total = cluster.add_one(1 + number % 2, &format!("counter/c{number}"));
         assert_eq!(total, 3, "counter c{number}");
     }
+}
+
+/// The original starts only once after the copy is made, so no peer has seen a later start than the copy's own.
+#[test]
+fn a_node_on_an_old_copy_of_its_data_heals_and_votes_again() {
+    let mut cluster = Cluster::start(3);
+    let add_to_all = |cluster: &Cluster, total: u64| {
+        for number in 0..COUNTERS {
+            assert_eq!(cluster.add_one(2, &format!("counter/c{number}")), total, "counter c{number}");
+        }
+    };
+    add_to_all(&cluster, 1);
+    cluster.nodes[2].kill();
+    let (data, copy) = (cluster.nodes[2].data.clone(), cluster.folder.path().join("copy"));
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    cluster.nodes[2].start();
+    cluster.until_whole();
+    add_to_all(&cluster, 2);
+    let check = ["cluster", "redundancy", "--node", cluster.nodes[0].web.address()].map(str::to_owned);
+    let is_redundant =
+        |cluster: &Cluster| finish(cluster.folder.path(), check.iter().map(String::as_str)).code == Some(0);
+    until("all copies exist", || is_redundant(&cluster).then_some(()));
+    cluster.nodes[2].kill();
+    // Now both other nodes have every change, so the copy cannot outvote one.
+    let add_without = |number| cluster.add_one(0, &format!("counter/c{number}"));
+    assert!((0..COUNTERS).map(add_without).all(|total| total == 3));
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&copy, &data).unwrap();
+    cluster.nodes[2].start();
+    cluster.nodes[2].process().logs("the data directory is an old copy, or the disk has lost synced writes");
+    cluster.until_whole();
+    until("all copies exist", || is_redundant(&cluster).then_some(()));
+    cluster.nodes[0].kill();
+    add_to_all(&cluster, 4);
 }
 
 /// Some shards have a damaged log on their only replica. The node keeps their records, and serves all other

@@ -30,6 +30,7 @@ pub(crate) fn shared_with(limits: &NodeLimits) -> Shared {
     Shared::new(Options {
         me: NodeId([1; 32]),
         incarnation: Incarnation(1),
+        call_numbers_after: 0,
         index: 0,
         engines: 1,
         disk: Arc::new(MemoryDisk::read_only()),

@@ -77,7 +77,7 @@ impl Router {
         context: &Context<'_>,
     ) -> Vec<u8> {
         let (header, options) = (&call.envelope.header, &context.shared.options);
-        let number = self.numbers.entry(to).or_default();
+        let number = self.numbers.entry(to).or_insert(options.call_numbers_after);
         *number += 1;
         let chain = header.chain.to_vec();
         let wire = Call {

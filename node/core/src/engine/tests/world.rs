@@ -214,6 +214,7 @@ fn start(site: usize, disk: &MemoryDisk, limits: NodeLimits, format_level: u8) -
     Engine::new(Options {
         me: NODES[site],
         incarnation: Incarnation(1),
+        call_numbers_after: 0,
         index: 0,
         engines: 1,
         disk: Arc::new(disk.clone()),

@@ -55,6 +55,7 @@ impl Process {
         let engine = Engine::new(Options {
             me: node_id(id.node),
             incarnation: Incarnation(id.start),
+            call_numbers_after: 0,
             index: 0,
             engines: 1,
             disk: Arc::new(disk.tables.clone()),

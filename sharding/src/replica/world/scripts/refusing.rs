@@ -28,7 +28,6 @@ pub(super) fn follower(rng: Rng) {
         append(last, &[TERM + 1, TERM], false),
         append(last, &[TERM + 2], false),
         append(last, &[TERM], true),
-        heartbeat(last + 1, 1),
         heartbeat(BASE, u64::MAX),
         later_snapshot,
         Body::Snapshot { index: 100, log_term: TERM, config },

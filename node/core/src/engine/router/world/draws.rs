@@ -57,6 +57,7 @@ impl Draws {
         Options {
             me: ME,
             incarnation: Incarnation(9),
+            call_numbers_after: 0,
             index,
             engines,
             disk: Arc::new(disk.clone()),

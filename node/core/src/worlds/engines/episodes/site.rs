@@ -100,6 +100,7 @@ impl Site {
         self.engine = Some(Engine::new(Options {
             me: node_id(node),
             incarnation: Incarnation(number),
+            call_numbers_after: 0,
             index: 0,
             engines: 1,
             disk: Arc::<WatchedDisk>::clone(&self.disk),
