@@ -170,7 +170,7 @@ impl Metrics {
             forgotten_answers: metric!("forgotten_answers", "Idempotent answers that have expired"),
             cut_steps: metric!("cut_steps", "Old steps that were deleted from the histories of actors"),
             cut_bytes: metric!("cut_bytes", "Approximate size of the deleted steps"),
-            damaged: metric!("damaged_records", "Records and objects that did not match their hash"),
+            damaged: metric!("damaged_records", "Records, objects and logs that were damaged"),
             repaired: metric!("repaired_objects", "Damaged objects restored from a peer"),
             scrubbed_bytes: metric!("scrubbed_bytes", "Stored bytes that were checked for damage"),
             last_scrub: metric!("last_scrub_time_seconds", "When all data was last checked, in Unix time"),

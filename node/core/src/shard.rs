@@ -89,6 +89,8 @@ pub(crate) struct Shard {
     time: ShardTime,
     expiry: ExpiryScan,
     letter_expiry: ExpiryScan,
+    /// Whether the loss of acknowledged entries has been logged. Each heartbeat shows it until they are back.
+    has_lost_entries: bool,
 }
 
 impl Shard {
@@ -135,6 +137,7 @@ impl Shard {
             time: ShardTime::default(),
             expiry: ExpiryScan::default(),
             letter_expiry: ExpiryScan::default(),
+            has_lost_entries: false,
         }
     }
 

@@ -22,7 +22,7 @@ impl Replica {
     ///
     /// # Errors
     /// If the message is not for this replica, or contradicts its log or election. The replica is then
-    /// unchanged.
+    /// unchanged, except after [`MessageError::EntriesLost`].
     pub fn handle_message(&mut self, now: Instant, from: NodeId, bytes: &[u8]) -> Result<(), MessageError> {
         let mut message = Message::decode(bytes)?;
         if message.header.shard != self.shard() {
@@ -43,7 +43,7 @@ impl Replica {
             return Ok(());
         }
         self.consensus.check(from, &message)?;
-        check_heartbeat(&self.consensus, &mut self.outbox, from, &mut message)?;
+        let has_entries = check_heartbeat(&self.consensus, &mut self.outbox, from, &mut message);
         if self.hibernation.is_hibernating() && Hibernation::wakes(&message.body) {
             self.wake(self.now);
         }
@@ -68,7 +68,7 @@ impl Replica {
             Body::VoteAnswer { .. } => self.consensus.handle_vote_answer(message),
             Body::AppendAnswer { .. } => handle_append_answer(&mut self.consensus, message),
         }
-        Ok(())
+        has_entries
     }
 
     fn handle_leader_message(&mut self, from: NodeId, mut message: Message) {

@@ -7,7 +7,8 @@
 //! **Design.** A follower believes the commit index of a heartbeat only if its log ends with an entry of the leader's
 //! term, and reaches that index. Otherwise it reports the end of its log, as a rejection of the index 0, which no append
 //! causes. If the follower has acknowledged more than that, the leader forgets its acknowledgements, and probes it as
-//! after an election. Forgetting is always safe. Leaders of earlier releases ignore the report.
+//! after an election. Forgetting is always safe. Leaders of earlier releases refill the follower
+//! only with their next entry.
 //!
 //! **Deliberately absent.** Abstention from elections. The follower may vote before any leader reaches it, so an old copy
 //! can still lose acknowledged entries. A quarantine would not prevent that either, but could cost the shard its majority.
@@ -20,17 +21,18 @@ use super::message::{Body, Message, MessageError};
 use super::outbox::Outbox;
 
 /// Reports the end of the log if a heartbeat commits entries that may differ from the leader's. The heartbeat then
-/// commits nothing.
+/// commits nothing, and keeps the follower awake.
 ///
 /// # Errors
-/// If the heartbeat commits entries that the log lacks.
+/// If the heartbeat commits entries that the log lacks. The caller must still handle it: a leader of an earlier release
+/// may need the answer for its lease.
 pub(super) fn check_heartbeat(
     consensus: &Consensus,
     outbox: &mut Outbox,
     from: NodeId,
     message: &mut Message,
 ) -> Result<(), MessageError> {
-    let Body::Heartbeat { commit, .. } = &mut message.body else { return Ok(()) };
+    let Body::Heartbeat { commit, hibernate, .. } = &mut message.body else { return Ok(()) };
     let log = &consensus.raft().raft_log;
     if message.term < consensus.raft().term || *commit <= log.committed {
         return Ok(());
@@ -41,11 +43,9 @@ pub(super) fn check_heartbeat(
     }
     let report = Body::AppendAnswer { index: 0, commit: 0, reject: true, hint: last, log_term };
     outbox.send(from, consensus.message(message.header.from, message.term, report).encode());
-    if *commit > last {
-        return Err(MessageError::EntriesLost { acknowledged: *commit, last });
-    }
-    *commit = log.committed;
-    Ok(())
+    let acknowledged = std::mem::replace(commit, log.committed);
+    *hibernate = false;
+    if acknowledged > last { Err(MessageError::EntriesLost { acknowledged, last }) } else { Ok(()) }
 }
 
 /// Handles a follower's answer to an append, or its report of the end of its log.
@@ -55,8 +55,9 @@ pub(super) fn handle_append_answer(consensus: &mut Consensus, answer: Message) {
     };
     let (raft, from) = (consensus.raft(), answer.header.from.0);
     let Some(progress) = raft.prs().get(from) else { return };
-    // A snapshot replaces the whole log anyway.
-    if !consensus.leads() || answer.term != raft.term || progress.state == ProgressState::Snapshot {
+    // A snapshot replaces the whole log anyway. The target of a transfer would prolong it each time that it catches up.
+    let can_wait = progress.state == ProgressState::Snapshot || raft.lead_transferee == Some(from);
+    if !consensus.leads() || answer.term != raft.term || can_wait {
         return;
     }
     // A follower that catches up reports too, but it has all that it has acknowledged. If that entry is truncated, its

@@ -150,7 +150,7 @@ impl Tombstone {
 /// Size of an encoded [`MessageHeader`] and of the sender's term, in bytes.
 const HEADER_BYTES: usize = 1 + 1 + 4 + 8 + 8 + 8 + 8;
 
-/// Why a replica refused a message. The message has then changed nothing.
+/// Why a replica refused a message. The message then had no effect, unless the variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The bytes are not a message.
@@ -173,8 +173,8 @@ pub enum MessageError {
         /// A description of the contradiction.
         what: &'static str,
     },
-    /// The leader's heartbeat proves that this replica has lost entries that it acknowledged. The replica only
-    /// asks the leader to send them again.
+    /// The leader's heartbeat proves that this replica has lost entries that it acknowledged. The replica has
+    /// answered the heartbeat, and asked for the entries.
     #[error(
         "the replica has acknowledged entry {acknowledged}, but its log ends at entry {last}; the data directory is an \
          old copy, or the disk has lost synced writes"

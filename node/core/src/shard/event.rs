@@ -159,8 +159,10 @@ pub(crate) fn handle_log_message(shard: &mut Shard, from: NodeId, message: &[u8]
     match shard.replica.handle_message(context.now, from, message) {
         Ok(()) => {}
         Err(error @ MessageError::EntriesLost { .. }) => {
-            tracing::warn!(shard = %shard.id, %error, "a replica has lost entries, and fetches them again");
-            context.out.push(Effect::Count(Metric::Damaged));
+            if !std::mem::replace(&mut shard.has_lost_entries, true) {
+                tracing::warn!(shard = %shard.id, %error, "a replica has lost entries, and fetches them again");
+                context.out.push(Effect::Count(Metric::Damaged));
+            }
         }
         Err(_) => context.out.push(Effect::Count(Metric::MalformedConsensus)),
     }

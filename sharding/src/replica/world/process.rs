@@ -186,10 +186,11 @@ impl World {
             if progress.removed {
                 let gone = self.nodes[at].replica.take().expect("the replica exists");
                 self.nodes[at].state.clear();
-                self.nodes[at].tombstone = Some(gone.tombstone());
+                let tombstone = gone.tombstone().after(self.nodes[at].tombstone);
+                self.nodes[at].tombstone = Some(tombstone);
                 let mut changes = progress.changes;
                 changes.extend(progress.applied.map(AppliedRecord::change));
-                changes.extend(gone.tombstone().destroy_replica(SHARD));
+                changes.extend(tombstone.destroy_replica(SHARD));
                 changes.extend(state_changes(&State::new()));
                 self.seen.removed += 1;
                 return self.destroy(at, changes);

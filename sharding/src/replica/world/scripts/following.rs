@@ -84,7 +84,7 @@ pub(super) fn transfer_to_slow_disk(rng: Rng) {
     it.sent.clear();
     it.receive(LEADER, TERM, heartbeat(BASE, 1));
     assert!(it.has_sent(|body| matches!(body, Body::HeartbeatAnswer { round: 1, .. })), "no answer");
-    check_refusals(&mut it, last);
+    check_refusals(&mut it);
     it.receive(LEADER, TERM, Body::TimeoutNow { round: 1 });
     let is_given_up = it.rng.chance(0.5);
     if is_given_up {
@@ -98,14 +98,11 @@ pub(super) fn transfer_to_slow_disk(rng: Rng) {
 }
 
 /// A follower refuses commands, and messages that cannot be true.
-fn check_refusals(it: &mut Subject, last: u64) {
+fn check_refusals(it: &mut Subject) {
     let (before, leader) = (it.replica.status(), Some(node(LEADER)));
     assert_eq!(it.replica.propose(vec![1]), Err(ProposeError::NotLeader { leader }));
-    let lies = [
-        (LEADER, message(LEADER, TERM, heartbeat(last + 1, 9))),
-        (2, message(2, TERM, heartbeat(BASE, 9))),
-        (2, message(LEADER, TERM + 1, heartbeat(BASE, 9))),
-    ];
+    let lies =
+        [(2, message(2, TERM, heartbeat(BASE, 9))), (2, message(LEADER, TERM + 1, heartbeat(BASE, 9)))];
     for (from, lie) in lies {
         assert!(it.deliver(from, &lie).is_err(), "{lie:?} of node {from} is accepted");
     }

@@ -23,14 +23,20 @@ pub(super) fn follower(rng: Rng) {
     assert_eq!((it.replica.status().applied, take_reports(&mut it, TERM)), (BASE + 1, 0), "an intact log");
     let term = TERM + it.rng.below(2);
     let refused = it.deliver(LEADER, &message(LEADER, term, heartbeat(last + 1, 2)));
+    assert!(it.has_sent(|body| matches!(body, Body::HeartbeatAnswer { round: 2, .. })), "no answer");
     assert_eq!(refused, Err(MessageError::EntriesLost { acknowledged: last + 1, last }));
     assert_eq!((it.replica.status().applied, take_reports(&mut it, term)), (BASE + 1, 1), "a short log");
     // The original has replaced these entries by those of the next leader.
     let commit = last - it.rng.below(2);
-    it.receive(2, TERM + 1, heartbeat(commit, 1));
-    assert_eq!((it.replica.status().applied, take_reports(&mut it, TERM + 1)), (BASE + 1, 1), "an old log");
+    it.receive(2, TERM + 2, heartbeat(commit, 1));
+    assert_eq!((it.replica.status().applied, take_reports(&mut it, TERM + 2)), (BASE + 1, 1), "an old log");
     it.receive(LEADER, TERM, heartbeat(last + 1, 3));
     assert_eq!(take_reports(&mut it, TERM), 0, "the reports to a deposed leader");
+    // A short log can be fully applied, and still must not end the heartbeats.
+    let mut it = Subject::new(it.rng, |_| {});
+    let announcement = Body::Heartbeat { commit: BASE + 1, round: 1, min_matched: 0, hibernate: true };
+    assert!(it.deliver(LEADER, &message(LEADER, TERM, announcement)).is_err());
+    assert!(!it.replica.status().hibernating, "a follower hibernates although it lacks entries");
 }
 
 /// A leader sends entries again if a follower's report contradicts its acknowledgements, and only then.
