@@ -7,8 +7,7 @@
 //! **Design.** A follower believes the commit index of a heartbeat only if its log ends with an entry of the leader's
 //! term, and reaches that index. Otherwise it reports the end of its log, as a rejection of the index 0, which no append
 //! causes. If the follower has acknowledged more than that, the leader forgets its acknowledgements, and probes it as
-//! after an election. Forgetting is always safe. Leaders of earlier releases refill the follower
-//! only with their next entry.
+//! after an election. Forgetting is always safe. Leaders of earlier releases refill it only with their next entry.
 //!
 //! **Deliberately absent.** Abstention from elections. The follower may vote before any leader reaches it, so an old copy
 //! can still lose acknowledged entries. A quarantine would not prevent that either, but could cost the shard its majority.
