@@ -18,7 +18,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 43] = [
+const SCRIPTS: [fn(Rng); 44] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -62,6 +62,7 @@ const SCRIPTS: [fn(Rng); 43] = [
     electing::grants_of_each_round,
     old_copies::follower,
     old_copies::leader,
+    old_copies::target_of_transfer,
 ];
 
 /// Plays each script once.

@@ -6,6 +6,7 @@ use super::peers::{Health, Led};
 use super::subject::{BASE, LEADER, Subject, TERM, heartbeat, message};
 use crate::replica::MessageError;
 use crate::replica::message::Body;
+use crate::replica::world::node;
 
 const fn report(last: u64, log_term: u64) -> Body {
     Body::AppendAnswer { index: 0, commit: 0, reject: true, hint: last, log_term }
@@ -60,4 +61,21 @@ pub(super) fn leader(rng: Rng) {
     (led.peers[peer].has, led.peers[peer].health) = (last.min(status.last - 1), Health::Well);
     led.it.receive(peer, status.term, report(last, log_term));
     led.until("a follower never gets the entries that it has lost", |led| led.peers[peer].has == status.last);
+}
+
+/// The reports of a transfer's target do not prolong the transfer, during which the shard accepts no command.
+pub(super) fn target_of_transfer(rng: Rng) {
+    let mut led = Led::new(rng, |limits| limits.cut_entries = 1_000);
+    led.write(5);
+    led.until_applied();
+    let (status, target, span) = (led.it.replica.status(), led.it.some_peer(), led.it.span());
+    assert_eq!(led.it.replica.transfer(led.it.now, node(target)), Ok(()));
+    let begun = led.it.now;
+    led.until("a transfer to an old copy never ends", |led| {
+        // The target answers appends, but never campaigns.
+        led.it.receive(target, status.term, report(status.last - 1, status.term));
+        led.it.replica.keeps_lead()
+    });
+    let took = led.it.now - begun;
+    assert!(took < 2 * span, "a transfer to an old copy ends after {took:?}");
 }
