@@ -161,16 +161,15 @@ pub(super) fn delete_entries(shard: ShardId, from: u64, to: u64) -> Change {
     Change::DeleteRange { table: disk_tables::LOG, from: log_key(shard, from), to: log_key(shard, to + 1) }
 }
 
-/// Deletes all records of a shard's replica and writes a tombstone.
-pub(super) fn destroy(shard: ShardId, tombstone: Tombstone) -> Vec<Change> {
+/// Deletes all records of a shard's replica. Without a new tombstone, the stored one stays.
+pub(super) fn destroy(shard: ShardId, tombstone: Option<Tombstone>) -> Vec<Change> {
     let fields =
         [Field::Identity, Field::Hard, Field::Base, Field::Applied, Field::Config, Field::Quarantine];
     let mut changes: Vec<Change> =
         fields.iter().map(|field| Change::delete(disk_tables::REPLICA, field_key(shard, *field))).collect();
     changes.push(delete_entries(shard, 0, u64::MAX - 1));
-    changes.push(put_field(shard, Field::Tombstone, |writer| {
-        let (index, term) = tombstone.applied;
-        writer.u64(tombstone.replica.0).u64(tombstone.epoch.0).u64(index).u64(term)
+    changes.extend(tombstone.map(|Tombstone { replica, epoch, applied: (index, term) }| {
+        put_field(shard, Field::Tombstone, |writer| writer.u64(replica.0).u64(epoch.0).u64(index).u64(term))
     }));
     changes
 }

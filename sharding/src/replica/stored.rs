@@ -71,13 +71,6 @@ impl SnapshotMeta {
 }
 
 impl Tombstone {
-    /// The tombstone to store if the node has had the `previous` one. A replica without data leaves no id. The previous
-    /// tombstone then stays, because late messages must not create its replica again.
-    #[must_use]
-    pub fn after(self, previous: Option<Self>) -> Self {
-        previous.filter(|_| self.replica.0 == 0).unwrap_or(self)
-    }
-
     /// Reads the tombstone of the node's last destroyed replica of a shard.
     /// [`may_join`](super::MessageHeader::may_join) needs it.
     ///
@@ -91,6 +84,13 @@ impl Tombstone {
     /// create the replica again. The caller deletes the shard's state in the same batch. Until the batch is
     /// written, the caller must use this tombstone instead of the one on disk.
     pub fn destroy_replica(self, shard: ShardId) -> Vec<Change> {
-        record::destroy(shard, self)
+        record::destroy(shard, Some(self))
+    }
+
+    /// Like [`Self::destroy_replica`], for the tombstone of a running replica. A replica without data leaves no id. The
+    /// previous tombstone then stays, even if it cannot be read, because late messages must not create its replica again.
+    pub fn destroy_running_replica(self, disk: &dyn Reads, shard: ShardId) -> Vec<Change> {
+        let is_written = self.replica.0 != 0 || matches!(Self::read(disk, shard), Ok(None));
+        record::destroy(shard, is_written.then_some(self))
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use gritmesh_runtime::{Change, DiskSpace, Failure, FailureCode, Instant, NodeId, ShardId, Token};
 use gritmesh_shard::keys::token_range;
 use gritmesh_shard::{DeliveryEffect, ReminderEffect, WallClock};
-use gritmesh_sharding::{Config, Tombstone};
+use gritmesh_sharding::Config;
 
 use super::agenda::Agenda;
 use super::effect::Effects;
@@ -122,14 +122,14 @@ impl Shared {
         self.writer.write_behind(shard, changes);
     }
 
-    /// Removes a replica and leaves only its tombstone.
-    pub(super) fn delete_replica(&mut self, shard: ShardId, tombstone: Tombstone) {
+    /// Removes a replica. The changes in `records` delete its own records, and leave only a tombstone.
+    pub(super) fn delete_replica(&mut self, shard: ShardId, records: Vec<Change>) {
         if self.routes.is_none() {
             self.rows_left.insert(shard, RowsLeft::Certain);
         }
         let ranges = self.key_ranges(shard);
         self.writer.delete_shard(shard);
-        self.writer.changes(tombstone.destroy_replica(shard));
+        self.writer.changes(records);
         self.writer.changes(ranges);
     }
 

@@ -122,7 +122,9 @@ impl Engine {
         if self.quarantine.holds(id) {
             let called =
                 self.quarantine.handle_message(from, (header, message), &mut Context { now, shared, out });
-            called.into_iter().for_each(|tombstone| self.shared.delete_replica(id, tombstone));
+            if let Some(tombstone) = called {
+                self.shared.delete_replica(id, tombstone.destroy_replica(id));
+            }
             return false;
         }
         let unknown = shared.routes.as_ref().is_some_and(|routes| routes.table.shard(id).is_none());
@@ -188,9 +190,9 @@ impl Engine {
             Ok(()) => {}
             Err(ShardError::Removed) => {
                 if let Some(shard) = self.remove(id) {
-                    // The replica's records are deleted, and only its tombstone remains.
-                    let previous = Tombstone::read(&*self.shared.options.disk, id).ok().flatten();
-                    self.shared.delete_replica(id, shard.replica().tombstone().after(previous));
+                    let tombstone = shard.replica().tombstone();
+                    let records = tombstone.destroy_running_replica(&*self.shared.options.disk, id);
+                    self.shared.delete_replica(id, records);
                     out.push(Effect::Report(Report::Holds { shard: id, holds: false }));
                 }
             }

@@ -186,11 +186,13 @@ impl World {
             if progress.removed {
                 let gone = self.nodes[at].replica.take().expect("the replica exists");
                 self.nodes[at].state.clear();
-                let tombstone = gone.tombstone().after(self.nodes[at].tombstone);
-                self.nodes[at].tombstone = Some(tombstone);
+                let tombstone = gone.tombstone();
+                if tombstone.replica.0 != 0 || self.nodes[at].tombstone.is_none() {
+                    self.nodes[at].tombstone = Some(tombstone);
+                }
                 let mut changes = progress.changes;
                 changes.extend(progress.applied.map(AppliedRecord::change));
-                changes.extend(tombstone.destroy_replica(SHARD));
+                changes.extend(tombstone.destroy_running_replica(&self.image(at), SHARD));
                 changes.extend(state_changes(&State::new()));
                 self.seen.removed += 1;
                 return self.destroy(at, changes);

@@ -18,7 +18,7 @@ mod throttling;
 
 use gritmesh_runtime::{Rng, Seed};
 
-const SCRIPTS: [fn(Rng); 44] = [
+const SCRIPTS: [fn(Rng); 45] = [
     following::promises,
     following::transfer_to_slow_disk,
     following::short_log,
@@ -63,6 +63,7 @@ const SCRIPTS: [fn(Rng); 44] = [
     old_copies::follower,
     old_copies::leader,
     old_copies::target_of_transfer,
+    records::previous_tombstone,
 ];
 
 /// Plays each script once.

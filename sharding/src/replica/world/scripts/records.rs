@@ -96,6 +96,31 @@ fn header(leads: bool, added: u64, epoch: u64) -> MessageHeader {
     Message::new(SHARD, Epoch(epoch), id(LEADER), to, TERM, body).header
 }
 
+/// A replica without data never replaces the previous tombstone, not even an unreadable one. Any other replica does.
+pub(super) fn previous_tombstone(mut rng: Rng) {
+    let of = |added: u64| Tombstone {
+        replica: ReplicaId::of(node(ME), SHARD, Epoch(added)),
+        epoch: Epoch(added + 1),
+        applied: (BASE, TERM),
+    };
+    let without_data = Tombstone { replica: ReplicaId(0), epoch: Epoch(0), applied: (0, 0) };
+    let (has_data, has_previous, is_damaged) = (rng.chance(0.3), rng.chance(0.7), rng.chance(0.5));
+    let it = Subject::new(rng, |_| {});
+    if has_previous {
+        // The last change writes the tombstone.
+        it.disk.apply(of(1).destroy_replica(SHARD).pop().as_slice());
+        if is_damaged {
+            it.disk.flip(disk_tables::REPLICA, &key_of(Field::Tombstone));
+        }
+    }
+    let before = Tombstone::read(&it.disk, SHARD).ok();
+    let tombstone = if has_data { of(3) } else { without_data };
+    it.disk.apply(&tombstone.destroy_running_replica(&it.disk, SHARD));
+    let expected = if has_previous && !has_data { before } else { Some(Some(tombstone)) };
+    assert_eq!(Tombstone::read(&it.disk, SHARD).ok(), expected, "{tombstone:?} follows {before:?}");
+    assert_eq!(it.disk.rows().len(), 1, "a destroyed replica leaves more than a tombstone");
+}
+
 /// A node that has lost the id of its replica takes it only from a message that cannot be outdated.
 pub(super) fn lost_id(rng: Rng) {
     let mut it = Subject::new(rng, |_| {});
