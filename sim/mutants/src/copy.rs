@@ -177,8 +177,9 @@ impl SourceCopy {
     pub(crate) fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(self.source()).env("CARGO_TARGET_DIR", self.target());
-        // The copied script is not executable, and the copy's tests must be optimised anyway.
-        command.env("RUSTC_WORKSPACE_WRAPPER", "");
+        // The script leaves test programs unoptimised, which suits only a quick build. Its copy is not executable.
+        let wrapper = if self.shares_target() { root().join(".cargo/rustc") } else { PathBuf::new() };
+        command.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
         // An incremental build pays off only if the copy is built again, which seldom happens.
         command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "0");
         // The settings above change only the packages of the workspace. In a shared target directory, they give the

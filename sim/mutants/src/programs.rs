@@ -1,4 +1,5 @@
-//! Builds the programs that look for bugs: the simulator, and the unit tests of the machines.
+//! Builds the programs that look for bugs: the simulator, the unit tests of the machines, and the scripted tests of
+//! simulated clusters.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,22 +13,23 @@ use crate::copy::SourceCopy;
 use crate::process::{Output, run};
 
 /// Time limit for a build with an empty cache.
-const BUILD_LIMIT: Duration = Duration::from_secs(1800);
+const BUILD_LIMIT: Duration = Duration::from_secs(3600);
 
-/// The packages whose unit tests run.
-const MACHINES: [&str; 8] = [
-    "gritmesh-runtime",
-    "gritmesh-membership",
-    "gritmesh-sharding",
-    "gritmesh-store",
-    "gritmesh-deployment",
-    "gritmesh-actor",
-    "gritmesh-shard",
-    "gritmesh-core",
+/// The packages whose unit tests run, and their folders.
+const MACHINES: [(&str, &str); 8] = [
+    ("gritmesh-runtime", "runtime"),
+    ("gritmesh-membership", "membership"),
+    ("gritmesh-sharding", "sharding"),
+    ("gritmesh-store", "store"),
+    ("gritmesh-deployment", "deployment"),
+    ("gritmesh-actor", "actor"),
+    ("gritmesh-shard", "node/shard"),
+    ("gritmesh-core", "node/core"),
 ];
 
-/// The features that the simulator needs. If the tests use them too, cargo builds each package only once.
-const FEATURES: &str = "gritmesh-actor/worlds,gritmesh-core/worlds,gritmesh-membership/worlds,gritmesh-sharding/worlds,gritmesh-shard/worlds,gritmesh-store/worlds";
+/// The scripted tests of simulated clusters. They are the unit tests of the code between the machines. The simulator's
+/// other tests check the simulator, or run seeds that a default sweep does not have.
+const CLUSTER_TESTS: &str = "sim/tests/cluster/main.rs";
 
 /// An executable that contains the unit tests of a package.
 #[derive(Clone, Debug)]
@@ -43,9 +45,17 @@ struct CargoMessage {
     #[serde(default)]
     manifest_path: PathBuf,
     #[serde(default)]
+    target: Target,
+    #[serde(default)]
     executable: Option<PathBuf>,
     #[serde(default)]
     message: Option<CompilerMessage>,
+}
+
+/// The library or program that a message from cargo is about.
+#[derive(Debug, Default, Deserialize)]
+struct Target {
+    src_path: PathBuf,
 }
 
 /// A message from the compiler.
@@ -67,32 +77,36 @@ struct Place {
 
 /// Builds the simulator, and the unit tests if they are wanted. Removes generated changes that are not valid Rust.
 pub(crate) fn build(copy: &SourceCopy, bugs: &mut Vec<Bug>, unit_tests: bool) -> Result<Vec<Tests>> {
-    let packages: Vec<&str> = MACHINES.iter().flat_map(|package| ["--package", package]).collect();
-    let all = ["build", "--keep-going", "--message-format", "json"];
-    let tests = [&all[..], &["--tests", "--features", FEATURES], &packages].concat();
-    // The dependencies that the workspace has built have the features of all its packages.
-    let scope = match copy.shares_target() {
-        true => vec!["--workspace"],
-        false => [&packages[..], &["--package", "gritmesh-sim"]].concat(),
-    };
-    let simulator = [&all[..], &["--example", "simulator"], &scope].concat();
+    let arguments = build_arguments(copy.shares_target(), unit_tests);
     let built = loop {
-        let reports = if unit_tests { cargo(copy, &tests)? } else { Vec::new() };
-        let invalid = match drop_invalid(copy, bugs, &reports) {
-            // A change that compiles for the tests may still break the build of the simulator.
-            None => drop_invalid(copy, bugs, &cargo(copy, &simulator)?),
-            invalid => invalid,
-        };
-        let Some(error) = invalid else { break reports };
+        let reports = cargo(copy, &arguments)?;
+        let Some(error) = drop_invalid(copy, bugs, &reports) else { break reports };
         ensure!(error.is_empty(), "the code with all bugs in it does not build:\n{error}");
         copy.plant(bugs)?;
     };
     copy.take_simulator()?;
-    let tests = built.into_iter().filter_map(|report| {
+    // The paths from cargo are canonical.
+    let source = copy.source().canonicalize()?;
+    let tests = built.into_iter().filter(|report| report.may_find_bugs(&source)).filter_map(|report| {
         let folder = report.manifest_path.parent().map(Path::to_owned)?;
         Some(Tests { folder, path: report.executable? })
     });
     Ok(tests.collect())
+}
+
+/// One build makes all programs, so they share the packages with the bugs.
+fn build_arguments(shares_target: bool, unit_tests: bool) -> Vec<&'static str> {
+    let mut arguments = vec!["build", "--keep-going", "--message-format", "json", "--example", "simulator"];
+    arguments.extend(unit_tests.then_some("--tests"));
+    if shares_target {
+        // The dependencies that the workspace has built have the features of all its packages.
+        // The library for guests shares files with the actors, but cannot read the switches of their bugs.
+        arguments.extend(["--workspace", "--exclude", "gritmesh-guest"]);
+    } else {
+        arguments.extend(MACHINES.iter().flat_map(|(package, _)| ["--package", package]));
+        arguments.extend(["--package", "gritmesh-sim"]);
+    }
+    arguments
 }
 
 fn cargo(copy: &SourceCopy, arguments: &[&str]) -> Result<Vec<CargoMessage>> {
@@ -105,6 +119,15 @@ fn cargo(copy: &SourceCopy, arguments: &[&str]) -> Result<Vec<CargoMessage>> {
         reports.iter().any(|report| report.message.as_ref().is_some_and(CompilerMessage::is_error));
     ensure!(success || has_errors, "cargo fails:\n{text}");
     Ok(reports)
+}
+
+impl CargoMessage {
+    /// Whether the message is about a machine's package or the tests of clusters, in the copy at `source`.
+    fn may_find_bugs(&self, source: &Path) -> bool {
+        let is_manifest_of = |folder: &str| self.manifest_path == source.join(folder).join("Cargo.toml");
+        MACHINES.iter().any(|(_, folder)| is_manifest_of(folder))
+            || self.target.src_path == source.join(CLUSTER_TESTS)
+    }
 }
 
 impl CompilerMessage {
@@ -135,4 +158,36 @@ fn drop_invalid(copy: &SourceCopy, bugs: &mut Vec<Bug>, reports: &[CargoMessage]
     }
     bugs.retain(|bug| !invalid.contains(&bug.number));
     Some(String::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn may_find_bugs(folder: &str, file: &str) -> bool {
+        let message = serde_json::json!({
+            "manifest_path": format!("/copy/{folder}/Cargo.toml"),
+            "target": { "src_path": format!("/copy/{folder}/{file}") },
+        });
+        serde_json::from_value::<CargoMessage>(message).unwrap().may_find_bugs(Path::new("/copy"))
+    }
+
+    #[test]
+    fn only_tests_of_machines_and_of_scripted_clusters_run() {
+        assert!(may_find_bugs("store", "tests/grit/main.rs"));
+        assert!(may_find_bugs("sim", "tests/cluster/main.rs"));
+        assert!(!may_find_bugs("store/rocksdb", "src/lib.rs"));
+        assert!(!may_find_bugs("sim", "tests/regressions.rs"));
+        assert!(!may_find_bugs("sim", "examples/simulator.rs"));
+    }
+
+    #[test]
+    fn the_named_packages_and_tests_exist() {
+        let root = crate::bug::root();
+        assert!(root.join(CLUSTER_TESTS).is_file());
+        for (package, folder) in MACHINES {
+            let manifest = std::fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap();
+            assert!(manifest.contains(&format!("name = \"{package}\"\n")), "{folder}");
+        }
+    }
 }

@@ -10,7 +10,8 @@ use crate::trial::{Found, Trial, Tried};
 const BUGS: &str = "# Planted bugs
 
 `./run soak mutants` plants bugs in a copy of the code, and reports which test finds each. First the simulator runs
-its default seeds. If it finds nothing, the unit tests of the machines run. The bugs are in `sim/mutants/bugs/`.
+its default seeds. If it finds nothing, the unit tests run: those of the machines, and the scripted clusters in
+`sim/tests/cluster`. The bugs are in `sim/mutants/bugs/`.
 
 A seed counts only if its cluster, or the small world in brackets, fails with this bug alone and is clean without bugs. An earlier
 seed may find the bug, too. To save time, a run tries many bugs at once, and bugs can mask each other. So a bug that was
