@@ -6,8 +6,7 @@ use std::sync::Arc;
 use gritmesh_runtime::{ActorAddress, NAME_BYTES_MAX, Rng, UnixTime};
 
 use super::stock::{Stock, below, one_of};
-use crate::blob::{Blob, BlobBody, LEAF_BYTES};
-use crate::check::check_object;
+use crate::blob::{Blob, BlobBody, INDEX_LEVELS_MAX, LEAF_BYTES, span};
 use crate::chunks::{BlobReader, BlobWriter};
 use crate::error::ObjectError;
 use crate::exchange::UploadId;
@@ -23,6 +22,7 @@ pub(super) fn check_records(rng: &mut Rng) {
         check_message(rng);
     }
     check_blob(rng);
+    check_index(rng);
     check_ids(rng);
 }
 
@@ -46,6 +46,16 @@ fn check_blob(rng: &mut Rng) {
     stock.objects.extend(rest);
     let reader = BlobReader::open(&stock.objects, id).expect("the blob can be opened");
     assert!(reader.headers() == Ok(blob.headers) && reader.read_all() == Ok(data), "a blob has changed");
+}
+
+/// An index has exactly the pieces that its length needs.
+fn check_index(rng: &mut Rng) {
+    let (level, needed) = (1 + below(rng, usize::from(INDEX_LEVELS_MAX)) as u8, 2 + below(rng, 3));
+    let length = needed as u64 * span(level - 1) - rng.below(LEAF_BYTES as u64);
+    let pieces = one_of(rng, &[needed - 1, needed, needed, needed + 1]);
+    let headers = Vec::from_iter(rng.chance(0.5).then(|| ("type".to_owned(), "text".to_owned())));
+    let blob = Blob { headers, body: BlobBody::Index { level, length, pieces: vec![id(1); pieces] } };
+    check(rng, ObjectKind::Blob, (&blob, pieces == needed), Blob::encode, Blob::decode);
 }
 
 /// An id is the hash that `docs/format.md` describes, for objects of any length. Ids survive as texts.
@@ -132,7 +142,7 @@ fn check<T: Debug + PartialEq>(
         let is_canonical = decode(&forged).ok().is_none_or(|read| encode(&read)[..] == forged[..]);
         assert!(is_canonical, "a second encoding of a {kind:?} is accepted");
         assert_eq!(
-            check_object(kind, &forged).is_ok(),
+            Object::check(kind, Arc::from(&forged[..])).is_ok(),
             decode(&forged).is_ok(),
             "the check of a forged {kind:?}"
         );

@@ -52,7 +52,9 @@ use std::sync::Arc;
 
 use gritmesh_runtime::{BoxFuture, Failure, FailureCode, Rng, Seed};
 
-use self::album::{Album, Change, ENTRIES, Ending, Seen};
+use self::album::{
+    Album, Change, DEFAULT_KEY, ENTRIES, Ending, ONLY_ID, ONLY_KEY, ONLY_LENGTH, Seen, WITHOUT_KEY,
+};
 pub use self::calls::play_call_parts;
 pub use self::collections::play_collections;
 pub use self::diary::play_tested_actor;
@@ -274,11 +276,15 @@ impl World {
         }
     }
 
-    /// Draws the blobs of one value: new ones, copies of the actor's own, and rarely one that it may not have.
+    /// Draws the blobs of one value: new ones, copies of the actor's own, and rarely the default value or one that
+    /// the actor may not have.
     fn draw_blobs(&mut self, script: &mut Script) -> Vec<u64> {
         let mut keys = Vec::new();
         for _ in 0..self.rng.below(3) {
-            if script.own_blobs.is_empty() || self.rng.chance(0.4) {
+            if self.rng.chance(0.06) {
+                let unattached = [DEFAULT_KEY, ONLY_ID, ONLY_LENGTH, ONLY_KEY, WITHOUT_KEY];
+                keys.push(unattached[self.rng.below(unattached.len() as u64) as usize]);
+            } else if script.own_blobs.is_empty() || self.rng.chance(0.4) {
                 self.last_key += 1;
                 script.changes.push(Change::Create(self.last_key, self.rng.chance(0.5)));
                 script.own_blobs.push(self.last_key);

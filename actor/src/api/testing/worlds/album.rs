@@ -21,6 +21,15 @@ pub(super) const CONTENT: &[u8] = b"a picture";
 /// The number of different keys in a map.
 pub(super) const ENTRIES: usize = 3;
 
+/// Stands for the default value of a blob, which any state may contain and which needs no attachment.
+pub(super) const DEFAULT_KEY: u64 = u64::MAX;
+
+/// These stand for blobs that a client makes up from parts of the default value. No state may contain them.
+pub(super) const ONLY_ID: u64 = u64::MAX - 1;
+pub(super) const ONLY_LENGTH: u64 = u64::MAX - 2;
+pub(super) const ONLY_KEY: u64 = u64::MAX - 3;
+pub(super) const WITHOUT_KEY: u64 = u64::MAX - 4;
+
 /// The blobs of the plain field, of each key of both maps and of each element of the list, and the named objects.
 pub(super) type Seen = (Vec<Vec<LargeBlob>>, Vec<(String, Attachment)>);
 
@@ -171,5 +180,13 @@ pub(super) fn blobs(keys: &[u64]) -> Vec<LargeBlob> {
 }
 
 fn blob(key: u64) -> LargeBlob {
-    LargeBlob::new(&attachment(key))
+    let (full, empty) = (attachment(key), Attachment { id: String::new(), bytes: 0, key: String::new() });
+    LargeBlob::new(&match key {
+        DEFAULT_KEY => return LargeBlob::default(),
+        ONLY_ID => Attachment { id: full.id, ..empty },
+        ONLY_LENGTH => Attachment { bytes: full.bytes, ..empty },
+        ONLY_KEY => Attachment { key: full.key, ..empty },
+        WITHOUT_KEY => Attachment { key: empty.key, ..full },
+        _ => full,
+    })
 }

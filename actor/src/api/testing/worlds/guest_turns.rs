@@ -49,10 +49,15 @@ fn draw_header(rng: &mut Rng, puppet: &Puppet, method: &'static str) -> Header {
     }
 }
 
-/// The answer, the step and the reports follow from the ending, the origin and the policy of the method.
+/// The answer, the step and the reports follow from the ending, the origin and the policy of the method. A renamed
+/// method has its policy under each of its names.
 fn check_ending(rng: &mut Rng, puppet: &mut Puppet) {
-    let method = pick(rng, &["edit", "change", "accept", "discard"]);
-    let (header, durable, kind) = (draw_header(rng, puppet, method), puppet.schema.durable, rng.below(6));
+    let names = pick::<&[&str]>(
+        rng,
+        &[&["edit", "change"], &["accept", "tolerate"], &["discard", "reject", "abandon"]],
+    );
+    let (method, called) = (names[0], pick(rng, names));
+    let (header, durable, kind) = (draw_header(rng, puppet, called), puppet.schema.durable, rng.below(6));
     let (is_stored, cost) = (header.origin.is_delivery(), rng.below(100));
     let (is_call, millis) =
         (!is_stored && !header.one_way, if is_stored { 5 } else { pick(rng, &[0, 999, 1_000]) });

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::album::{Change, ENTRIES, Seen, attachment, blobs};
+use super::album::{Change, DEFAULT_KEY, ENTRIES, Seen, attachment, blobs};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Model {
@@ -47,9 +47,9 @@ impl Model {
         self.blobs().chain(self.names.values().copied()).map(|key| key.to_string()).collect()
     }
 
-    /// The keys of the blobs, once for each place.
+    /// The keys of the blobs, once for each place. Default values have none.
     pub(super) fn blobs(&self) -> impl Iterator<Item = u64> {
-        self.values().flatten().copied()
+        self.values().flatten().copied().filter(|key| *key != DEFAULT_KEY)
     }
 
     /// What a handler must see.

@@ -30,7 +30,8 @@ use crate::call::message::OnError;
 use crate::call::reply_to::ReplyTo;
 
 const SCHEMA: &str = r#"{"version": 1, "state": {"a": "u8", "log": {"entries": ["u8", "u8"]}}, "methods": {
-    "look": {"query": true, "aliases": ["peek"]}, "edit": {"aliases": ["change"]}, "accept": {}, "discard": {},
+    "look": {"query": true, "aliases": ["peek"]}, "edit": {"aliases": ["change"]},
+    "accept": {"aliases": ["tolerate"]}, "discard": {"aliases": ["reject", "abandon"]},
     "audit": {"internal": true, "aliases": ["review"], "parameters": [{"name": "year", "shape": "u8"}]}}}"#;
 
 /// A handler that computes until the world returns its access.

@@ -17,7 +17,7 @@ use super::turn_model::{Case, Ending, Script, address, header, message, pick};
 use crate::activation::encoded_payload::EncodedPayload;
 use crate::activation::erased::{ActivationPhase, AnyActivation};
 use crate::activation::host::Host;
-use crate::activation::host::persistence::DedupResult;
+use crate::activation::host::persistence::{DedupResult, OnCommit};
 use crate::activation::host::step::Outgoing;
 use crate::api::context::Context;
 use crate::api::registry::Registry;
@@ -26,6 +26,7 @@ use crate::call::envelope::Payload;
 use crate::call::invocation_source::InvocationSource;
 use crate::call::reply_to::ReplyTo;
 use crate::call::terminal_error::TerminalError;
+use crate::durable::migration::DELETE;
 use crate::durable::migration_trials::MigrationTrials;
 use crate::durable::state_codec::StateCodec;
 
@@ -33,6 +34,15 @@ struct World {
     rng: Rng,
     host: Arc<PlannedHost>,
     registry: Registry,
+}
+
+/// Why an activation ends.
+#[derive(Clone, Copy, Debug)]
+enum Exit {
+    Close,
+    Rollback,
+    Panic,
+    Deletion,
 }
 
 /// Runs random turns, and panics at the first difference from their model.
@@ -112,28 +122,48 @@ impl World {
         activation.close(None);
     }
 
-    /// A step that is committed after its activation has ended removes the next one, whose state lacks this step.
+    /// A step that is committed after its activation has ended removes the next one, whose state lacks this step. It
+    /// does not matter why the activation has ended.
     fn commit_late(&mut self) {
         let (number, sends) = (self.rng.below(2) as u8, self.rng.below(2) as usize);
         let script = Script { number, sends, ..Script::default() };
-        let plan = Plan { holds_commit: true, ..Plan::default() };
+        let exit = pick(&mut self.rng, &[Exit::Close, Exit::Rollback, Exit::Panic, Exit::Deletion]);
         let first = self.activation(&address(0));
-        self.run(&first, &Case { header: header("retry"), script, plan });
-        first.close(None);
-        let second = self.activation(&address(0));
-        self.run(&second, &Case { header: header("look"), script, plan: Plan::default() });
-        let on_commit = self.host.held.lock().take().expect("the first turn has reached the store");
-        on_commit(Ok(()));
-        let effects = std::mem::take(&mut *self.host.effects.lock());
-        assert!(matches!(effects[..], [Effect::Answer(Ok(_), ..)]), "{effects:?} after a late commit");
-        assert_eq!(self.host.directory().deadlines().waiting(), 0, "the deadlines of answered callers");
-        assert_eq!(
-            self.host.directory().is_empty(),
-            number > 0 || sends > 0,
-            "the eviction after {script:?}"
-        );
-        second.close(None);
+        let mut pending = vec![(self.hold_commit(&first, "retry", script), number > 0 || sends > 0)];
+        match exit {
+            Exit::Close => first.close(None),
+            Exit::Rollback => first.roll_back(),
+            Exit::Panic => {
+                let script = Script { ending: Ending::Panic, ..script };
+                self.run(&first, &Case { header: header("retry"), script, plan: Plan::default() });
+            }
+            Exit::Deletion => pending.push((self.hold_commit(&first, DELETE, script), true)),
+        }
+        let directory = self.host.directory();
+        assert!(directory.is_empty(), "an actor stays in memory after {exit:?}");
+        for (on_commit, has_step) in pending {
+            let successor = self.activation(&address(0));
+            self.run(&successor, &Case { header: header("look"), script, plan: Plan::default() });
+            on_commit(Ok(()));
+            let effects = std::mem::take(&mut *self.host.effects.lock());
+            assert!(matches!(effects[..], [Effect::Answer(Ok(_), ..)]), "{effects:?} after a late commit");
+            assert_eq!(directory.is_empty(), has_step, "the eviction after {script:?} and {exit:?}");
+            successor.close(None);
+        }
+        assert_eq!(directory.deadlines().waiting(), 0, "the deadlines of answered callers");
         self.host.pass(1);
+    }
+
+    /// Runs a call. Returns the callback that decides its commit.
+    fn hold_commit(
+        &self,
+        activation: &Arc<dyn AnyActivation>,
+        method: &'static str,
+        script: Script,
+    ) -> OnCommit {
+        let plan = Plan { holds_commit: true, ..Plan::default() };
+        self.run(activation, &Case { header: header(method), script, plan });
+        self.host.held.lock().take().expect("the turn has reached the store")
     }
 
     /// A deadline that passes during the commit of a letter ends only the sender's wait. The store decides the report.
