@@ -18,10 +18,12 @@ mod firing_order;
 mod index_damage;
 mod inspection;
 mod lists;
+mod moved_objects;
 mod outside_room;
 mod peers;
 mod purging;
 mod refused;
+mod repeated_keys;
 mod retries;
 mod room;
 mod similar_names;
@@ -35,7 +37,7 @@ use super::violation::Checked;
 
 type Episode = fn(&mut Rng) -> Checked;
 
-const EPISODES: [(&str, Episode); 46] = [
+const EPISODES: [(&str, Episode); 50] = [
     ("room for letters", room::play),
     ("limits of a step", refused::play_limits),
     ("unreadable rows", refused::play_unreadable),
@@ -82,6 +84,10 @@ const EPISODES: [(&str, Episode); 46] = [
     ("failed reads of changes", failed_reads::play_changes),
     ("pages of paused actors", lists::play_pages),
     ("unread messages from outside", backlog::play_outside),
+    ("lost objects", stored_objects::play_lost_objects),
+    ("reads during a cut", moved_objects::play),
+    ("places of the objects of a stray pack", stray_packs::play_places),
+    ("repeated keys", repeated_keys::play),
 ];
 
 /// Simulates steps at their limits, and the queries of operators.

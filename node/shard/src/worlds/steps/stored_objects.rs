@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use gritmesh_actor::Draft;
-use gritmesh_runtime::{Change, Reads, Rng};
+use gritmesh_actor::{Draft, KeptHistory};
+use gritmesh_runtime::{Change, Failure, FailureCode, Reads, Rng};
 use gritmesh_store::INLINE_VALUE_BYTES_MAX;
 use gritmesh_testkit::{MemoryDisk, pick};
 
@@ -109,6 +109,45 @@ pub(super) fn play_lost_locations(rng: &mut Rng) -> Checked {
         verify_actor(&disk, &actor, u64::MAX)?;
     }
     Ok(())
+}
+
+/// A call that needs a missing or damaged object fails with a code that lets its caller retry. After one repair, the
+/// retry succeeds.
+pub(super) fn play_lost_objects(rng: &mut Rng) -> Checked {
+    let (mut shard, actor) = (SimpleShard::new(HistoryLimits::PRODUCTION), address("a"));
+    let mut history = shard.open(&actor)?;
+    let mut items = history.read(ITEMS)?;
+    items.put(&[0], vec![1; LONG]);
+    let collections = vec![(ITEMS, items.flush()?)];
+    shard.step(&mut *history, Draft { state: Some(vec![2; LONG]), collections, ..call() })?;
+    shard.step(&mut *history, call())?;
+    if rng.chance(0.5) {
+        shard.cut(&actor, &KeptHistory { steps: Some(1), age: None })?;
+    }
+    let read = |disk: &MemoryDisk| -> Result<_, Failure> {
+        let node = Arc::<Node>::clone(&shard.node);
+        let history = Histories::new(Arc::new(disk.clone()), node, HistoryLimits::PRODUCTION).open(&actor)?;
+        let value = history.read(ITEMS)?.get(&[0])?;
+        Ok((history.load(), value))
+    };
+    let (usual, range) = (read(&shard.replica.tables)?, keys::token_range(actor.token(), actor.token()));
+    for (key, _) in shard.reads().scan(disk_tables::OBJECT, &range.start..&range.end, usize::MAX)? {
+        let disk = shard.replica.tables.copy();
+        if rng.chance(0.5) {
+            disk.apply(&[Change::delete(disk_tables::OBJECT, key)]);
+        } else {
+            disk.damage(|table, at| table == disk_tables::OBJECT && at == key.as_slice());
+        }
+        if let Err(failure) = read(&disk) {
+            same(&format!("the code of \"{failure}\""), failure.code, FailureCode::ActivationFailed)?;
+            let damage = shard.node.damages.lock().pop();
+            repair_from(shard.reads(), &disk, damage)?;
+        }
+        same("the state and the value after a loss", &read(&disk)?, &usual)?;
+    }
+    shard.replica.tables.break_reading();
+    let code = read(&shard.replica.tables).err().map(|failure| failure.code);
+    same("the code of a call on an unreadable disk", code, Some(FailureCode::ActivationFailed))
 }
 
 /// A head must have exactly the number of its step.
