@@ -163,10 +163,32 @@ fn load_unfit_state(cluster: &mut WorkerCluster) {
     cluster.sim.choose_build(0, 1);
     cluster.sim.restart(0);
     cluster.until("the node runs its new build", Sim::is_ready);
+    let before = cluster.node(0).unix_time().0;
     fill_until(cluster, Some(FailureCode::UnfitState));
-    expect_listed(cluster, StuckKind::Unreadable, &[safe], FailureCode::UnfitState);
+    expect_listed(cluster, StuckKind::Unreadable, std::slice::from_ref(&safe), FailureCode::UnfitState);
+    let after = cluster.node(0).unix_time().0;
+    cluster.sim.advance(3 * SECOND);
+    fill_until(cluster, Some(FailureCode::UnfitState));
+    expect_unreadable_since(cluster, before - 1_000, after + 1_000);
     let name = format!("gritmesh_not_runnable_total{{code=\"{}\"}}", FailureCode::UnfitState.as_str());
     assert!(metric(&cluster.sim, 0, &name) > 0, "an unreadable state is not counted");
+}
+
+/// An unreadable actor is listed with the time of its first failure, and a filter of age goes by that time.
+fn expect_unreadable_since(cluster: &mut WorkerCluster, earliest_unix_ms: u64, latest_unix_ms: u64) {
+    let node = cluster.node(0);
+    let mut times = |until_unix_ms: Option<u64>| -> Vec<u64> {
+        let query = StuckQuery { kind: Some(StuckKind::Unreadable), until_unix_ms, ..StuckQuery::default() };
+        let page = cluster.succeed("a list", node.stuck_of(node.info().node_id, &query, 100, 5 * SECOND));
+        page.stuck.iter().map(|it| it.since_unix_ms).collect()
+    };
+    let (found, expected) = (times(None), earliest_unix_ms..=latest_unix_ms);
+    assert!(
+        found.len() == 1 && expected.contains(&found[0]),
+        "an actor is listed as unreadable since {found:?}, which is not in {expected:?}"
+    );
+    let listed = [found[0] - 1, found[0]].map(|until| times(Some(until)).len());
+    assert_eq!(listed, [0, 1], "the unreadable actors just before the first failure, and at its time");
 }
 
 /// Queries of durable actors may form cycles, so only the limit of the chain ends their recursion.

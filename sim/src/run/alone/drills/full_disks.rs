@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use gritmesh_actor::KeptHistory;
 use gritmesh_core::admin::ActorCommand;
-use gritmesh_core::{ExpectedRef, LargeObjects, NodeOptions, ObjectId};
+use gritmesh_core::{ExpectedRef, LargeObjects, NodeOptions, ObjectId, ShardState};
 use gritmesh_runtime::{DiskSpace, FailureCode};
 
 use super::bounds::{choices, finish};
 use super::object_cluster::{ObjectCluster, keep_for, refused};
 use super::repair_cluster::metric;
-use super::worker::{Journal, Worker};
+use super::worker::{Journal, Porter, Worker};
 use super::worker_cluster::{SECOND, WorkerCluster, address};
 use crate::cluster::Sim;
+use crate::warnings::Warnings;
 use crate::world::NodeIndex;
 
 const RESERVE_MIB: u64 = 128;
@@ -53,7 +54,79 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.release_object();
     drill.recover(first);
     finish(&drill.cluster.sim)?;
-    delete_cut_actor(seed)
+    delete_cut_actor(seed)?;
+    Warnings::during(|warnings| {
+        log_free_space(seed, warnings)?;
+        log_slow_hand_over(seed, warnings)
+    })
+}
+
+/// Sets the free space of a disk.
+fn set_space(sim: &mut Sim, node: u16, free_mib: u64) {
+    let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: RESERVE_MIB << 20 };
+    sim.world_mut().set_disk_space(NodeIndex(node), space);
+}
+
+/// A process logs once that its disk is full, even if it starts so. Only after that does it log that there is room.
+fn log_free_space(seed: u64, warnings: &Warnings) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 1, options);
+    let (mut was_full, mut expected) = (false, [0, 0]);
+    for _ in 0..6 {
+        let (is_full, restarts) = (cluster.rng.chance(0.5), cluster.rng.chance(0.3));
+        set_space(&mut cluster.sim, 0, RESERVE_MIB - u64::from(is_full));
+        if restarts {
+            cluster.sim.restart(0);
+            cluster.until("a node restarts", |sim| sim.node(0).is_some());
+            was_full = false;
+        }
+        cluster.sim.advance(3 * SECOND);
+        expected[usize::from(was_full)] += usize::from(is_full != was_full);
+        was_full = is_full;
+        let found = ["the disk is full: changes are refused", "the disk has free space again"]
+            .map(|text| warnings.with(text).len());
+        assert_eq!(found, expected, "the lines about a full disk and about free space; restart: {restarts}");
+    }
+    finish(&cluster.sim)
+}
+
+/// A leader does not serve its shard while the hand-over waits for a handler. After 20 s that is an outage, unless the
+/// node drains.
+fn log_slow_hand_over(seed: u64, warnings: &Warnings) -> Result<(), String> {
+    let options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    let mut cluster = WorkerCluster::start(seed, choices(seed), 3, options);
+    let (drains, handler_s) = (cluster.rng.chance(0.2), if cluster.rng.chance(0.2) { 14_u64 } else { 28 });
+    let leader = cluster.host(&address("counter"));
+    let node = cluster.node(leader);
+    let porter = node.actor::<Porter>("slow");
+    drop(cluster.spawn(leader, async move { porter.linger(10, 1_000 * handler_s).await }));
+    cluster.sim.advance(SECOND / 2);
+    if drains {
+        cluster.succeed("a drain", node.drain_node(node.info().node_id, true, 5 * SECOND));
+    } else {
+        set_space(&mut cluster.sim, leader, RESERVE_MIB - 1);
+    }
+    let is_in = |state: ShardState| node.shard_statuses().iter().any(|shard| shard.state == state);
+    let mut unserved_s = 0_u64;
+    for _ in 0..handler_s + 6 {
+        if is_in(ShardState::Serving) {
+            // A full leader hands its shard over only after it has refused a change.
+            let worker = node.actor::<Worker>("counter");
+            drop(cluster.spawn(leader, async move { worker.add(0).await }));
+        }
+        cluster.sim.advance(SECOND);
+        unserved_s += u64::from(is_in(ShardState::Changing));
+    }
+    // The start of an outage is an error and no warning. Its end is logged only if its start was.
+    let ends = warnings.with("all shards are served again");
+    let lasted_s = |line: &str| line.split_once("shards=1 lasted_s=")?.1.parse::<u64>().ok();
+    let is_right = match ends.as_slice() {
+        [] => drains || unserved_s < 24,
+        [line] => !drains && unserved_s > 16 && lasted_s(line).is_some_and(|it| it.abs_diff(unserved_s) <= 4),
+        _ => false,
+    };
+    assert!(is_right, "a leader has not served for {unserved_s} s, and logs {ends:?}; drain: {drains}");
+    finish(&cluster.sim)
 }
 
 /// A deleted actor leaves a full disk, although an earlier cut has moved its state out of the packs.
@@ -69,8 +142,7 @@ fn delete_cut_actor(seed: u64) -> Result<(), String> {
     cluster.forward("idle", "other");
     cluster.sim.advance(2 * SECOND);
     cluster.until("the large step is cut", |sim| steps(sim, 0, "idle") == 1);
-    let space = DiskSpace { free_bytes: (RESERVE_MIB - 1) << 20, reserve_bytes: RESERVE_MIB << 20 };
-    cluster.sim.world_mut().set_disk_space(NodeIndex(0), space);
+    set_space(&mut cluster.sim, 0, RESERVE_MIB - 1);
     let node = cluster.any_node();
     cluster.succeed("a deletion on a full disk", node.delete(&address("idle")));
     cluster.until("a deleted actor with loose objects leaves a full disk", |sim| steps(sim, 0, "idle") == 0);
@@ -123,10 +195,9 @@ impl Drill {
 
     /// Sets the free space of disks. Their nodes stay ready, and report whether they are full.
     fn set_free(&mut self, nodes: &[u16], free_mib: u64) {
-        let space = DiskSpace { free_bytes: free_mib << 20, reserve_bytes: RESERVE_MIB << 20 };
         let is_full = free_mib < RESERVE_MIB;
         for &node in nodes {
-            self.cluster.sim.world_mut().set_disk_space(NodeIndex(node), space);
+            set_space(&mut self.cluster.sim, node, free_mib);
             let readiness = self.cluster.node(node).readiness();
             let is_noted = readiness.notes.iter().any(|note| note.contains("the disk is full"));
             assert!(readiness.ready && is_noted == is_full, "with {free_mib} MiB free: {readiness:?}");

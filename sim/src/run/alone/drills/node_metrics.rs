@@ -176,9 +176,16 @@ fn list_by_type(cluster: &mut WorkerCluster) {
 
 /// The sum over all nodes counts each paused actor, waiting message and dead letter once. A paused method is no actor.
 fn count_stuck_work(cluster: &mut WorkerCluster) {
-    let (node, paused) = (cluster.any_node(), 2 + cluster.rng.below(4));
+    let (node, mut candidates, mut chosen) = (cluster.any_node(), ids("paused", 60), Vec::new());
+    cluster.rng.shuffle(&mut candidates);
+    // Every shard gets stuck work, so the node that leads two shards must add their counts.
+    for shard in 0..4 {
+        let is_inside = |id: &&String| node.locate(&address(id)).is_some_and(|place| place.shard == shard);
+        chosen.extend(candidates.iter().filter(is_inside).take(1 + cluster.rng.below(2) as usize).cloned());
+    }
+    let paused = chosen.len() as u64;
     cluster.succeed("the pause of a method", node.pause_type("worker", Some("nap"), "a drill"));
-    for id in ids("paused", paused) {
+    for id in chosen {
         let sender = format!("sender of {id}");
         cluster.set_paused(&id, true);
         let skip = ActorCommand::Skip { sender: Some(address(&sender)), sequence: 1 };
