@@ -23,7 +23,7 @@ pub use crate::node::deployments::world::promises::{
     check_lease, check_lost_bundle, check_lost_methods, check_older_stuck_request, check_waits_for_build,
     disturb_volatile, evict_all_as_foreign, has_decider_in_memory, has_in_memory, needed_voters,
 };
-pub use crate::node::history_cuts::world::check_pages_of_round;
+pub use crate::node::history_cuts::world::{check_pages_of_round, check_refused_cut};
 pub use crate::node::operator_world::{
     check_answers, paces_copies, play as play_operator_parts, timer_overdue_by, with_member_down,
     with_older_member,

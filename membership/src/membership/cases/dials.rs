@@ -19,6 +19,7 @@ cases! {
     a_seed_that_only_resembles_the_own_address_is_still_dialled,
     an_address_is_dialled_with_growing_pauses_whenever_it_is_not_connected,
     the_address_of_a_dead_seed_is_dialled_more_often_than_a_founder_waits,
+    every_dead_seed_is_dialled_until_a_node_starts_there,
     a_name_is_looked_up_often_without_members_or_after_a_failure_and_rarely_otherwise,
     the_addresses_of_a_name_are_dialled_unless_they_are_connected_or_long_gone,
     a_node_that_learns_its_own_address_stops_dialling_it_and_founds_if_it_is_first,
@@ -100,6 +101,44 @@ fn the_address_of_a_dead_seed_is_dialled_more_often_than_a_founder_waits(seed: &
     let replacement = Hello::new(NodeInfo { peer_address: info(3).peer_address, ..info(9) });
     bench.handle(Event::Connected(&replacement));
     assert!(!dials(&target)(&bench.advance(Duration::from_secs(10))), "a connected seed is dialled");
+}
+
+fn every_dead_seed_is_dialled_until_a_node_starts_there(seed: &Seed) {
+    let mut rng = seed.rng();
+    // Each seed comes with the nodes to which it leads.
+    let mut dead = vec![(NAME.to_owned(), vec![3, 4])];
+    for number in 5..=draw(&mut rng, 5, 7) {
+        let text = if rng.chance(0.5) { format!("host{number}:1") } else { address(number) };
+        dead.push((text, vec![number]));
+    }
+    let mut seeds: Vec<String> =
+        dead.iter().map(|(text, _)| text.clone()).chain([1, 2].map(address)).collect();
+    rng.shuffle(&mut seeds);
+    let mut bench = with_seeds(seed, quiet(), Some(CLUSTER), seeds);
+    bench.handle_tick();
+    let all: Vec<u16> = dead.iter().flat_map(|(_, numbers)| numbers).copied().collect();
+    bench.connect(2);
+    all.iter().for_each(|number| bench.connect(*number));
+    for (name, numbers) in dead.iter().filter(|(text, _)| text.parse::<SocketAddr>().is_err()) {
+        let addresses: Vec<SocketAddr> = numbers.iter().map(|number| info(*number).peer_address).collect();
+        bench.handle(Event::Resolved { name, addresses: &addresses });
+    }
+    all.iter().for_each(|number| bench.kill(*number));
+    bench.advance(Duration::from_secs(20));
+    rng.shuffle(&mut dead);
+    while let Some((_, next)) = dead.last() {
+        for _ in 0..3 {
+            let effects = bench.advance(quiet().found_after / 2);
+            for number in &all {
+                let is_vacant = dead.iter().any(|(_, numbers)| numbers.contains(number));
+                assert_eq!(dials(&address(*number))(&effects), is_vacant, "node {number}, among {dead:?}");
+            }
+        }
+        let number = pick(&mut rng, next);
+        let replacement = NodeInfo { peer_address: info(number).peer_address, ..info(10 + number) };
+        bench.handle(Event::Connected(&Hello::new(replacement)));
+        dead.pop();
+    }
 }
 
 fn a_name_is_looked_up_often_without_members_or_after_a_failure_and_rarely_otherwise(seed: &Seed) {

@@ -1,14 +1,19 @@
-//! Checks how often a [`Round`] goes on, reads ages and logs.
+//! Checks how often a [`Round`] goes on, reads ages and logs, and how often a refused cut is requested again.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use gritmesh_runtime::{Instant, Rng};
-use gritmesh_shard::CutLimits;
+use futures::FutureExt;
+use gritmesh_actor::KeptHistory;
+use gritmesh_runtime::{ActorAddress, Instant, Rng};
+use gritmesh_shard::{ActorKey, CutLimits};
 use gritmesh_testkit::{Checked, pick, require};
 
-use super::Round;
+use super::{Round, begin};
+use crate::engine::Event;
 use crate::node::Node;
 use crate::node::stored::Heads;
+use crate::shard::{DueCut, ShardEvent};
 use crate::status::StoredQuery;
 
 /// A round visits each actor of a node once. If it reads ages, as the first round does, it reads them on all its pages.
@@ -24,6 +29,52 @@ pub fn check_pages_of_round(node: &Node, limit: usize) {
         assert!(reads_age, "page {page} of the first round reads no ages");
     }
     assert_eq!((visited, round.after), (all, None), "the actors of a round, and its end");
+}
+
+/// Plays a shard that refuses a cut `refusals` times, because it plans too many. The node asks again after each pause,
+/// so that no history is passed over in every round. It gives up after about `look_every`, so that the round goes on.
+/// `advance` lets time pass.
+///
+/// # Panics
+/// If the node asks too often, too seldom, or without a pause.
+pub fn check_refused_cut(
+    node: &Node,
+    address: &ActorAddress,
+    refusals: u64,
+    mut advance: impl FnMut(Duration),
+) {
+    let (weak, limits) = (node.machines.weak_node(), node.options.limits.cut);
+    let shard = node.cluster.shard_of(address.token()).expect("a ready node has a shard table");
+    let cut = DueCut { actor: ActorKey::of(address), steps: 1, kept: KeptHistory::FOREVER, due_unix_ms: 0 };
+    let mut beginning = pin!(begin(&weak, cut));
+    let mut poll = || {
+        let mut has_ended = false;
+        let events =
+            node.machines.intercept(shard, || has_ended = beginning.as_mut().now_or_never().is_some());
+        let request = events.into_iter().find_map(|event| match event {
+            Event::Shard(_, ShardEvent::BeginCut { on_full, .. }) => Some(on_full),
+            _ => None,
+        });
+        (request, has_ended)
+    };
+    let pauses = (limits.look_every.as_nanos() / limits.again.as_nanos()) as u64;
+    for retries in 0..=refusals.min(pauses + 1) {
+        let Some(on_full) = poll().0 else { panic!("a cut is not requested after {retries} refusals") };
+        if retries < refusals {
+            on_full(Ok(()));
+        } else {
+            drop(on_full);
+        }
+        let (request, has_ended) = poll();
+        assert!(request.is_none(), "a cut is requested again without a pause");
+        if has_ended {
+            assert!(retries >= refusals.min(pauses), "a refused cut is given up after {retries} retries");
+            return;
+        }
+        // The clock of the node may be slow.
+        advance(2 * limits.again);
+    }
+    panic!("the requests for a cut do not end: {refusals} refusals, and time for {pauses} pauses");
 }
 
 /// The pause is short only while many deleted actors are being removed. Ages are read once in each period.

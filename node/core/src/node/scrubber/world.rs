@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use gritmesh_runtime::{Change, Instant, Rng, Seed, Table, Token};
+use gritmesh_membership::{Member, MemberState};
+use gritmesh_runtime::{Change, Instant, NodeId, Rng, Seed, ShardId, Table, Token};
 use gritmesh_shard::Damage;
 use gritmesh_store::ObjectId;
 use gritmesh_store::exchange::Piece;
@@ -15,6 +16,7 @@ use super::replacement::Replacement;
 use crate::disk_tables;
 use crate::engine::Event;
 use crate::node::Node;
+use crate::node::operator_world::with_changed_member;
 use crate::shard::ShardEvent;
 
 /// The number of rows in each table.
@@ -67,14 +69,22 @@ pub fn scrub_piece(node: &Node, id: ObjectId, tenant: &str) -> (usize, bool) {
 /// A leader with damaged records offers its shard to each other replica in turn, because any of them may lag.
 ///
 /// # Panics
-/// If it leaves one out.
+/// If it leaves one out, or if a replacement goes on although another replica is no longer alive.
 pub fn check_successors(node: &Node) {
     for (shard, role) in node.machines.shards_here() {
-        if !role.leads || !node.cluster.others_are_alive(shard) {
+        if !node.cluster.others_are_alive(shard) {
             continue;
         }
         let mut others: BTreeSet<_> = node.cluster.replicas_of(shard).into_iter().collect();
         others.remove(&node.info.node_id);
+        // Only a leader needs more than one attempt.
+        let most = if role.leads { others.len() } else { 0 };
+        for attempts in 0..=most {
+            others.iter().for_each(|other| check_lost_replica(node, shard, *other, attempts));
+        }
+        if !role.leads {
+            continue;
+        }
         let mut replacement = Replacement::new(node, shard, String::new());
         let events = node.machines.intercept(shard, || {
             for _ in &others {
@@ -86,6 +96,31 @@ pub fn check_successors(node: &Node) {
             _ => None,
         });
         assert_eq!(asked.collect::<BTreeSet<_>>(), others, "the successors that a damaged leader tries");
+    }
+}
+
+/// A replacement is given up if another replica is lost after any number of attempts to hand over. Otherwise it would
+/// end in a quarantine that leaves the shard without a majority.
+fn check_lost_replica(node: &Node, shard: ShardId, lost: NodeId, attempts: usize) {
+    let losses: [fn(&mut Member); 3] = [
+        |member| member.state = MemberState::Unreachable,
+        |member| member.state = MemberState::Down,
+        |member| member.state = MemberState::Left,
+    ];
+    for loss in losses {
+        let (mut replacement, mut has_ended) = (Replacement::new(node, shard, String::new()), false);
+        let events = node.machines.intercept(shard, || {
+            for _ in 0..attempts {
+                replacement.advance(node);
+            }
+            has_ended = with_changed_member(node, lost, loss, || replacement.advance(node));
+        });
+        let quarantines =
+            events.iter().any(|it| matches!(it, Event::Shard(_, ShardEvent::RecordsDamaged(_))));
+        assert!(
+            has_ended && !quarantines,
+            "a replacement ignores the loss of a replica after {attempts} attempts"
+        );
     }
 }
 

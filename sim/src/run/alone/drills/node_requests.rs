@@ -290,17 +290,42 @@ fn ask_silent_node(cluster: &mut WorkerCluster, Pair { host, asked, through, ask
     }
 }
 
-/// A dead member is not asked. The command to forget it names the nodes that have not confirmed.
+/// A dead member is not asked. The command to forget it names the nodes that have not confirmed, also those that
+/// accept no shards. So does the report of the copies.
 fn forget_dead_node(cluster: &mut WorkerCluster, Pair { host, asked, through, asker }: &Pair) {
     let third = 3 - *host - *through;
     cluster
         .until("a node counts as down", |sim| sim.running().all(|(_, it)| it.view().active().count() == 2));
     let answer = cluster.wait("a request", asker.report_of(*asked, SECOND));
     assert!(matches!(answer, Err(NodeRequestError::Down { .. })), "a request to a dead node gets {answer:?}");
+    if cluster.rng.chance(0.7) {
+        refuse_shards(cluster, third, asker);
+    }
     cluster.sim.world_mut().stall(NodeIndex(third));
     let unreached = cluster.succeed("a command to forget a member", asker.forget_member(*asked, SECOND / 10));
     assert_eq!(unreached, [format!("n{third}")], "the nodes that have not confirmed");
+    let waits = cluster.wait("a report of the copies", asker.redundancy(SECOND / 10)).waits_for;
+    let missing = format!("an answer from n{third}");
+    assert!(
+        waits.iter().any(|it| it.starts_with(&missing)),
+        "n{third} is silent, but the report has {waits:?}"
+    );
     cluster.sim.crash(third);
     cluster.until("a node is alone", |_| asker.view().active().count() == 1);
     cluster.succeed("a forced drain of the last node", asker.drain_node(asker.info().node_id, true, SECOND));
+}
+
+/// Lets a node drain or announce its stop, and waits until `asker` knows that it accepts no shards.
+fn refuse_shards(cluster: &mut WorkerCluster, number: u16, asker: &Node) {
+    let node = cluster.node(number);
+    let id = node.info().node_id;
+    if cluster.rng.chance(0.5) {
+        cluster.succeed("a forced drain", node.drain_node(id, true, SECOND));
+    } else {
+        // The first poll announces the stop. The hand-over need not end.
+        node.prepare_stop().now_or_never();
+    }
+    cluster.until("a node is known to accept no shards", |_| {
+        asker.view().active().any(|(other, member)| *other == id && member.info.weight == 0)
+    });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join;
 use gritmesh_actor::KeptHistory;
 use gritmesh_core::admin::ActorQuery;
-use gritmesh_core::worlds::check_pages_of_round;
+use gritmesh_core::worlds::{check_pages_of_round, check_refused_cut};
 use gritmesh_core::{HistoryStatus, NodeOptions};
 use gritmesh_runtime::ActorAddress;
 use gritmesh_shard::DiskObjects;
@@ -60,6 +60,10 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         let is_short =
             |sim: &Sim| steps(sim, &address("busy")).all(|steps| (KEPT..4 * KEPT).contains(&steps));
         cluster.until("the history of a busy actor is cut without a round", is_short);
+    }
+    let node = cluster.any_node();
+    for refusals in [0, 1 + cluster.rng.below(2), 3 + cluster.rng.below(4)] {
+        check_refused_cut(&node, &address("refused"), refusals, |time| cluster.sim.advance(time));
     }
     finish(&cluster.sim)
 }
