@@ -91,7 +91,7 @@ fn stay_behind(cluster: &mut BuildCluster, rng: &mut Rng, behind: u16) {
             roll_back_unknown(cluster, behind, other);
         }
     } else {
-        cluster.sim.heal();
+        learn_from_one_member(cluster, behind, (behind + 1 + rng.below(2) as u16) % 3);
     }
     assert_eq!(cluster.run(behind, "a"), 2, "the build that runs a cart");
     cluster.sim.heal();
@@ -100,6 +100,18 @@ fn stay_behind(cluster: &mut BuildCluster, rng: &mut Rng, behind: u16) {
     if !resumes_first {
         command_decider(cluster, other, ActorCommand::Resume);
     }
+}
+
+/// A node that is behind needs no call to learn the decision. Any one member that answers in time is enough.
+fn learn_from_one_member(cluster: &mut BuildCluster, behind: u16, member: u16) {
+    // The last call may still make the node ask all members.
+    cluster.sim.advance(Duration::from_millis(500));
+    cluster.sim.world_mut().slow_link(NodeIndex(member), NodeIndex(behind), 1);
+    let has_learned = cluster.sim.run_until(Duration::from_secs(15), |sim| {
+        sim.node(behind).is_some_and(|node| node.deployments().known().iter().any(|it| it.version == "2"))
+    });
+    assert!(has_learned, "node {behind} does not learn a decision, although node {member} answers in time");
+    cluster.sim.heal();
 }
 
 /// A rollback undoes the newest deployment, even if the asked node has missed it. The build then becomes current again.

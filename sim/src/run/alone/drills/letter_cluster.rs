@@ -60,6 +60,8 @@ impl Office {
             "file" => ctx.actor::<Self>(&to).file(form).send(),
             "stamp" => ctx.actor::<Self>(&to).stamp(form).send(),
             "hurry" => ctx.actor::<Self>(&to).hurry(form).send(),
+            "stamp_number" => ctx.actor::<other_build::Office>(&to).stamp(7).send(),
+            "shred" => ctx.actor::<other_build::Office>(&to).shred().send(),
             _ => ctx.actor::<Annex>(&to).store(form).send(),
         }
     }
@@ -144,6 +146,29 @@ struct Annex {
 impl Annex {
     fn store(&mut self, form: String) {
         self.forms.push(form);
+    }
+}
+
+mod other_build {
+    use gritmesh_actor::{actor, handlers};
+    use serde::{Deserialize, Serialize};
+
+    /// An office with another parameter and a further method. No node hosts this build.
+    #[actor(name = "office", crate = gritmesh_actor)]
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Office {
+        forms: Vec<u64>,
+    }
+
+    #[handlers(crate = gritmesh_actor)]
+    impl Office {
+        fn stamp(&mut self, form: u64) {
+            self.forms.push(form);
+        }
+
+        fn shred(&mut self) {
+            self.forms.clear();
+        }
     }
 }
 

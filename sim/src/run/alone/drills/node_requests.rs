@@ -274,10 +274,16 @@ fn ask_silent_node(cluster: &mut WorkerCluster, Pair { host, asked, through, ask
     let timeout = SECOND / 20;
     cluster.sim.world_mut().stall(NodeIndex(*host));
     for (method, expected) in [("total", FailureCode::NoAnswer), ("add_many", FailureCode::Unknown)] {
-        let call = call_of(&address("a"), method, codec::encode_no_arguments());
-        let answer =
-            cluster.wait("a call", asker.call_dynamic(DynamicCall { timeout: Some(timeout), ..call }));
-        assert_eq!(answer.map_err(|it| it.code), Err(expected), "`{method}` on a silent node");
+        // Only the method decides. A key makes a retry safe, but the change may still have taken effect.
+        let calls = [None, Some(method.to_owned())].map(|key| DynamicCall {
+            timeout: Some(timeout),
+            key,
+            principal: "ann".parse().ok().filter(|_| cluster.rng.chance(0.5)),
+            ..call_of(&address("a"), method, codec::encode_no_arguments())
+        });
+        let answers = cluster.wait("calls", join_all(calls.map(|call| asker.call_dynamic(call))));
+        let codes: Vec<_> = answers.into_iter().map(|answer| answer.err().map(|it| it.code)).collect();
+        assert_eq!(codes, [Some(expected); 2], "`{method}` on a silent node, without and with a key");
     }
     let (node, id, begun) = (Arc::clone(asker), *asked, cluster.sim.now());
     let patient = cluster.spawn(*through, async move { node.report_of(id, 600 * SECOND).await });

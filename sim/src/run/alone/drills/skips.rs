@@ -30,6 +30,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     skip_from_outside(&mut offices, &mut rng)?;
     replay_copies_after_refusal(&mut offices, &mut rng, "stamp", Ok(()))?;
     replay_copies_after_refusal(&mut offices, &mut rng, "sign", Err(FailureCode::BadAnswer))?;
+    wait_for_other_build(&mut offices, &mut rng)?;
     if rng.chance(0.5) {
         wait_for_room(&mut offices, &mut rng)?;
     } else {
@@ -243,6 +244,33 @@ fn replay_copies_after_refusal(
     let clients: Vec<String> = offices.filed(&to)?.into_iter().map(|(_, client)| client).collect();
     let expected = [twice, other].map(|name| name.unwrap_or("outside"));
     same("the clients after a refused replay", &clients.join(" "), &expected.join(" "))
+}
+
+/// A message that no build can run waits until it is skipped. So does the next message of its sender, but no other.
+fn wait_for_other_build(offices: &mut LetterCluster, rng: &mut Rng) -> Result<(), String> {
+    let (method, code) =
+        if rng.chance(0.5) { ("stamp_number", "bad_arguments") } else { ("shred", "unknown_method") };
+    let (from, other, to) = (office("f"), office("g"), office(&format!("outdated{}", rng.below(100))));
+    let await_forms = |offices: &mut LetterCluster, count: usize| {
+        offices.until(&format!("{to} files {count} forms"), |offices| {
+            let forms: Vec<String> = offices.filed(&to)?.into_iter().map(|(form, _)| form).collect();
+            Ok((forms.len() >= count).then(|| forms.join(" ")))
+        })
+    };
+    offices.open(&to)?;
+    offices.forward(&from, &to, method, "unfit")?;
+    offices.forward(&from, &to, "stamp", "next")?;
+    offices.forward(&other, &to, "stamp", "other")?;
+    offices.sim.advance(ATTEMPTS);
+    same(&format!("the letters while a message waits with {code}"), &offices.letters(&to)?.len(), &0)?;
+    same("the forms while a message waits for a build", &await_forms(offices, 1)?.as_str(), &"other")?;
+    let letter = skip(offices, (&from, &to), &[1], 1)?.remove(0);
+    same(
+        "the letter of a message that no build can run",
+        &(letter.sequence, letter.code.as_str()),
+        &(1, code),
+    )?;
+    same("the forms after the skip", &await_forms(offices, 2)?.as_str(), &"other next")
 }
 
 /// Makes more letters than the receiver has room for. The last message waits until a letter is dropped.
