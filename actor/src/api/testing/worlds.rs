@@ -15,6 +15,7 @@
 //! **Deliberately absent.** The catalog, which has its own world. Late commits.
 
 mod album;
+mod application_faults;
 mod builds;
 mod calls;
 mod changes;
@@ -27,6 +28,7 @@ mod guest_turns;
 mod guest_uploads;
 mod guests;
 mod inner_host;
+mod mailboxes;
 mod methods;
 mod migrations;
 mod model;
@@ -35,6 +37,7 @@ mod object_faults;
 mod planned_host;
 mod puppet;
 mod recording_host;
+mod routing_host;
 mod schemas;
 mod scripted_guest;
 mod shape_change;

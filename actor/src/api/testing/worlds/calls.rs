@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use gritmesh_runtime::{ActorAddress, Failure, FailureCode, Rng, Seed};
 
+use super::application_faults::check_application_faults;
+use super::mailboxes::check_mailboxes;
 use super::turn_model::{header, pick};
 use crate::activation::pending_commits::{PendingCommit, PendingCommits};
 use crate::call::caller::{Caller, Principal};
@@ -21,7 +23,7 @@ use crate::call::replay::{mark_replay, take_replay_mark};
 use crate::call::retried_firing::RetriedFiring;
 use crate::call::retry_policy::{Backoff, RetryPolicy};
 
-/// Checks the parts of calls.
+/// Checks the parts of calls, their wait in a mailbox, and the faults of application code on their way.
 ///
 /// # Panics
 /// At the first broken promise.
@@ -36,6 +38,8 @@ pub fn play_call_parts(seed: u64) {
     check_client_requests(rng);
     check_replay_marks(rng);
     check_pending_commits(rng);
+    check_mailboxes(rng);
+    check_application_faults(rng);
 }
 
 /// A failure keeps its meaning when a typed caller gets it, and when that caller passes it on.
