@@ -29,6 +29,7 @@ mod guest_uploads;
 mod guests;
 mod inner_host;
 mod mailboxes;
+mod keys_across_builds;
 mod methods;
 mod migrations;
 mod model;

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use gritmesh_runtime::{ClusterId, NodeId, Seed};
+use gritmesh_runtime::admission::Hello;
+use gritmesh_runtime::{ClusterId, NodeId, NodeInfo, Seed};
 
 use super::bench::{Bench, CLUSTER, dialled, hello, sent};
 use crate::identity::Identity;
@@ -24,6 +25,7 @@ cases! {
     the_first_of_several_names_joins_the_cluster_of_the_others,
     several_names_of_this_node_count_once,
     a_name_lets_its_node_found_only_as_the_first_seed,
+    a_spare_address_counts_unless_it_is_vacant_and_there_are_further_seeds,
 }
 
 /// Node `number`, whose only seed is a name.
@@ -207,6 +209,71 @@ fn several_names_of_this_node_count_once(seed: &Seed) {
     let mut bench = listed(seed, &names);
     assert!(!founds_with(&mut bench, &names, &[]), "one of two nodes is no majority");
     assert!(founds_with(&mut bench, &names, &[2]));
+}
+
+/// The node at the IPv6 address of the first name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Neighbour {
+    Absent,
+    Silent,
+    Answering,
+}
+
+/// An address that counts must answer, and is one of the expected addresses.
+fn a_spare_address_counts_unless_it_is_vacant_and_there_are_further_seeds(seed: &Seed) {
+    let (mut rng, six) = (seed.rng(), SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, 1], 7946)));
+    for count in [1, 2 + rng.below(2) as usize] {
+        for neighbour in [Neighbour::Absent, Neighbour::Silent, Neighbour::Answering] {
+            let (is_spare, expect) = (rng.chance(0.8), rng.below(3) as usize);
+            let spare_addresses = if is_spare { vec![six] } else { Vec::new() };
+            let options = Options { spare_addresses, expect, ..Options::default() };
+            let counts = !is_spare || count == 1 || neighbour != Neighbour::Absent;
+            assert_eq!(
+                founds_beside(seed, options, &THREE[..count], six, neighbour),
+                if counts { neighbour == Neighbour::Answering } else { expect < 2 },
+                "{count} seeds, {expect} expected addresses, {neighbour:?}, spare: {is_spare}"
+            );
+        }
+    }
+}
+
+/// Whether node 1 founds a cluster within ten seconds. The first name also resolves to `six`. The nodes behind the
+/// other names keep reporting that they have no cluster.
+fn founds_beside(
+    seed: &Seed,
+    options: Options,
+    names: &[(&str, u16)],
+    six: SocketAddr,
+    neighbour: Neighbour,
+) -> bool {
+    let seeds = names.iter().map(|(name, _)| (*name).to_owned()).collect();
+    let start =
+        Start { info: info(1), types: Vec::new(), cluster: None, seeds, own_addresses: vec![address(1)] };
+    let (mut bench, mut effects) = (Bench::started(seed, options, start), Vec::new());
+    let beside = NodeInfo { peer_address: six, ..info(4) };
+    if neighbour != Neighbour::Absent {
+        effects
+            .extend(bench.handle(Event::Connected(&Hello { cluster: None, ..Hello::new(beside.clone()) })));
+    }
+    for &(_, number) in &names[1..] {
+        effects.extend(bench.handle(Event::Connected(&hello(number, None))));
+    }
+    for _ in 0..20 {
+        let addresses = [six, info(1).peer_address];
+        effects.extend(bench.handle(Event::Resolved { name: names[0].0, addresses: &addresses }));
+        for &(name, number) in &names[1..] {
+            effects.extend(bench.handle(Event::Resolved { name, addresses: &[info(number).peer_address] }));
+            effects.extend(answer(&mut bench, number, None));
+        }
+        if neighbour == Neighbour::Answering {
+            let member = SwimMember::alive(Identity::new(beside.clone()));
+            effects.extend(bench.receive(4, &Message::Introduce { cluster: None, asks: false, member }));
+        }
+        effects.extend(bench.advance(millis(500)));
+    }
+    let is_dialled = dialled(&effects).contains(&six.to_string().as_str());
+    assert!(is_dialled || neighbour != Neighbour::Absent, "a node may start at {six}, but it is not dialled");
+    founds(&effects)
 }
 
 #[test]

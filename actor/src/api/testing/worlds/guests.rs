@@ -54,7 +54,37 @@ pub fn play_guests(seed: u64) {
     }
     migrate(&mut rng, &mut guest, &base);
     check_uploads(&mut rng);
-    check_refused_steps(&mut rng, base);
+    check_refused_steps(&mut rng, base.clone());
+    check_older_versions(&mut rng, base);
+}
+
+/// A program that migrates learns which older version has written the state, until a step replaces the state. A build
+/// without a version counts as version 0.
+fn check_older_versions(rng: &mut Rng, mut schema: TypeSchema) {
+    if rng.chance(0.3) {
+        schema.state = serde_json::from_str(r#"{"": {"map": "u8"}}"#).expect("the shape is valid");
+    }
+    for stored in [0, 1 + rng.below(3) as u32] {
+        let version = stored + rng.below(3) as u32;
+        let migrates = version > 0 && rng.chance(0.8);
+        let older = (migrates && stored < version).then_some(stored);
+        let script = move |seen: u64, expected: Option<u32>, written: Option<u64>| Script {
+            end: Ok(reply(written.map(|count| encoded(&Plain { count, note: None })))),
+            ..Script::new(move |access| {
+                let found = (plain_of(access).count, access.older_version());
+                assert_eq!(found, (seen, expected), "the state of version {stored} in version {version}");
+            })
+        };
+        let mut guest = ScriptedGuest::new(TypeSchema { version: stored, ..schema.clone() });
+        guest.run("edit", script(0, None, Some(1)), Ok(vec![ANSWER]));
+        guest.deploy(TypeSchema { version, migrates, ..schema.clone() });
+        guest.run("look", script(1, older, None), Ok(vec![ANSWER]));
+        guest.run("edit", script(1, older, Some(2)), Ok(vec![ANSWER]));
+        if rng.chance(0.5) {
+            guest.actor.passivate();
+        }
+        guest.run("look", script(2, None, None), Ok(vec![ANSWER]));
+    }
 }
 
 /// If the step of a successful handler is refused, its caller gets the reason, and nothing is stored. Only encoded values

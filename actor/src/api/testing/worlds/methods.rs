@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::album::{CONTENT, attachment};
 use super::faults::{FAULT, Fault};
+use super::keys_across_builds::check_keys_across_builds;
 use super::node::LoneNode;
 use super::object_faults::PART_BYTES;
 use crate::api::attachments::AttachmentError;
@@ -155,6 +156,7 @@ pub fn play_methods(seed: u64) {
     node.deploy(Registry::new().with::<Viewer>());
     check_downloads(rng, &mut node);
     check_call_keys(rng, &mut node);
+    check_keys_across_builds(rng);
 }
 
 /// A read gives the whole range or an error, whichever part fails.

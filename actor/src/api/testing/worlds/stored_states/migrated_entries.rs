@@ -22,7 +22,8 @@ struct Plan {
 pub(super) fn migrate_entries(rng: &mut Rng) -> Result<(), StateError> {
     let length = if rng.chance(0.3) { 101 + rng.below(50) } else { 1 + rng.below(2) };
     let plan = Plan { old: length, last: rng.below(2) as u32 };
-    let (entries, has_two_forms) = (if rng.chance(0.6) { length } else { 0 }, rng.chance(0.6));
+    let entries = pick(rng, &[0, 0, 0, length - 1, length, length, length, length + 1]);
+    let has_two_forms = rng.chance(0.6);
     let (own, migrates_values) = (pick(rng, &[2_u32, 2, 4]), entries == 0 && rng.chance(0.7));
     let fields = if has_two_forms { in_two_forms(plan) } else { encoded(&plan) };
     let store = filled(fields, &["old"], &encoded(&Item { count: 1 }), entries)?;
@@ -44,8 +45,10 @@ pub(super) fn migrate_entries(rng: &mut Rng) -> Result<(), StateError> {
         Err(failure) => Err(failure.code),
     };
     let count = if has_two_forms && own < 3 { 1 - plan.last } else { plan.last };
-    let fits = entries == 0 || count == 1;
-    let expected = if fits { Ok((length, Some(Item { count }))) } else { Err(FailureCode::UnfitState) };
+    // An entry conflicts if the stored list has another value for it, or none.
+    let fits = entries == 0 || (count == 1 && entries >= length);
+    let expected =
+        if fits { Ok((length.max(entries), Some(Item { count }))) } else { Err(FailureCode::UnfitState) };
     assert_eq!(
         found, expected,
         "version {own} migrates {plan:?} into {entries} entries, two forms: {has_two_forms}"
