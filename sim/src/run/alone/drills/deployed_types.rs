@@ -1,6 +1,8 @@
 //! The types of deployed builds can be paused and called like any others, also while builds rename their methods or a
 //! node lacks their code.
 
+mod missing_code;
+
 use std::time::Duration;
 
 use gritmesh_actor::codec;
@@ -49,6 +51,9 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     drill.pause_renamed_method(RELEASING, RENAMED);
     drill.pause_renamed_method(RENAMED, RELEASING);
     drill.keep_for_message();
+    drill.count_lost_methods();
+    drill.query_each_node();
+    drill.call_absent_types();
     drill.lack_bundle();
     finish(&drill.cluster.sim)
 }
@@ -244,6 +249,7 @@ impl Drill {
         let visit = call_of("kiosk/a", "visit");
         let direct = call_build(&mut self.cluster, lacking, &lacked.build_id, visit.clone());
         assert_eq!(direct, Err(FailureCode::NotDelivered), "a direct call of a build that is not loaded");
+        self.pause_without_code(lacking);
         self.promote(EXPIRING);
         for _ in 0..3 {
             let needs = self.cluster.needs(lacking, &lacked);
