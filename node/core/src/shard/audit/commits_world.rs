@@ -7,6 +7,8 @@
 //! * A command succeeds only when its entry is committed. Its outcome is unknown only if it is in the log.
 //! * A command that fails in any other way is not in the log, and its failure has a cause.
 
+mod refusals;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -66,35 +68,7 @@ pub fn play(seed: u64) -> Result<(), String> {
         world.step(event).map_err(|wrong| format!("event {number}, {event:?}: {wrong}"))?;
     }
     world.finish().map_err(|wrong| format!("at the end: {wrong}"))?;
-    (0..4).try_for_each(play_refused_parent)
-}
-
-/// A full disk refuses step 2: in the queue, on its arrival, or on its arrival behind step 1.
-/// Or the log refuses it. Then step 3 finds room.
-fn play_refused_parent(case: u64) -> Checked {
-    let (mut commits, mut out, mut last) = (Commits::new(ShardId(0), 0, 1), Effects::new(), None);
-    let after = |parent| Request { parent: Some(parent), ..Request::new(Stage::Queued) };
-    let step = |number: u64| Commit::of(step_of(0, number, &after(number - 1)), None);
-    if case == 2 {
-        commits.queue(step(1), None);
-    }
-    if case == 0 {
-        commits.queue(step(2), None);
-        commits.refuse_queued(&mut out);
-    } else if case == 3 {
-        commits.queue(step(2), None);
-        let proposing = Proposing { entry_bytes: 100_000, sabotage: Sabotage::None };
-        commits.propose(proposing, |_| Err(ProposeError::Full), &mut out);
-    } else {
-        commits.refuse_at_once(step(2), Failure::new(FailureCode::DiskFull, "no room"), &mut out);
-    }
-    commits.queue(step(3), None);
-    let log = |commands: &[Command]| {
-        last = commands.last().map(number_of);
-        Ok((1, TERM))
-    };
-    commits.propose(Proposing { entry_bytes: 100_000, sabotage: Sabotage::None }, log, &mut out);
-    require(last == (case == 2).then_some(1), || format!("case {case}: the log ends with step {last:?}"))
+    refusals::play(&mut world.rng)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

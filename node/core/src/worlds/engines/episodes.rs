@@ -15,6 +15,7 @@ mod bench;
 mod cuts;
 mod damage;
 mod disks;
+mod durability;
 mod ending;
 mod expiry;
 mod failed_transfers;
@@ -26,6 +27,7 @@ mod site;
 mod steps;
 mod successors;
 mod transfers;
+mod unreadable;
 
 use gritmesh_runtime::Seed;
 use gritmesh_testkit::pick;
@@ -95,6 +97,10 @@ const EXTRA_EPISODES: &[(&str, Episode)] = &[
     ("overtaken", transfers::overtaken),
     ("short streams", transfers::in_short_streams),
     ("slow batch", disks::slow_batch),
+    ("stalled majority", durability::of_steps),
+    ("unwritten letters", durability::of_letters),
+    ("newer entry", unreadable::newer_entry),
+    ("damaged message", unreadable::damaged_message),
     ("backlog", successors::with_backlog),
     ("unwritten tables", successors::with_unwritten_tables),
     ("successor without type", successors::without_type),
