@@ -1,4 +1,4 @@
-//! Tests of the driver on one thread.
+//! Tests of the driver in which only one thread runs at a time.
 
 use super::*;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -183,6 +183,20 @@ fn no_machine_is_locked_while_deferred_work_runs() {
     });
     chain.drivers[0].post(&chain, 0);
     assert_eq!(*chain.locked.lock(), [0, 0, 0]);
+}
+
+#[test]
+fn only_the_holder_decides_whether_a_machine_is_postponed() {
+    let holder = Holder::new();
+    for postpones in [true, false] {
+        let has_postponed = holder.hold(|| {
+            if postpones {
+                assert!(holder.postpone());
+            }
+            assert!(!std::thread::scope(|scope| scope.spawn(|| holder.postpone()).join().unwrap()));
+        });
+        assert_eq!(has_postponed, postpones);
+    }
 }
 
 #[test]

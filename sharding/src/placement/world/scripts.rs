@@ -23,7 +23,7 @@ use subject::{ME, Subject, VOTERS, candidate, node, report};
 /// If the machine breaks a rule.
 pub fn play(seed: u64) {
     let mut seeds = Seed::from_number(seed).child("scripts").rng();
-    let scripts: [fn(Rng); 16] = [
+    let scripts: [fn(Rng); 17] = [
         grace_periods,
         slow_moves,
         drain,
@@ -32,6 +32,7 @@ pub fn play(seed: u64) {
         priorities::urgent_moves,
         priorities::changed_target,
         priorities::needs,
+        priorities::separate_needs,
         positions::awaited_moves,
         positions::safe_targets,
         positions::false_terms,

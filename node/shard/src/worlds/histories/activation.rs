@@ -147,7 +147,7 @@ pub(super) fn check_reminders(history: &dyn Persistence, data: &ActorData) -> Ch
     same("the reminders", found, data.reminders.iter().map(expected).collect())
 }
 
-/// Reads an entry, a range and the length of a collection.
+/// Reads an entry, a range, a page of keys and the length of a collection.
 pub(super) fn check_collection(
     rng: &mut Rng,
     collection: &dyn Collection,
@@ -161,6 +161,12 @@ pub(super) fn check_collection(
     let expected = data.entries(field, from).take_while(|(key, _)| to.as_ref().is_none_or(|to| key < to));
     let found = collection.range(&entry_key(field, from), to.as_deref(), limit)?;
     same("a range", found, expected.take(limit).collect())?;
+    let keys = entries.range(from..).take(limit).map(|(at, _)| entry_key(field, *at));
+    same("a page of keys", collection.keys(&entry_key(field, from), limit)?, keys.collect())?;
+    // A later page starts directly after the last key of the previous one, where no entry is.
+    let after = [entry_key(field, at), vec![0]].concat();
+    let keys = entries.range(at + 1..).take(limit).map(|(at, _)| entry_key(field, *at));
+    same("a later page of keys", collection.keys(&after, limit)?, keys.collect())?;
     // `len` cannot return an error for a missing object, so the length is compared last.
     same("the length of a collection", collection.len(), entries.len() as u64)
 }

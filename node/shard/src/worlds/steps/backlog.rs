@@ -10,10 +10,11 @@ use gritmesh_testkit::{MemoryDisk, pick};
 use super::stock::{keyed, payment};
 use crate::fixtures::ALL;
 use crate::worlds::draws::small_limits;
-use crate::worlds::simple_shard::{SimpleShard, address, call, message, remind};
+use crate::worlds::simple_shard::{SimpleShard, address, call, message, refusal, remind};
 use crate::worlds::violation::{Checked, same};
 use crate::{
-    ActorKey, Backlog, Command, OutsideMessage, PairName, ReadLimits, Unread, UnreadPage, disk_tables, keys,
+    ActorKey, Backlog, Command, OutsideMessage, PairName, PendingReminder, ReadLimits, Unread, UnreadPage,
+    disk_tables, keys,
 };
 
 /// A full outbox refuses a turn of a new activation only if it sends to durable actors. A turn that handles a message
@@ -78,28 +79,40 @@ pub(super) fn play_unread(rng: &mut Rng) -> Checked {
 }
 
 /// A look-up finds all of an actor's messages from outside, even if they fill several pages, and none of its reminders.
+/// Dead letters lie between the messages that wait, and hide none of them.
 pub(super) fn play_outside(rng: &mut Rng) -> Checked {
     let (mut shard, actor) = (SimpleShard::new(small_limits(rng)), address("a"));
     let mut history = shard.open(&actor)?;
     let reminders = Vec::from_iter(rng.chance(0.5).then(|| remind("tick", "ring", None)));
     shard.step(&mut *history, Draft { reminders, ..call() })?;
     let (bytes, mut expected) = (pick(rng, &[1, 40_000, 40_000]), Vec::new());
+    let letter_chance = pick(rng, &[0.0, 0.3, 0.8]);
     for arrived_ns in 0..rng.below(20) {
         let (key, method, arguments) =
             (arrived_ns.to_string(), "pay".to_owned(), vec![0x90_u8; bytes].into());
         let kept =
             OutsideMessage { arrived_ns, key, delay_ms: 0, method, arguments }.keep(ActorKey::of(&actor));
-        let Command::OutsideMessage { actor, message } = kept else {
-            return Err("no message is stored".into());
-        };
-        let row = message.row.as_deref().ok_or("a new message is deleted")?;
-        shard.replica.tables.apply(&[Change::put(disk_tables::REMINDER, actor.with(&message.name), row)]);
-        expected.push(message.name_text()?);
+        let (waiting, is_letter) = (store(&shard.replica.tables, &kept)?, rng.chance(letter_chance));
+        if is_letter {
+            store(&shard.replica.tables, &waiting.to_dead_letter(&refusal(), 1))?;
+        }
+        expected.push((waiting.name, is_letter));
     }
     let mut unread = Unread::default();
     for expected in [expected, Vec::new()] {
         let found = unread.look_up_outside(shard.reads(), &actor)?;
-        same("the messages from outside", found.into_iter().map(|it| it.name).collect(), expected)?;
+        let found: Vec<_> = found.iter().map(|it| (it.name.clone(), it.is_dead_letter())).collect();
+        same("the messages from outside", found, expected)?;
     }
     Ok(())
+}
+
+/// Writes the row of a message from outside or of its letter, and returns it.
+fn store(disk: &MemoryDisk, command: &Command) -> Checked<PendingReminder> {
+    let Command::OutsideMessage { actor, message } = command else {
+        return Err("no message is stored".into());
+    };
+    let row = message.row.as_deref().ok_or("a new message is deleted")?;
+    disk.apply(&[Change::put(disk_tables::REMINDER, actor.with(&message.name), row)]);
+    Ok(message.pending(actor)?.ok_or("a new message is deleted")?)
 }

@@ -1,5 +1,7 @@
 //! Commands and rows survive their encodings, also at their limits. Bytes that are not such an encoding are refused.
 
+mod wrong_tokens;
+
 use std::fmt::Debug;
 
 use bytes::Bytes;
@@ -25,7 +27,8 @@ const LENGTH_AT: usize = 2;
 const SHORT_ROW_BYTES: usize = 128;
 
 pub(super) fn play(rng: &mut Rng) -> Checked {
-    let (mut shard, _) = filled_shard(rng)?;
+    let (mut shard, actors) = filled_shard(rng)?;
+    wrong_tokens::check(rng, &shard, &actors)?;
     make_long_step(&mut shard)?;
     for (index, commands) in (1..).zip(&shard.replica.log) {
         check_packs(commands, index, &shard.replica.tables)?;

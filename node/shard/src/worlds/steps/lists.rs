@@ -18,6 +18,7 @@ use crate::{
 pub(super) fn play(rng: &mut Rng) -> Checked {
     let (shard, actors) = filled_shard(rng)?;
     actors.iter().try_for_each(|actor| check_history(&shard, actor))?;
+    actors.iter().try_for_each(|actor| check_sent_messages(shard.reads(), actor))?;
     actors.iter().try_for_each(|actor| check_loose_objects(&shard.replica.tables, actor))?;
     let (whole, token) = (&*shard.replica.tables, actors[0].token());
     let tokens = pick(rng, &[(token, token), (ALL.0, Token(token.0 - 1)), (Token(token.0 + 1), ALL.1)]);
@@ -63,6 +64,7 @@ fn check_history(shard: &SimpleShard, actor: &ActorAddress) -> Checked {
         queries::log(reads, actor, Some(gone), 1).err(),
         queries::show(reads, actor, Some(gone)).err(),
         queries::sent_message(reads, actor, &gone, 99).err(),
+        queries::sent_message(reads, actor, &ObjectId::from_bytes([8; 32]), 99).err(),
     ] {
         let cut = match error {
             Some(ShardStateError::NotKept { cut }) if cut > 0 => cut,
@@ -89,6 +91,23 @@ fn check_history(shard: &SimpleShard, actor: &ActorAddress) -> Checked {
         let error = queries::show(reads, actor, Some(id)).err();
         let is_unknown = matches!(error, Some(ShardStateError::NotFound | ShardStateError::NotKept { .. }));
         same("whether the id of a value names no step", is_unknown, true)?;
+    }
+    Ok(())
+}
+
+/// The messages of kept steps are found. The search for an older one ends at the horizon, and reports no damage.
+fn check_sent_messages(reads: &dyn Reads, actor: &ActorAddress) -> Checked {
+    let head = queries::head(reads, actor)?.ok_or("an actor has no head")?;
+    let kept: usize = queries::log(reads, actor, None, 99)?.iter().map(|step| step.sent).sum();
+    // There is one receiver, which acknowledges nothing. So the outbox has all messages, oldest first.
+    for (later, message) in queries::outbox(reads, actor)?.into_iter().rev().enumerate() {
+        match queries::sent_message(reads, actor, &ObjectId::from_bytes(message.id), 99) {
+            Ok(found) if later < kept => same("a message of a kept step", found, message)?,
+            Err(ShardStateError::NotKept { cut }) if later >= kept => {
+                same("the cut steps that may have sent a message", cut, head.oldest() - 1)?;
+            }
+            other => return Err(format!("the search for {message:?} ends with {other:?}").into()),
+        }
     }
     Ok(())
 }

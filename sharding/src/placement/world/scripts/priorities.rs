@@ -1,5 +1,6 @@
 //! Scripts for the choice of moves: which ones are urgent, which ones are outdated, and which ones a build requires.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gritmesh_runtime::{NodeId, Rng, ShardId};
@@ -101,6 +102,33 @@ pub(super) fn needs(mut rng: Rng) {
     assert_eq!(target(&it), proposed, "a need does not end");
     it.handle(Event::Needed { shard, node: second });
     assert!(target(&it).contains(&second), "a need that has ended still takes room");
+}
+
+/// Each shard has exactly the additional voters that it needs itself, and each need ends at its own time.
+pub(super) fn separate_needs(mut rng: Rng) {
+    let mut options = Options::default();
+    options.limits.needed_for = Duration::from_secs(2);
+    let mut it = Subject::new(&mut rng, &options, 4, 5);
+    // The view has both the lowest and the highest id of a node.
+    it.view.insert(u8::MAX, candidate(u8::MAX));
+    it.show_view();
+    let target = |it: &Subject, shard: ShardId| {
+        let planned = it.machine.moves().find(|planned| planned.shard == shard);
+        BTreeSet::from_iter(planned.map_or_else(|| VOTERS.to_vec(), |planned| planned.to))
+    };
+    let shards = [0, 1, 2, 3].map(ShardId);
+    let (proposed, mut needs) = (shards.map(|shard| target(&it, shard)), Vec::new());
+    for _ in 0..8 {
+        let (shard, needed) = (pick(&mut rng, &shards), node(pick(&mut rng, &[0, 1, 2, 3, 4, u8::MAX])));
+        it.handle(Event::Needed { shard, node: needed });
+        needs.push((shard, needed, it.now + options.limits.needed_for));
+        it.wait(Duration::from_millis(pick(&mut rng, &[0, 300, 900])));
+        needs.retain(|(_, _, until)| *until > it.now);
+        for (shard, mut expected) in shards.into_iter().zip(proposed.clone()) {
+            expected.extend(needs.iter().filter(|(of, _, _)| *of == shard).map(|(_, needed, _)| *needed));
+            assert_eq!(target(&it, shard), expected, "the voters of {shard} with the needs {needs:?}");
+        }
+    }
 }
 
 /// Shards move as soon as the view has settled, or has kept changing for five times as long. Changes before an earlier
