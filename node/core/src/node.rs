@@ -55,7 +55,7 @@ pub(crate) mod operator_world;
 mod operators;
 mod other_builds;
 mod outbound;
-mod outside;
+pub(crate) mod outside;
 mod parameters;
 pub(crate) mod paused_types;
 mod pausing;

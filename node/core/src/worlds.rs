@@ -28,6 +28,7 @@ pub use crate::node::operator_world::{
     check_answers, paces_copies, play as play_operator_parts, timer_overdue_by, with_member_down,
     with_older_member,
 };
+pub use crate::node::outside::world::check_refused_letters;
 pub use crate::node::paused_types::world::play as play_type_pauses;
 pub use crate::node::purges::world::{confirmed_at, try_purge};
 pub use crate::node::scrubber::world::{

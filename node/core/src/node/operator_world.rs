@@ -179,7 +179,9 @@ fn check_unreadable(rng: &mut Rng) {
 /// Messages from outside arrive a microsecond apart and in order, unless the clock goes back by two seconds.
 fn check_times(rng: &mut Rng) {
     let clock = Arc::new(ManualClock::default());
-    clock.advance(Duration::from_secs(100 + rng.below(1 << 20)));
+    // A node may run for years, and 32 bits of milliseconds last only 49 days.
+    let uptime_max: u64 = pick(rng, &[1 << 20, 1 << 24, 1 << 30]);
+    clock.advance(Duration::from_secs(100 + rng.below(uptime_max)));
     let steady = Arc::new(SteadyClock::new(Arc::clone(&clock) as _, Duration::ZERO));
     let (ticker, mut last) = (Ticker::new(Arc::clone(&steady)), 1_u64 << 60);
     assert_eq!(ticker.arrive(last), last, "the first arrival");
@@ -208,13 +210,13 @@ fn check_times(rng: &mut Rng) {
 fn check_past_time(rng: &mut Rng) {
     let clock = Arc::new(ManualClock::default());
     clock.advance(Duration::from_nanos(rng.below(1 << 40)));
-    let steady = SteadyClock::new(Arc::clone(&clock) as _, Duration::ZERO);
+    let ticker = Ticker::new(Arc::new(SteadyClock::new(Arc::clone(&clock) as _, Duration::ZERO)));
     let (past, unix_ms) = (clock.now(), clock.unix_time().0);
     for (jump_ms, moved_ms) in [(0, 0), (1, 0), (-1, 0), (500, 500), (-1, 500)] {
         clock.advance(Duration::from_nanos(rng.below(3_000_000_000)));
         clock.jump_ms(jump_ms);
-        steady.check();
-        assert_eq!(steady.unix_ms_of(past), unix_ms + moved_ms, "a past time after a jump of {jump_ms} ms");
+        ticker.pass(clock.now());
+        assert_eq!(ticker.unix_ms_of(past), unix_ms + moved_ms, "a past time after a jump of {jump_ms} ms");
     }
 }
 

@@ -4,6 +4,9 @@
 //! A message travels as an [administrative call](crate::admin) to the leader of the actor's shard, which
 //! stores it as an [`OutsideMessage`].
 
+#[cfg(any(test, feature = "worlds"))]
+pub(crate) mod world;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

@@ -67,6 +67,7 @@ mod skips;
 mod stuck_work;
 mod turn_rules;
 mod unread_backlog;
+mod waiting_messages;
 mod worker;
 mod worker_cluster;
 

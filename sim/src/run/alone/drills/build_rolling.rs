@@ -50,7 +50,27 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     }
     finish(&drill.sim)?;
     send_among_three_builds(seed)?;
+    send_new_arguments(seed)?;
     take_turns(seed)
+}
+
+/// Both builds have the method of a message, but only the new one accepts its arguments, which may be too large to be
+/// shown in full. No call helps it.
+fn send_new_arguments(seed: u64) -> Result<(), String> {
+    let mut options = NodeOptions { shards: 1, ..NodeOptions::default() };
+    tolerate_stalls(&mut options);
+    options.limits.builds.hand_over_every = Duration::from_millis(200);
+    let sim = Sim::new(seed).nodes(3).node_options(options).builds(rolled()).start();
+    let preferred = leader(&sim, 0).expect("a ready cluster has leaders");
+    let updated = (preferred + 1) % 3;
+    let mut drill = Drill { sim, rng: choices(seed), preferred, updated };
+    drill.roll(updated, 1);
+    let message = take(true, if drill.rng.chance(0.5) { 10 } else { 20_000 });
+    ask(&mut drill.sim, preferred, |node| async move { node.send_durably(message, Duration::ZERO).await })
+        .expect("a message that some build can run is accepted");
+    let moves = drill.sim.run_until(SOON, |sim| leader(sim, updated) == Some(updated));
+    assert!(moves, "a message does not find the only build that accepts its arguments");
+    finish(&drill.sim)
 }
 
 /// Each of two builds with equal versions has a method that the other lacks. The one that receives the shard has a

@@ -9,6 +9,7 @@ use gritmesh_runtime::Rng;
 
 use super::bounds::{choices, finish};
 use super::letter_cluster::{LetterCluster, call_of, encoded, office, same};
+use super::waiting_messages;
 use crate::world::NodeIndex;
 
 /// The retention of dead letters.
@@ -37,7 +38,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     refuse_together(&mut offices, &mut rng)?;
     use_up_attempts(&mut offices)?;
     refuse_while_behind(&mut offices, &mut rng)?;
-    finish(&offices.sim)
+    finish(&offices.sim)?;
+    waiting_messages::play(seed, &mut rng)
 }
 
 /// An old letter expires although a scan first reads a whole page of young letters.
