@@ -1,4 +1,7 @@
 //! A dry run of cuts removes only what was deleted. A build that lacks a durable type leaves its data and work alone.
+//! An actor of a volatile type that only some nodes host runs on one of them.
+
+mod new_hosts;
 
 use std::sync::Arc;
 
@@ -40,7 +43,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut cluster = WorkerCluster { sim, rng: choices(seed), journal };
     delete_in_dry_run(&mut cluster);
     run_other_build(&mut cluster);
-    finish(&cluster.sim)
+    finish(&cluster.sim)?;
+    new_hosts::add_host(seed)
 }
 
 fn head(sim: &Sim, id: &str) -> Option<HeadRow> {

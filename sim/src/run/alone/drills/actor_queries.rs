@@ -1,5 +1,8 @@
 //! What an operator learns about an actor through any node agrees with what the actor has done.
 
+mod slow_queries;
+mod volatile_actors;
+
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
@@ -35,6 +38,8 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     read_history(&mut cluster);
     read_outbox(&mut cluster);
     ask_for_missing(&mut cluster);
+    volatile_actors::ask_about_volatile(&mut cluster);
+    slow_queries::change_during_queries(&mut cluster);
     send_from_outside(&mut cluster);
     list_crowd(&mut cluster);
     search_slowly(&mut cluster);

@@ -1,5 +1,7 @@
 //! Uploads of large objects on three nodes: what is acknowledged, what is refused, and how many transfers run at once.
 
+mod room;
+
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +15,6 @@ use gritmesh_store::{Blob, LEAF_BYTES};
 use super::bounds::{choices, finish};
 use super::object_cluster::{FULL_INDEX, ObjectCluster, Part, drawn_options, ids, refused};
 use crate::cluster::Sim;
-use crate::options::DiskFaults;
 use crate::world::NodeIndex;
 
 pub(super) fn play(seed: u64) -> Result<(), String> {
@@ -39,7 +40,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         pins_and_refs,
     ];
     bench.rng.shuffle(&mut episodes);
-    let last: [fn(&mut ObjectCluster); 2] = [full_disks, holders_that_are_down];
+    let last: [fn(&mut ObjectCluster); 3] = [room::lose_last_piece, room::full_disks, holders_that_are_down];
     for episode in episodes.into_iter().chain(last) {
         episode(&mut bench);
         bench.sim.advance(Duration::from_millis(200));
@@ -327,30 +328,6 @@ fn pins_and_refs(bench: &mut ObjectCluster) {
     let due_ms = objects.new_upload().begun().0 + bench.options.limits.objects.kept.as_millis() as u64;
     let expires_ms = objects.expires_ms(&unpinned).expect("nothing keeps the object");
     assert!(expires_ms.abs_diff(due_ms) < 10_000, "an object expires at {expires_ms}, not at {due_ms}");
-}
-
-/// A piece is accepted while a majority of its holders has room.
-fn full_disks(bench: &mut ObjectCluster) {
-    let (nodes, objects) = (bench.shuffled_nodes(), bench.anywhere());
-    let (full, upload) = (DiskFaults { full: true, ..DiskFaults::default() }, objects.new_upload());
-    let (parts, content) = (bench.small_parts(3), bench.leaves(0));
-    bench.sim.world_mut().set_disk_faults(NodeIndex(nodes[0]), full);
-    assert_eq!(bench.send(&objects, upload, &parts[..1]), Ok(()), "with one full disk");
-    bench.sim.world_mut().set_disk_faults(NodeIndex(nodes[1]), full);
-    let error = refused("an upload to full disks", bench.stream(&objects, &content), FailureCode::DiskFull);
-    assert_eq!(error, LargeObjectError::Full);
-    let mut sent = objects.upload_pieces(upload).expect("a permit is free");
-    assert_eq!(bench.wait(sent.push(parts[1].bytes.clone())), Ok(()));
-    assert_eq!(bench.wait(sent.finish()), Err(LargeObjectError::Full));
-    bench.sim.advance(Duration::from_millis(20));
-    assert_eq!(
-        bench.wait(objects.missing(upload, vec![parts[1].id])),
-        Ok(vec![parts[1].id]),
-        "on full disks"
-    );
-    bench.sim.end_faults();
-    let _refused_or_not = bench.wait(sent.push(parts[2].bytes.clone()));
-    assert_eq!(bench.wait(sent.finish()), Err(LargeObjectError::BrokenUpload), "after a piece has failed");
 }
 
 /// One holder is no majority, whether or not it knows that the others are down.

@@ -1,5 +1,7 @@
 //! Deleted actors disappear from all disks, and actors forget their quiet peers. Each message still runs once.
 
+mod loaded_actors;
+
 use std::pin::pin;
 use std::time::Duration;
 
@@ -40,6 +42,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     finish(&cluster.sim)?;
     forget_on_full_disk(seed)?;
     purge_crowd(seed)?;
+    loaded_actors::keep_tombstones(seed)?;
     purge_with_remembered_pair(seed)
 }
 
