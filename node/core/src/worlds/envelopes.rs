@@ -14,11 +14,12 @@ use gritmesh_shard::outside_origin;
 use gritmesh_store::ObjectId;
 use gritmesh_store::exchange::{Answer, Holding};
 use gritmesh_testkit::{Checked, pick, require};
+use rkyv::rancor;
 
 use crate::admin::{ActorCommand, ActorQuery, ActorRequest, is_administrative, released_call};
 use crate::engine::slot::slot;
 use crate::node::received::read_cause;
-use crate::requests::NodeAnswer;
+use crate::requests::{NodeAnswer, NodeRefusal, NodeRequestError};
 use crate::wire::{
     self, ArchivedWireMessage, Bulk, Call, LogMessages, Reply, ShardLocation, WireMessage, held_from,
     refused_for, sender,
@@ -238,7 +239,23 @@ fn check_large_answer(rng: &mut Rng) -> Checked {
         return Err(format!("an answer of {bytes} bytes cannot be read"));
     };
     let found = (read.number.to_native(), read.incarnation.to_native(), read.result.is_ok());
-    same(&found, &(number, incarnation, bytes <= room))
+    same(&found, &(number, incarnation, bytes <= room))?;
+    let read = rkyv::deserialize::<wire::Answer, rancor::Error>(read).map_err(|error| error.to_string())?;
+    read.result.err().map_or(Ok(()), check_blame)
+}
+
+/// The operator learns that a node has not answered if its answer is too large. All other refusals stay refusals, even
+/// if they quote such an answer. Nodes of other releases rely on the beginning of the text.
+fn check_blame(too_large: NodeRefusal) -> Checked {
+    let error = |refusal| NodeRequestError::of_refusal("n1".to_owned(), refusal);
+    let text = error(too_large).to_string();
+    require(text.starts_with("node n1 did not answer: its answer is too large"), || {
+        format!("an answer that fits into no frame is reported as `{text}`")
+    })?;
+    for refusal in [NodeRefusal::Busy, NodeRefusal::Malformed { detail: text }] {
+        same(&error(refusal.clone()), &NodeRequestError::Refused { name: "n1".to_owned(), refusal })?;
+    }
+    Ok(())
 }
 
 fn check_answers_about_pieces(rng: &mut Rng) -> Checked {

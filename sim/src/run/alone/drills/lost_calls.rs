@@ -1,5 +1,7 @@
 //! No call or message is lost or late in silence: not at a full queue, a slow disk or a node that lacks its type.
 
+mod two_detours;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,6 +100,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     cluster.sim.advance(5 * SECOND);
     leave(&mut cluster);
     finish(&cluster.sim)?;
+    two_detours::play(seed)?;
     queue_before_detour(seed)
 }
 

@@ -1,10 +1,14 @@
 //! Nodes start, die and lose each other. At each moment, a node tells the truth about whether it can receive work.
 
+mod stopping;
+mod subscribers;
+
 use std::time::Duration;
 
 use gritmesh_core::{Node, NodeOptions, ShardState};
 use gritmesh_runtime::{DialError, LossReason, NetworkEvent, NetworkHandler};
 
+use self::subscribers::Subscribers;
 use super::bounds::{choices, finish};
 use super::worker_cluster::{PATIENCE, SECOND};
 use crate::cluster::Sim;
@@ -15,15 +19,22 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     let mut options = NodeOptions { shards: 4, ..NodeOptions::default() };
     options.limits.membership.remembered = 5 * SECOND;
     let mut sim = Sim::new(seed).nodes(4).node_options(options).launch();
-    start_without_founder(&mut sim);
+    let mut subscribers = Subscribers::default();
+    start_without_founder(&mut sim, &mut subscribers);
     let mut nodes = [0, 1, 2, 3];
     rng.shuffle(&mut nodes);
     replace_leader(&mut sim, nodes[0]);
+    subscribers.follow(&sim);
     if rng.chance(0.5) {
         cut_pair(&mut sim, nodes[1], nodes[2]);
     }
     split(&mut sim, nodes, 1 + rng.below(3).min(1) as usize);
     drain(&mut sim, [nodes[2], nodes[3]]);
+    // One of these nodes drains, and the other does not.
+    for node in [nodes[0], nodes[3]] {
+        stopping::announce_stop(&mut sim, &mut rng, node);
+    }
+    subscribers.follow(&sim);
     lack_resources(&mut sim, nodes[2], nodes[3]);
     finish(&sim)
 }
@@ -161,13 +172,15 @@ fn await_balance(sim: &mut Sim, what: &str) {
     });
 }
 
-/// No node is ready before the first seed node has founded the cluster.
-fn start_without_founder(sim: &mut Sim) {
+/// No node is ready before the first seed node has founded the cluster. Early subscribers miss no member.
+fn start_without_founder(sim: &mut Sim, subscribers: &mut Subscribers) {
     sim.crash(0);
     sim.advance(SECOND);
     assert!(sim.running().all(|(_, node)| !node.is_ready()), "a node without a cluster is ready");
+    subscribers.follow(sim);
     sim.restart(0);
     await_balance(sim, "a cluster forms");
+    subscribers.follow(sim);
 }
 
 /// The others take over the shard of a dead node. After its restart, the node is not ready before it leads again.

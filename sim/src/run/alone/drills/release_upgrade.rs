@@ -1,5 +1,7 @@
 //! An upgrade of Gritmesh itself: nodes of two releases share the shards and can go back, until the upgrade is finalized.
 
+mod absent_member;
+
 use std::pin::pin;
 use std::time::Duration;
 
@@ -73,6 +75,7 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
     assert!(!drill.notes_upgrade(), "a node notes that a finalized upgrade is not finalized");
     drill.go_back(rng.below(3) as u16, rng.chance(0.5));
     finish(&drill.sim)?;
+    absent_member::play(seed, &mut rng, new)?;
     finalize_without_node(seed, new, last)
 }
 
