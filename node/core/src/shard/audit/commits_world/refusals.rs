@@ -69,7 +69,7 @@ fn play_refused_parent(refusal: Refusal, rng: &mut Rng) -> Checked {
 
 /// Queues some reads, steps of other actors and commands that are no steps. Returns the numbers of the commands.
 fn queue_others(commits: &mut Commits, rng: &mut Rng) -> Vec<u64> {
-    let mut numbers = Vec::new();
+    let mut commands = 0;
     for _ in 0..rng.below(3) {
         let command = match rng.below(3) {
             0 => {
@@ -80,9 +80,9 @@ fn queue_others(commits: &mut Commits, rng: &mut Rng) -> Vec<u64> {
             _ => step_of(pick(rng, &[1, 2]), OTHER, &Request::new(Stage::Queued)),
         };
         commits.queue(Commit::of(command, None), None);
-        numbers.push(OTHER);
+        commands += 1;
     }
-    numbers
+    vec![OTHER; commands]
 }
 
 /// Lets the log accept an entry with this index. Returns the numbers of its commands.
