@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use foca::State;
+use foca::{Identity as _, State};
 use gritmesh_runtime::admission::Hello;
 use gritmesh_runtime::{ClusterId, LossReason, NodeId};
 
@@ -131,19 +131,25 @@ impl Membership {
     }
 
     /// Tells a member what the peer `from` believes about it, because the peer may not reach the member itself. This
-    /// node does not apply the peer's record. It drops the record if the member has another identity by now. If the
-    /// record is a suspicion that the member has already refuted, this node sends the refutation to the peer instead.
+    /// node does not apply the peer's record. If the record is a suspicion that the member has already refuted, this node
+    /// sends the refutation to the peer instead. A newer identity is a refutation, too. The peer needs it, because the
+    /// member ignores probes for its former identity.
     fn handle_forward(&mut self, from: NodeId, member: SwimMember) {
         let context = &mut self.context;
         let node = member.id().node_id();
         if node == context.own_id() {
             return context.handle_report_about_self(member);
         }
-        let Some(known) = context.known(node).filter(|known| known.id() == member.id()) else { return };
-        let is_newer = is_active(known.state()) && known.incarnation() > member.incarnation();
-        if is_newer && member.state() == State::Suspect {
+        let Some(known) = context.known(node) else { return };
+        let is_same = known.id() == member.id();
+        let is_later = match is_same {
+            true => known.incarnation() > member.incarnation(),
+            false => known.id().win_addr_conflict(member.id()),
+        };
+        if is_later && is_active(known.state()) && member.state() == State::Suspect {
             context.send(from, &Message::Observation { members: vec![known] });
-        } else if self.cluster.is_connected(&node) && self.suspicions.may_notify(node, context.now) {
+        } else if is_same && self.cluster.is_connected(&node) && self.suspicions.may_notify(node, context.now)
+        {
             context.notify_member(member);
         }
     }

@@ -226,6 +226,27 @@ fn two_nodes_without_a_link_reach_each_other_through_others() {
     describe("a cut pair known to both", took);
 }
 
+/// A deployment gives all nodes new identities at once. A node then ignores the gossip that is addressed to its former
+/// identity, and may miss the new one of the member that it cannot reach.
+#[test]
+fn two_nodes_without_a_link_find_their_detours_although_all_identities_change() {
+    let mut took = Vec::new();
+    for seed in 0..100 {
+        let mut world = World::fully_connected(seed, 3);
+        world.latency_max = millis(100);
+        world.cut_link(1, 2);
+        world.cut_link(2, 1);
+        for number in [3, 2, 1] {
+            let pause = millis(world.rng.below(200));
+            world.advance(pause);
+            world.handle(World::id(number), Event::SetWeight(2));
+        }
+        let both = |world: &World| (1..=2).all(|number| world.node(number).machine.detours().len() == 1);
+        took.push(world.expect_within(millis(3_500), both));
+    }
+    describe("a cut pair with new identities known to both", took);
+}
+
 /// Node 1 is isolated until it and the two other nodes have declared each other down. Then only node 3 can
 /// reach node 1 again.
 #[test]

@@ -140,11 +140,11 @@ impl Process {
         assert_eq!(self.known(about), known, "the node believes a record that it must only forward");
         let (now, asker, node) = (self.now, self.peers[from].identity.node_id(), asked.id().node_id());
         let (sent, peer) = (records_about(node, &effects), &mut self.peers[about]);
-        let is_right = match known.as_ref().filter(|known| known.id() == asked.id()) {
-            Some(known) if asked.state() == State::Suspect && supersedes(known, &asked) => {
+        let is_right = match &known {
+            Some(known) if asked.state() == State::Suspect && refutes(known, &asked) => {
                 sent == [(asker, known.clone())]
             }
-            Some(_) if peer.is_connected => {
+            Some(known) if known.id() == asked.id() && peer.is_connected => {
                 let notified = std::mem::replace(&mut peer.notified, now);
                 if sent.is_empty() {
                     now - notified < NOTIFY_PAUSE
@@ -228,6 +228,12 @@ impl Process {
 fn supersedes(newer: &Member, older: &Member) -> bool {
     let are_active = is_active(newer.state()) && is_active(older.state());
     are_active && newer.id() == older.id() && newer.incarnation() > older.incarnation()
+}
+
+/// Whether a record ends the suspicion in another one. A later identity of the member does that, too.
+fn refutes(known: &Member, suspicion: &Member) -> bool {
+    let age = |member: &Member| (member.id().info().incarnation, member.id().renewals());
+    supersedes(known, suspicion) || is_active(known.state()) && age(known) > age(suspicion)
 }
 
 /// The observations about a member that the node sends, with their receivers.
