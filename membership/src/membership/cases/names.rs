@@ -215,7 +215,7 @@ fn several_names_of_this_node_count_once(seed: &Seed) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Neighbour {
     Absent,
-    Silent,
+    Stalled,
     Answering,
 }
 
@@ -223,7 +223,7 @@ enum Neighbour {
 fn a_spare_address_counts_unless_it_is_vacant_and_there_are_further_seeds(seed: &Seed) {
     let (mut rng, six) = (seed.rng(), SocketAddr::from(([0xfd00, 0, 0, 0, 0, 0, 0, 1], 7946)));
     for count in [1, 2 + rng.below(2) as usize] {
-        for neighbour in [Neighbour::Absent, Neighbour::Silent, Neighbour::Answering] {
+        for neighbour in [Neighbour::Absent, Neighbour::Stalled, Neighbour::Answering] {
             let (is_spare, expect) = (rng.chance(0.8), rng.below(3) as usize);
             let spare_addresses = if is_spare { vec![six] } else { Vec::new() };
             let options = Options { spare_addresses, expect, ..Options::default() };
